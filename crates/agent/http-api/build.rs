@@ -14,6 +14,10 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 const MAIN: &str = "src/app.js";
 /// The module that imports the third-party libraries. It is served separately, not bundled.
 const LIBRARIES: &str = "src/lib.js";
+/// The folder of the Chinese translations. They are loaded on demand, but are not bundled.
+const TRANSLATIONS: &str = "zh/";
+/// A chain of imports that is longer than this is taken to be a cycle.
+const IMPORT_DEPTH_MAX: usize = 50;
 
 fn main() -> Result<()> {
     let ui = Path::new(&env::var("CARGO_MANIFEST_DIR")?)
@@ -27,6 +31,7 @@ fn main() -> Result<()> {
     }
     files.sort();
 
+    // The list is Rust code: a slice with the path and the content of each served file.
     let mut list = "&[".to_owned();
     for Script {
         path,
@@ -39,6 +44,7 @@ fn main() -> Result<()> {
         write!(list, "({path:?}, include_bytes!({served:?})),")?;
         files.retain(|file| !sources.contains(file));
     }
+    // The files that are in no bundle are served one by one.
     for file in &files {
         let path = file.strip_prefix(&ui)?;
         let is_style_sheet = file.extension() == Some("css".as_ref());
@@ -98,21 +104,23 @@ fn collect(path: PathBuf, files: &mut Vec<PathBuf>) -> Result<()> {
 struct Script {
     path: String,
     code: String,
+    /// The files of the modules that are bundled into `code`.
     sources: Vec<PathBuf>,
 }
 
 /// Builds the main script, and one script for each page that is loaded on demand.
 fn scripts(ui: &Path) -> Result<Vec<Script>> {
-    let start = "import * as libraries from './lib.js';\nconst modules = [libraries];\n";
-    let mut main = Bundle::new(ui, start.to_owned(), vec![ui.join(LIBRARIES)]);
-    main.add(&ui.join(MAIN), 0)?;
+    let prelude = "import * as libraries from './lib.js';\nconst modules = [libraries];\n";
+    let mut main = Bundle::new(ui, prelude.to_owned(), vec![ui.join(LIBRARIES)]);
+    main.add_entry(&ui.join(MAIN))?;
     // The scripts that are loaded on demand import the shared modules from the main script, under a
     // name that contains a hash of the main script. After an upgrade, an old browser tab therefore
     // fails to load a new page's script, instead of mixing two versions.
     let mut hasher = DefaultHasher::new();
     main.code.hash(&mut hasher);
-    let shared = format!("modules_{:x}", hasher.finish());
-    let code = format!("{}export {{ modules as {shared} }};\n", main.code);
+    let export_name = format!("modules_{:x}", hasher.finish());
+    let code = format!("{}export {{ modules as {export_name} }};\n", main.code);
+    // The first module is `LIBRARIES`, which is not bundled.
     let sources = main.modules[1..].to_vec();
     let mut scripts = vec![Script {
         path: MAIN.to_owned(),
@@ -123,19 +131,21 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
     for path in main
         .on_demand
         .iter()
-        .filter(|path| !path.starts_with("zh/"))
+        .filter(|path| !path.starts_with(TRANSLATIONS))
     {
-        let up = "../".repeat(path.matches('/').count());
-        let start =
-            format!("import {{ {shared} }} from './{up}app.js';\nconst modules = [...{shared}];\n");
-        let mut page = Bundle::new(ui, start, main.modules.clone());
-        page.add(&ui.join("src").join(path), 0)?;
+        let to_src = "../".repeat(path.matches('/').count());
+        let prelude = format!(
+            "import {{ {export_name} }} from './{to_src}app.js';\n\
+             const modules = [...{export_name}];\n"
+        );
+        let mut page = Bundle::new(ui, prelude, main.modules.clone());
+        page.add_entry(&ui.join("src").join(path))?;
         let sources = page.modules.split_off(main.modules.len());
-        let is_repeated = scripts
+        let shares_module = scripts
             .iter()
             .flat_map(|script| &script.sources)
             .any(|file| sources.contains(file));
-        if sources.is_empty() || is_repeated || !page.on_demand.is_empty() {
+        if sources.is_empty() || shares_module || !page.on_demand.is_empty() {
             let reason = "it shares a module with another script, or has an `import()` of its own";
             return Err(format!("{path} cannot be loaded on demand: {reason}").into());
         }
@@ -157,6 +167,7 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
 struct Bundle {
     src: PathBuf,
     code: String,
+    /// The file of each element of the script's `modules` array.
     modules: Vec<PathBuf>,
     /// The names that the last added module exports.
     exports: String,
@@ -176,13 +187,21 @@ impl Bundle {
         }
     }
 
+    /// Adds the module at which the script starts, and everything that it imports.
+    fn add_entry(&mut self, file: &Path) -> Result<()> {
+        let depth = 0;
+        self.add(file, depth)?;
+        Ok(())
+    }
+
     /// Adds a module and its imports, and returns its index in the script's `modules` array.
+    /// `depth` is the number of imports that have led to this module.
     fn add(&mut self, file: &Path, depth: usize) -> Result<usize> {
-        if let Some(index) = self.modules.iter().position(|known| known == file) {
+        if let Some(index) = self.modules.iter().position(|added| added == file) {
             return Ok(index);
         }
         let refuse = |reason: &str| format!("{}: {reason}; see ui/README.md", file.display());
-        if depth > 50 {
+        if depth > IMPORT_DEPTH_MAX {
             return Err(refuse("modules import each other").into());
         }
 
@@ -200,22 +219,16 @@ impl Bundle {
                 while !import.ends_with(';') {
                     import += lines.next().ok_or_else(|| refuse(line))?;
                 }
-                let parts = import
-                    .strip_suffix("';")
-                    .and_then(|import| import.split_once("} from '"));
-                let (names, from) = parts.ok_or_else(|| refuse(line))?;
+                let (names, from) = split_import(&import).ok_or_else(|| refuse(line))?;
                 let index = self.add(&file.with_file_name(from).canonicalize()?, depth + 1)?;
+                // `import { a as b } from '…';` becomes `const { a: b } = modules[index];`.
                 writeln!(
                     block,
                     "const {}}} = modules[{index}];",
                     names.replace(" as ", ": ")
                 )?;
             } else if let Some(declared) = line.strip_prefix("export ") {
-                let kinds = ["const ", "function ", "async function ", "class "];
-                let rest = kinds.iter().find_map(|kind| declared.strip_prefix(kind));
-                let rest = rest.ok_or_else(|| refuse(line))?;
-                let name = rest.split_once([' ', '(']).map_or(rest, |(name, _)| name);
-                exports.push(name);
+                exports.push(declared_name(declared).ok_or_else(|| refuse(line))?);
                 writeln!(block, "{declared}")?;
             } else if !line.is_empty() {
                 writeln!(block, "{line}")?;
@@ -249,11 +262,25 @@ impl Bundle {
     }
 }
 
+/// Splits `{ a, b } from './file.js';` into the names, with only their opening brace, and the path.
+fn split_import(import: &str) -> Option<(&str, &str)> {
+    import.strip_suffix("';")?.split_once("} from '")
+}
+
+/// Returns the name that a line declares, or `None` unless it is a constant, function or class.
+fn declared_name(line: &str) -> Option<&str> {
+    let kinds = ["const ", "function ", "async function ", "class "];
+    let rest = kinds.iter().find_map(|kind| line.strip_prefix(kind))?;
+    Some(rest.split_once([' ', '(']).map_or(rest, |(name, _)| name))
+}
+
 /// Removes the block comments that begin with `start`.
 fn without_comments(text: &str, start: &str) -> String {
     let mut parts = text.split(start);
-    let first = parts.next().into_iter();
-    first
-        .chain(parts.map(|part| part.split_once("*/").map_or(part, |(_, code)| code)))
-        .collect()
+    let mut code = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let after_comment = part.split_once("*/").map_or(part, |(_, after)| after);
+        code.push_str(after_comment);
+    }
+    code
 }

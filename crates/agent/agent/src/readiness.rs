@@ -32,31 +32,32 @@ impl StartingAgent {
     /// Waits until the agent is ready. By then the configured services are in the catalog, unless
     /// there is no leader.
     pub async fn complete(&self, config: &RuntimeConfig, pool: &LanPool, local: &Local) {
-        let joins = !config.join.agents.is_empty();
+        let has_retry_join = !config.join.agents.is_empty();
         match self {
             StartingAgent::Server(server) => {
-                let has_leader = await_leader(server).await;
+                let has_leader = await_leader_briefly(server).await;
                 if has_leader {
-                    sync(local).await;
+                    sync_services(local).await;
                 }
                 log_running();
-                if joins && !has_leader {
+                if has_retry_join && !has_leader {
                     sd_notify::waits_for("waiting for an agent in retry_join, or for a leader");
                     tokio::select! {
                         () = pool.answered() => {}
-                        () = first_leader(server) => {}
+                        () = await_leader_forever(server) => {}
                     }
                 }
             }
             StartingAgent::Client(agent) => {
                 log_running();
-                if joins {
+                if has_retry_join {
                     sd_notify::waits_for("waiting for a server");
                     agent.server_found().await;
                 } else if own_cluster::joins_others(config) {
+                    // The agent knew other agents before its restart, and rejoins them.
                     let _ = tokio::time::timeout(REJOIN_TIME_MAX, agent.server_found()).await;
                 }
-                sync(local).await;
+                sync_services(local).await;
             }
         }
     }
@@ -67,8 +68,8 @@ impl StartingAgent {
         if let StartingAgent::Server(server) = self
             && server.await_writable().await.is_err()
         {
-            first_leader(server).await;
-            sync(local).await;
+            await_leader_forever(server).await;
+            sync_services(local).await;
         }
     }
 }
@@ -80,7 +81,7 @@ fn log_running() {
 }
 
 /// Waits a limited time for a leader, and returns whether there is one.
-async fn await_leader(server: &Server) -> bool {
+async fn await_leader_briefly(server: &Server) -> bool {
     let result = server.await_writable().await;
     if let Err(error) = &result {
         tracing::warn!(
@@ -91,7 +92,8 @@ async fn await_leader(server: &Server) -> bool {
     result.is_ok()
 }
 
-async fn first_leader(server: &Server) {
+/// Waits for a leader without a time limit. Never returns if the server is stopping.
+async fn await_leader_forever(server: &Server) {
     while let Err(error) = server.await_writable().await {
         if error == ClusterError::Stopping {
             pending::<()>().await;
@@ -99,7 +101,8 @@ async fn first_leader(server: &Server) {
     }
 }
 
-async fn sync(local: &Local) {
+/// Writes the agent's services to the catalog. A failure is only logged.
+async fn sync_services(local: &Local) {
     if let Err(error) = local.request(Request::SyncNow).await {
         tracing::warn!(
             %error,

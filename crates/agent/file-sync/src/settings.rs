@@ -1,4 +1,6 @@
 //! The settings of a `sync` block, which are also the flags of `tribune sync`.
+//!
+//! A block either mirrors the keys under `prefix` into `folder`, or renders `template` to `file`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -28,7 +30,10 @@ pub struct SyncSettings {
     /// The command that validates new files before they are put in place. `{}` in an argument
     /// stands for the new directory or file.
     pub check: Vec<String>,
+    /// The command that runs after the files have changed.
     pub command: Vec<String>,
+    /// The name of the signal that the process in `pid_file` gets after the files have changed.
+    /// Empty for no signal.
     pub signal: String,
     pub pid_file: Option<PathBuf>,
     /// The time limit for `check`, and separately for `command`.
@@ -69,6 +74,7 @@ impl SyncSettings {
         }
         let mut settings = SyncSettings::deserialize(block)?;
         settings.prefix = settings.prefix.as_deref().map(folder_prefix);
+        // The mode and the signal are parsed here only to find mistakes in them.
         settings.mode_bits()?;
         if !settings.signal.is_empty() {
             signal_named(&settings.signal)?;
@@ -102,7 +108,9 @@ impl SyncSettings {
         if destination.len() > NAME_BYTES_MAX || self.prefix_text().len() > NAME_BYTES_MAX {
             return Err(SettingsError::NameTooLong);
         }
-        if self.signal.is_empty() != self.pid_file.is_none() {
+        let has_signal = !self.signal.is_empty();
+        let has_pid_file = self.pid_file.is_some();
+        if has_signal != has_pid_file {
             return Err(SettingsError::SignalWithoutProcess);
         }
         if self.timeout.0 <= 0 || self.interval.0 < 0 {
@@ -124,15 +132,15 @@ impl SyncSettings {
         self.prefix.as_deref().unwrap_or_default()
     }
 
+    /// Parses `mode` into permission bits. Returns `None` if no mode is set.
     pub(crate) fn mode_bits(&self) -> Result<Option<u32>, SettingsError> {
         let Some(mode) = &self.mode else {
             return Ok(None);
         };
-        let bits = u32::from_str_radix(mode, 8)
-            .ok()
-            .filter(|bits| *bits <= 0o777);
-        bits.map(Some)
-            .ok_or_else(|| SettingsError::InvalidMode(mode.clone()))
+        match u32::from_str_radix(mode, 8) {
+            Ok(bits) if bits <= 0o777 => Ok(Some(bits)),
+            _ => Err(SettingsError::InvalidMode(mode.clone())),
+        }
     }
 }
 

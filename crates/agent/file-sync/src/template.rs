@@ -1,5 +1,9 @@
 //! Renders a template from keys and services. Using an undefined name is an error, and so is
 //! running too long or writing too much.
+//!
+//! The services that a template needs are known only once it has run. So `service()` returns an
+//! empty list for a service whose data is missing, and records every name that it is asked for. The
+//! caller then fetches the missing services, and renders the template again.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{self, Read as _};
@@ -16,6 +20,7 @@ use tribune_client::io_text;
 
 use crate::undefined_names;
 
+const BYTE_ORDER_MARK: char = '\u{feff}';
 const SOURCE_BYTES_MAX: u64 = 1 << 20;
 /// The size limit for a template's output. It is twice as much as one bulk write of KV keys (a
 /// push) may contain.
@@ -34,6 +39,7 @@ pub(crate) struct Job {
     pub prefix: Option<String>,
     /// The value of each key, or `None` if it is not valid UTF-8.
     pub keys: BTreeMap<String, Option<String>>,
+    /// The response of the health API for each service, by name.
     pub services: HashMap<String, Json>,
 }
 
@@ -41,16 +47,19 @@ pub(crate) struct Job {
 /// valid only if `Job::services` contained the data of all those services.
 pub(crate) type Rendered = (Result<Bytes, String>, BTreeSet<String>);
 
+/// The names that a template has passed to `service()` so far.
+type UsedServices = Arc<Mutex<BTreeSet<String>>>;
+
 pub(crate) fn render(job: Job) -> Rendered {
-    let used = Arc::new(Mutex::new(BTreeSet::new()));
-    let output = render_file(job, used.clone());
-    let mut used = used.lock().unwrap_or_else(PoisonError::into_inner);
-    (output, std::mem::take(&mut used))
+    let used_services = Arc::new(Mutex::new(BTreeSet::new()));
+    let output = render_file(job, used_services.clone());
+    let mut names = used_services.lock().unwrap_or_else(PoisonError::into_inner);
+    (output, std::mem::take(&mut names))
 }
 
-/// Renders the job's template, and adds the services that it asks for to `used`.
-fn render_file(job: Job, used: Arc<Mutex<BTreeSet<String>>>) -> Result<Bytes, String> {
-    let source = read(&job.path)?;
+/// Renders the job's template, and adds the services that it asks for to `used_services`.
+fn render_file(job: Job, used_services: UsedServices) -> Result<Bytes, String> {
+    let source = read_source(&job.path)?;
     let name = job.path.to_string_lossy().into_owned();
     let mut output = Output(Vec::new());
     let keys = Value::from_pairs(
@@ -58,7 +67,7 @@ fn render_file(job: Job, used: Arc<Mutex<BTreeSet<String>>>) -> Result<Bytes, St
             .iter()
             .filter_map(|(name, value)| Some((&**name, value.as_deref()?))),
     );
-    let rendered = environment(job, used).and_then(|environment| {
+    let rendered = environment(job, used_services).and_then(|environment| {
         let template = environment.template_from_named_str(&name, &source)?;
         template
             .render_captured_to(context! { keys }, &mut output)
@@ -77,11 +86,12 @@ fn describe_error(error: &Error, name: &str) -> String {
     }
 }
 
-fn read(path: &Path) -> Result<String, String> {
+/// Reads a template file, without a byte order mark and with Unix line ends.
+fn read_source(path: &Path) -> Result<String, String> {
     let failed = |reason: &str| format!("cannot read the template {}: {reason}", path.display());
     let mut bytes = Vec::new();
-    let read = std::fs::metadata(path).and_then(|found| {
-        if found.is_file() {
+    let bytes_read = std::fs::metadata(path).and_then(|metadata| {
+        if metadata.is_file() {
             std::fs::File::open(path)?
                 .take(SOURCE_BYTES_MAX + 1)
                 .read_to_end(&mut bytes)
@@ -89,25 +99,24 @@ fn read(path: &Path) -> Result<String, String> {
             Err(io::Error::other("it is not a regular file"))
         }
     });
-    let size = read.map_err(|error| failed(&io_text(&error)))?;
+    let size = bytes_read.map_err(|error| failed(&io_text(&error)))?;
     if size as u64 > SOURCE_BYTES_MAX {
         return Err(failed("it is larger than 1 MiB"));
     }
     let source = String::from_utf8(bytes).map_err(|_| failed("save it as UTF-8"))?;
-    Ok(source.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
+    Ok(source
+        .trim_start_matches(BYTE_ORDER_MARK)
+        .replace("\r\n", "\n"))
 }
 
-fn environment(
-    job: Job,
-    used: Arc<Mutex<BTreeSet<String>>>,
-) -> Result<Environment<'static>, Error> {
+/// Sets up the template engine, with the functions `key` and `service` and the filter `fromjson`.
+fn environment(job: Job, used_services: UsedServices) -> Result<Environment<'static>, Error> {
     let Job {
         prefix,
         keys,
         services,
         ..
     } = job;
-    let invalid = |message: String| Error::new(ErrorKind::InvalidOperation, message);
     let mut environment = Environment::new();
     let mut syntax = SyntaxConfig::builder();
     syntax
@@ -123,11 +132,13 @@ fn environment(
         let Some(prefix) = &prefix else {
             return Err(invalid("key() needs a prefix".into()));
         };
-        let (found, problem) = match keys.get(&name) {
-            Some(text) => (text.as_deref().map(Value::from), "is not UTF-8"),
-            None => (default, "does not exist"),
-        };
-        found.ok_or_else(|| invalid(format!("the key \"{prefix}{name}\" {problem}")))
+        match keys.get(&name) {
+            Some(Some(text)) => Ok(Value::from(text.as_str())),
+            Some(None) => Err(invalid(format!("the key \"{prefix}{name}\" is not UTF-8"))),
+            None => {
+                default.ok_or_else(|| invalid(format!("the key \"{prefix}{name}\" does not exist")))
+            }
+        }
     });
 
     let services: HashMap<String, Value> = services
@@ -135,7 +146,7 @@ fn environment(
         .map(|(name, response)| (name, instances(&response)))
         .collect();
     environment.add_function("service", move |name: String| {
-        let mut used = used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = used_services.lock().unwrap_or_else(PoisonError::into_inner);
         if used.len() >= SERVICES_MAX && !used.contains(&name) {
             return Err(invalid(format!(
                 "a template can use at most {SERVICES_MAX} services"
@@ -156,6 +167,10 @@ fn environment(
             .map_err(|error| invalid(error.to_string()))
     });
     Ok(environment)
+}
+
+fn invalid(message: String) -> Error {
+    Error::new(ErrorKind::InvalidOperation, message)
 }
 
 /// Converts a response of the health API to the list that `service()` returns in a template.

@@ -1,5 +1,7 @@
-//! What an agent remembers on disk of a pool that Consul's agents can join. Each fact is a file in
-//! the data directory, and only its presence counts.
+//! Marker files, with which an agent remembers across restarts how its gossip pool relates to
+//! Consul's agents. Each marker is a file in the data directory, and only its presence counts.
+//!
+//! One marker lets the agent refuse to start if a changed setting would cut it off from its pool.
 
 use std::path::Path;
 
@@ -22,7 +24,7 @@ pub(crate) async fn note(data_dir: Option<&Path>, mark: &'static str, is_set: bo
     let Some(dir) = data_dir.map(Path::to_owned) else {
         return;
     };
-    let change = move || set(&dir, mark, is_set).map_err(|error| error.to_string());
+    let change = move || set_marker(&dir, mark, is_set).map_err(|error| error.to_string());
     if let Ok(Err(error)) = spawn_blocking(change).await {
         tracing::warn!(
             error,
@@ -32,12 +34,13 @@ pub(crate) async fn note(data_dir: Option<&Path>, mark: &'static str, is_set: bo
 }
 
 /// Creates the marker file `mark` if `is_set`, and removes it otherwise.
-fn set(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
+fn set_marker(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
     let file = dir.join(mark);
     if file.exists() == is_set {
         return Ok(());
     }
     let result = if is_set {
+        // The content does not matter, so the file holds an empty list.
         known_agents::write::<()>(dir, mark, &[]).map_err(|error| error.to_string())
     } else {
         std::fs::remove_file(&file).map_err(|error| error.to_string())
@@ -54,7 +57,7 @@ fn set(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
 pub fn keep_label(config: &RuntimeConfig) -> Result<(), Failure> {
     check_label(config)?;
     match own_cluster::data_dir(config) {
-        Some(dir) => set(dir, SHARES_POOL, config.join.serves_consul_agents),
+        Some(dir) => set_marker(dir, SHARES_POOL, config.join.serves_consul_agents),
         None => Ok(()),
     }
 }
@@ -70,12 +73,13 @@ pub fn check_label(config: &RuntimeConfig) -> Result<(), Failure> {
     let Some(dir) = own_cluster::data_dir(config) else {
         return Ok(());
     };
-    let serves = config.join.serves_consul_agents;
-    let is_unchanged = serves == dir.join(SHARES_POOL).exists();
+    let serves_consul_now = config.join.serves_consul_agents;
+    let served_consul_before = dir.join(SHARES_POOL).exists();
+    let is_unchanged = serves_consul_now == served_consul_before;
     if is_unchanged || config.settings.is_set("gossip_label") || !knows_other_agents(dir) {
         return Ok(());
     }
-    let advice = if serves {
+    let advice = if serves_consul_now {
         "serve_consul_agents empties gossip_label, which would cut this agent off from the \
              others. To change the label, set gossip_label = \"\" on ALL servers and client \
              agents, in other datacenters too, and restart them together"
@@ -87,8 +91,8 @@ pub fn check_label(config: &RuntimeConfig) -> Result<(), Failure> {
 }
 
 fn knows_other_agents(dir: &Path) -> bool {
-    known_agents::read(dir, LAN).is_ok_and(|known| !known.is_empty())
-        || known_agents::read_servers(dir).is_ok_and(|known| !known.is_empty())
+    known_agents::read(dir, LAN).is_ok_and(|agents| !agents.is_empty())
+        || known_agents::read_servers(dir).is_ok_and(|servers| !servers.is_empty())
 }
 
 #[cfg(test)]

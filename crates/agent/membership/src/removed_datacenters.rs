@@ -26,36 +26,43 @@ pub(crate) async fn follow(
     names: &watch::Sender<Vec<String>>,
 ) {
     let mut members = gossip.watch();
-    let mut listed = BTreeSet::new();
+    let mut previous_datacenters = BTreeSet::new();
     members.mark_changed();
     while members.changed().await.is_ok() {
         let pool = members.borrow_and_update().clone();
-        let removed = still_removed(&names.borrow(), &listed, &pool);
-        listed = datacenters(pool.values());
+        let removed = still_removed(&names.borrow(), &previous_datacenters, &pool);
+        previous_datacenters = datacenters(pool.values());
         if removed != *names.borrow() {
             names.send_replace(removed.clone());
             let write = move |dir: &_| known_agents::write(dir, known_agents::REMOVED, &removed);
             use_disk(data_dir.clone(), write).await;
         }
-        for server in outdated(&pool) {
+        for server in servers_to_forget(&pool) {
             gossip.handle.forget(server).await;
         }
     }
 }
 
 /// Returns the names of the datacenters that have vanished from the WAN pool, most recent first, as
-/// many as fit into a gossip tag of `TAG_BYTES_MAX` bytes. `earlier` is the previous result, and
-/// `listed` contains the datacenters that the pool had before its latest change.
-fn still_removed(earlier: &[String], listed: &BTreeSet<String>, pool: &Members) -> Vec<String> {
+/// many as fit into a gossip tag of `TAG_BYTES_MAX` bytes. `previous_datacenters` are those that
+/// the pool had before its latest change.
+fn still_removed(
+    already_removed: &[String],
+    previous_datacenters: &BTreeSet<String>,
+    pool: &Members,
+) -> Vec<String> {
     let present = datacenters(pool.values());
-    let newly_listed = listed.iter().filter(|name| !earlier.contains(name));
+    let new_candidates = previous_datacenters
+        .iter()
+        .filter(|name| !already_removed.contains(name));
     let mut removed = Vec::new();
     let mut free_bytes = TAG_BYTES_MAX;
-    for name in newly_listed.chain(earlier) {
+    for name in new_candidates.chain(already_removed) {
         if present.contains(name) {
             continue;
         }
-        free_bytes = free_bytes.saturating_sub(name.len() + 1);
+        let bytes_with_comma = name.len() + 1;
+        free_bytes = free_bytes.saturating_sub(bytes_with_comma);
         if free_bytes == 0 {
             break;
         }
@@ -66,15 +73,17 @@ fn still_removed(earlier: &[String], listed: &BTreeSet<String>, pool: &Members) 
 
 /// Returns the servers to forget: those whose datacenter has no living server, and is reported as
 /// removed by a living member.
-fn outdated(pool: &Members) -> Vec<NodeName> {
+fn servers_to_forget(pool: &Members) -> Vec<NodeName> {
     let living = pool
         .values()
         .filter(|member| member.status == MemberStatus::Alive);
-    let running = datacenters(living.clone());
-    let named = living
+    let living_datacenters = datacenters(living.clone());
+    let reported = living
         .filter_map(|member| member.tags.get(TAG))
         .flat_map(|tag| tag.split(','));
-    let removed: SortedSet<&str> = named.filter(|name| !running.contains(*name)).collect();
+    let removed: SortedSet<&str> = reported
+        .filter(|name| !living_datacenters.contains(*name))
+        .collect();
     let is_removed =
         |member: &&Member| member.tags.get("dc").is_some_and(|dc| removed.contains(dc));
     pool.values()

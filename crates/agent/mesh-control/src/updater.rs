@@ -1,5 +1,9 @@
-//! Runs the updater of one proxy or client: a task for the state machine, and one for each of its
-//! subscriptions.
+//! Runs the updater that keeps the configuration of one mesh proxy or xDS client up to date.
+//!
+//! `ProxyUpdater` is a state machine without I/O, and a `Driver` runs it in a task. Further tasks
+//! follow the proxy's registration and each piece of cluster data that the updater subscribes to.
+//! They send what they read to the driver's `inputs` channel. The driver sends the resulting
+//! updates through a second channel, whose receiving end is `Updates`.
 
 use std::collections::HashMap;
 use std::future::pending;
@@ -16,7 +20,8 @@ use tribune_base::task::{Task, boxed};
 use tribune_cluster::ClusterError;
 use tribune_local_services::Local;
 use tribune_mesh_control_core::{
-    ConnectingProxy, Effect, Input, ProxyUpdater, Subject, UPDATER_BYTES_MIN, UpdaterStatus,
+    ConnectingProxy, Effect, Input, ProxyUpdater, Subject, Subscription, SubscriptionId,
+    UPDATER_BYTES_MIN, UpdaterStatus,
 };
 use tribune_mesh_model::stream::{REVOKED_WARNING, Update};
 use tribune_mesh_model::{NotAProxy, Registration};
@@ -44,8 +49,10 @@ pub struct Updates {
     memory: Arc<UpdaterMemory>,
 }
 
+/// An updater's share of the mesh's memory budget.
 struct UpdaterMemory {
     reservation: Mutex<Reservation>,
+    /// Set if the updater has ended because the budget ran out.
     refusal: OnceLock<OverBudget>,
 }
 
@@ -108,7 +115,7 @@ pub fn of_registered(
         let Some(local) = control.local.clone() else {
             return Err(ControlError::UnknownProxy(id));
         };
-        let known = match registration(&local, &id).await.transpose() {
+        let registration = match read_registration(&local, &id).await.transpose() {
             Ok(registration) => registration,
             Err(not_a_proxy) => {
                 // Check the token first, so that an unauthorized caller cannot learn the kind of
@@ -124,8 +131,9 @@ pub fn of_registered(
                 return Err(not_a_proxy.into());
             }
         };
-        let (mut driver, updates) = admit(control, id.clone(), known.clone(), request).await?;
-        let watching = follow_registration(local, id, known, driver.input_sender.clone());
+        let (mut driver, updates) =
+            admit(control, id.clone(), registration.clone(), request).await?;
+        let watching = follow_registration(local, id, registration, driver.input_sender.clone());
         driver.registration_task = Some(AbortOnDropHandle::new(tokio::spawn(boxed(watching))));
         driver.spawn();
         Ok(updates)
@@ -146,7 +154,7 @@ pub async fn of_described(
     // `proxy` comes entirely from the caller's command line. So the agent's list of proxies stores
     // only a short summary of it, and the agent does not reserve the port that it names.
     let id = format!("{DESCRIBED_ID_START}{} {}", proxy.port, proxy.service);
-    let brief = Registration {
+    let summary = Registration {
         id: id.clone(),
         kind: proxy.kind,
         service: proxy.service.clone(),
@@ -155,29 +163,31 @@ pub async fn of_described(
         proxy: ConnectProxy::default(),
         exposed_checks: Vec::new(),
     };
-    let (mut driver, updates) = admit(control, id, Some(brief.clone()), request).await?;
+    let (mut driver, updates) = admit(control, id, Some(summary.clone()), request).await?;
     let status = driver.updater.status().clone();
     driver.updater = ProxyUpdater::new(
         Subject::Proxy(proxy.into()),
         driver.control.settings.facts.clone(),
         status,
     );
-    driver.described = Some(brief);
+    driver.described = Some(summary);
     driver.spawn();
     Ok(updates)
 }
 
+/// Checks that a proxy may connect, adds it to the agent's list of proxies, and builds its driver.
 async fn admit(
     control: MeshControl,
     id: String,
     registration: Option<Registration>,
-    ProxyRequest {
+    request: ProxyRequest,
+) -> Result<(Driver, Updates), ControlError> {
+    let ProxyRequest {
         caller,
         next_caller,
         is_running,
         confirms_plans,
-    }: ProxyRequest,
-) -> Result<(Driver, Updates), ControlError> {
+    } = request;
     let may_run = |permissions: &Permissions| {
         let service = registration.as_ref().map(|proxy| proxy.service.as_str());
         service.is_none_or(|service| permissions.allows(Resource::Service.write(service)))
@@ -231,7 +241,7 @@ pub fn of_service(
 }
 
 /// Reads the registration of a proxy. Returns `None` if the agent has no service with this id.
-async fn registration(local: &Local, id: &str) -> Option<Result<Registration, NotAProxy>> {
+async fn read_registration(local: &Local, id: &str) -> Option<Result<Registration, NotAProxy>> {
     let mut registration = Registration::try_from(NodeService::from(&*local.service(id)?));
     if let Ok(Registration {
         proxy,
@@ -248,33 +258,34 @@ async fn registration(local: &Local, id: &str) -> Option<Result<Registration, No
     Some(registration)
 }
 
+/// Sends each change of a proxy's registration to its updater, until the agent stops.
 async fn follow_registration(
     local: Local,
     id: String,
-    mut known: Option<Registration>,
+    mut last_sent: Option<Registration>,
     inputs: mpsc::Sender<Box<Input>>,
 ) {
     let mut changes = local.changed();
     loop {
         changes.mark_unchanged();
         let row = local.service(&id);
-        let new = registration(&local, &id).await.and_then(Result::ok);
+        let current = read_registration(&local, &id).await.and_then(Result::ok);
         // While the agent is stopping, the lookup of the proxy's exposed checks fails. The
-        // registration in `new` may then lack them, so it must not be sent.
+        // registration in `current` may then lack them, so it must not be sent.
         if changes.has_changed().is_err() {
             return;
         }
-        if new != known {
-            known.clone_from(&new);
+        if current != last_sent {
+            last_sent.clone_from(&current);
             // Sending fails only if the updater has ended, and this task is then about to be
             // dropped.
             let _ = inputs
-                .send(Input::Registration(new.map(Box::new)).into())
+                .send(Input::Registration(current.map(Box::new)).into())
                 .await;
         }
-        let exposes_checks = known
+        let exposes_checks = last_sent
             .as_ref()
-            .is_some_and(|known| known.proxy.expose.checks);
+            .is_some_and(|registration| registration.proxy.expose.checks);
         // With `expose.checks`, the proxy's configuration includes the health checks of the service
         // behind it. In that case wait for a change of any local service or check, not only of the
         // proxy's own registration.
@@ -295,6 +306,7 @@ struct Driver {
     inputs: mpsc::Receiver<Box<Input>>,
     updates: mpsc::Sender<Box<Update>>,
     memory: Arc<UpdaterMemory>,
+    /// Returns the agent's current default ACL token. Set only if the proxy uses that token.
     next_caller: Option<CurrentToken>,
     /// True once the proxy or xDS client has received a configuration, on this connection or an
     /// earlier one.
@@ -308,6 +320,7 @@ struct Driver {
     /// Marks the proxy as connected in the agent's list of proxies. It is `None` for an xDS client
     /// without a sidecar.
     connection: Option<ConnectionGuard>,
+    /// The task that follows the proxy's registration. It stops when the driver is dropped.
     registration_task: Option<AbortOnDropHandle<()>>,
 }
 
@@ -366,10 +379,10 @@ impl Driver {
     /// token if it has to be checked. That is the case if the token has been replaced, or if the
     /// proxy's id was registered again for a different service.
     fn replacement_token(&self) -> Option<Caller> {
-        let next_caller = self.next_caller.as_ref()?;
-        let next = next_caller();
-        let is_replaced = self.has_other_service || next != self.caller;
-        is_replaced.then_some(next)
+        let read_default_token = self.next_caller.as_ref()?;
+        let default_token = read_default_token();
+        let needs_check = self.has_other_service || default_token != self.caller;
+        needs_check.then_some(default_token)
     }
 
     /// Handles a change of the agent's default ACL token, for a proxy that connected with that
@@ -379,7 +392,8 @@ impl Driver {
     /// If the new token lacks that permission, the proxy stays connected. It is treated as revoked,
     /// and gets no more updates except for intentions.
     async fn check_token(&self) -> Option<Input> {
-        let (Some(next), Some(proxy)) = (self.replacement_token(), self.updater.registration())
+        let (Some(new_token), Some(proxy)) =
+            (self.replacement_token(), self.updater.registration())
         else {
             return Some(Input::TokenWithdrawn(false));
         };
@@ -387,13 +401,31 @@ impl Driver {
             |permissions: &Permissions| permissions.allows(Resource::Service.write(&proxy.service));
         let permissions = self
             .control
-            .permissions_renewed_unless(&next, may_run)
+            .permissions_renewed_unless(&new_token, may_run)
             .await;
         let is_usable = permissions.as_ref().is_ok_and(may_run);
         if is_usable {
             return None;
         }
         Some(Input::TokenWithdrawn(true))
+    }
+
+    /// Spawns a task that reads the data of a subscription and sends each result to the updater,
+    /// until the returned handle is dropped.
+    fn spawn_subscription(
+        &self,
+        id: SubscriptionId,
+        subscription: Subscription,
+    ) -> AbortOnDropHandle<()> {
+        let inputs = self.input_sender.clone();
+        let task = topics::follow(
+            self.control.clone(),
+            self.caller.clone(),
+            id,
+            subscription,
+            inputs,
+        );
+        AbortOnDropHandle::new(tokio::spawn(boxed(task)))
     }
 
     /// Spawns a task that regularly refreshes the cached permissions of the proxy's ACL token,
@@ -409,6 +441,8 @@ impl Driver {
         })))
     }
 
+    /// Repeatedly passes an input to the updater, carries out its effects, and waits for the next
+    /// input.
     async fn run(mut self) {
         let mut token_checks = interval(RETRY_PAUSE);
         token_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -430,15 +464,7 @@ impl Driver {
             for effect in effects {
                 match effect {
                     Effect::Subscribe(id, subscription) => {
-                        let inputs = self.input_sender.clone();
-                        let task = topics::follow(
-                            self.control.clone(),
-                            self.caller.clone(),
-                            id,
-                            subscription,
-                            inputs,
-                        );
-                        subscriptions.insert(id, AbortOnDropHandle::new(tokio::spawn(boxed(task))));
+                        subscriptions.insert(id, self.spawn_subscription(id, subscription));
                     }
                     Effect::Unsubscribe(id) => drop(subscriptions.remove(&id)),
                     // Sending fails only if the receiver is gone, and this task is then dropped.
@@ -452,10 +478,11 @@ impl Driver {
             } else if permissions_renewal.is_none() {
                 permissions_renewal = Some(self.spawn_permissions_renewal());
             }
+            let uses_default_token = self.next_caller.is_some();
             input = tokio::select! {
                 Some(input) = self.inputs.recv() => *input,
-                () = until(self.updater.deadline_s()) => Input::Wake,
-                _ = token_checks.tick(), if self.next_caller.is_some() => {
+                () = sleep_until_s(self.updater.deadline_s()) => Input::Wake,
+                _ = token_checks.tick(), if uses_default_token => {
                     let Some(input) = self.check_token().await else { return };
                     input
                 }
@@ -463,16 +490,16 @@ impl Driver {
         }
     }
 
+    /// Passes one input to the updater, and returns its effects. Also resizes the updater's memory
+    /// reservation, and updates the proxy's entry in the agent's list of proxies.
     fn step(&mut self, input: Input) -> Result<Vec<Effect>, OverBudget> {
         let was_revoked = self.updater.status().is_revoked;
         let mut effects = Vec::new();
         // The proxy's id may have been registered again for a different service. Treat its token as
         // revoked until it is checked again. Otherwise a token for the old service could briefly
         // get the configuration of the new one.
-        if let (Input::Registration(Some(new)), Some(old)) = (&input, self.updater.registration())
-            && new.service != old.service
-            && self.next_caller.is_some()
-        {
+        let uses_default_token = self.next_caller.is_some();
+        if uses_default_token && self.changes_service(&input) {
             self.has_other_service = true;
             effects = self.updater.step(Input::TokenWithdrawn(true), now_s());
         }
@@ -485,9 +512,10 @@ impl Driver {
             .unwrap_or_else(PoisonError::into_inner);
         self.updater
             .fit(&mut effects, &mut memory, self.is_running, now_s())?;
-        self.is_running |= effects
+        let sends_configuration = effects
             .iter()
             .any(|effect| matches!(effect, Effect::Send(Update::Plan(_))));
+        self.is_running |= sends_configuration;
         let Some(proxy) = self.updater.registration() else {
             return Ok(effects);
         };
@@ -506,9 +534,18 @@ impl Driver {
         }
         Ok(effects)
     }
+
+    /// True if `input` registers the proxy's id for a different service than before.
+    fn changes_service(&self, input: &Input) -> bool {
+        match (input, self.updater.registration()) {
+            (Input::Registration(Some(new)), Some(old)) => new.service != old.service,
+            _ => false,
+        }
+    }
 }
 
-async fn until(time_s: Option<u64>) {
+/// Sleeps until `now_s` reaches `time_s`, or forever if that is `None`.
+async fn sleep_until_s(time_s: Option<u64>) {
     match time_s {
         Some(time_s) => sleep(Duration::from_secs(time_s.saturating_sub(now_s()))).await,
         None => pending().await,

@@ -54,6 +54,7 @@ fn wan_entry(node: &str, coordinate: Coordinate) -> wire::CoordinateEntry {
     })
 }
 
+/// Converts a stored coordinate to its form in the HTTP API.
 pub fn entry(row: &CoordinateRow) -> wire::CoordinateEntry {
     let coordinate = &row.coordinate;
     wire::CoordinateEntry {
@@ -77,7 +78,7 @@ pub async fn store(
     entry: wire::CoordinateEntry,
     caller: Caller,
 ) -> Result<(), HttpError> {
-    let coordinate = coordinate(entry.coord)?;
+    let coordinate = validate(entry.coord)?;
     let node = NodeName::from(entry.node);
     let update = CoordinateRow {
         node,
@@ -93,7 +94,7 @@ pub async fn store(
 /// Validates a coordinate that a client has sent.
 ///
 /// Source: transcripts/status/paths.txt.
-fn coordinate(sent: Option<wire::Coordinate>) -> Result<Coordinate, HttpError> {
+fn validate(sent: Option<wire::Coordinate>) -> Result<Coordinate, HttpError> {
     let sent = sent.ok_or(HttpError::hang_up(messages::MISSING_COORDINATE))?;
     let vec: [f64; DIMENSIONS] = sent
         .vec

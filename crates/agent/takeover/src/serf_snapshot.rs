@@ -16,6 +16,7 @@ use crate::read_file;
 use crate::record::Digest;
 
 pub const SNAPSHOT_FILE: &str = "serf/local.snapshot";
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 #[derive(Debug, Default)]
 pub struct SerfSnapshot {
@@ -23,12 +24,19 @@ pub struct SerfSnapshot {
     pub digest: Option<Digest>,
     /// When Consul's agent last wrote the file. It does so at least once in each run.
     pub modified_unix_time: Option<Duration>,
-    /// The live agents by name, each with the number of the line that added it and its address.
-    agents: HashMap<String, (usize, SocketAddr)>,
+    /// The live agents by name.
+    agents: HashMap<String, LiveAgent>,
     /// True if Consul's agent left the gossip pool at the end of its last run.
     pub has_left: bool,
     /// The number of the first line that was not understood.
     pub unknown_line: Option<usize>,
+}
+
+/// An agent that the snapshot lists as alive. Agents sort in the order in which they were listed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct LiveAgent {
+    line_number: usize,
+    address: SocketAddr,
 }
 
 impl SerfSnapshot {
@@ -54,17 +62,18 @@ impl SerfSnapshot {
         let lines = text
             .split_inclusive('\n')
             .filter(|line| line.ends_with('\n'));
-        for (number, line) in (1..).zip(lines) {
-            let applied = snapshot.apply(number, line.trim_start_matches('\u{feff}').trim());
-            if applied.is_none() {
-                snapshot.unknown_line.get_or_insert(number);
+        for (line_number, line) in (1..).zip(lines) {
+            let line = line.trim_start_matches(BYTE_ORDER_MARK).trim();
+            let is_understood = snapshot.apply(line_number, line).is_some();
+            if !is_understood {
+                snapshot.unknown_line.get_or_insert(line_number);
             }
         }
         snapshot
     }
 
     /// Applies one line of the snapshot. Returns `None` if the line is not understood.
-    fn apply(&mut self, number: usize, line: &str) -> Option<()> {
+    fn apply(&mut self, line_number: usize, line: &str) -> Option<()> {
         match line.split_once(": ").unwrap_or((line, "")) {
             ("alive", agent) => {
                 let (name, address) = agent.rsplit_once(' ')?;
@@ -74,7 +83,13 @@ impl SerfSnapshot {
                     self.has_left = false;
                     self.agents.clear();
                 }
-                self.agents.insert(name.to_owned(), (number, address));
+                self.agents.insert(
+                    name.to_owned(),
+                    LiveAgent {
+                        line_number,
+                        address,
+                    },
+                );
             }
             ("not-alive", name) => {
                 self.agents.remove(name);
@@ -92,19 +107,23 @@ impl SerfSnapshot {
     }
 
     pub fn address_of(&self, node: &str) -> Option<SocketAddr> {
-        self.agents.get(node).map(|(_, address)| *address)
+        self.agents.get(node).map(|agent| agent.address)
     }
 
     /// Returns the addresses of the other agents, starting with those that joined the pool last. If
     /// the cluster has just migrated from Consul to Tribune, Tribune's servers are among these.
     pub fn others(&self, own_name: &str) -> Vec<SocketAddr> {
-        let others = self.agents.iter().filter(|(name, _)| *name != own_name);
-        let mut others: Vec<_> = others.map(|(_, agent)| *agent).collect();
+        let mut others: Vec<_> = self
+            .agents
+            .iter()
+            .filter(|(name, _)| *name != own_name)
+            .map(|(_, agent)| *agent)
+            .collect();
         others.order();
         others
             .into_iter()
             .rev()
-            .map(|(_, address)| address)
+            .map(|agent| agent.address)
             .collect()
     }
 }

@@ -35,39 +35,46 @@ pub(super) fn login(requests: &mut Requests<'_>, mut login: Value) -> Result<Val
     login["RedirectURI"] = format!("http://{address}/oidc/callback").into();
     login["ClientNonce"] = uuid::Uuid::new_v4().to_string().into();
     let response = requests.send("POST", "oidc/auth-url", &login, FAILURE)?;
-    let page = text(&response, "AuthURL");
-    let shown = tribune_api::visible::line(page);
+    let auth_url = text(&response, "AuthURL");
+    let printable_url = tribune_api::visible::line(auth_url);
     requests.console.eprint(&format!(
-        "Complete the login in your browser:\n\n    {shown}\n\n"
+        "Complete the login in your browser:\n\n    {printable_url}\n\n"
     ));
-    if requests.console.is_terminal() && page.starts_with("https://") {
-        let _ = process::Command::new(BROWSER_OPENER)
-            .arg(page)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
+    if requests.console.is_terminal() && auth_url.starts_with("https://") {
+        open_in_browser(auth_url);
     }
-    let state = params(page).remove("state").unwrap_or_default();
-    let returned = requests
+
+    // The provider repeats the `state` parameter in its redirect, which identifies this login.
+    let state = query_params(auth_url).remove("state").unwrap_or_default();
+    let callback = requests
         .console
         .wait(await_browser(listener, state.clone()), FAILURE)?;
-    if let Some(why) = returned.get("error_description").or(returned.get("error")) {
+    if let Some(why) = callback.get("error_description").or(callback.get("error")) {
         return Err(Failure::text(format!(
             "{FAILURE}: the provider says {why:?}"
         )));
     }
     login["State"] = state.into();
-    login["Code"] = json!(returned.get("code"));
+    login["Code"] = json!(callback.get("code"));
     requests.send("POST", "oidc/callback", &login, FAILURE)
+}
+
+/// Opens a page in the user's browser. A failure is ignored, because the user can open it by hand.
+fn open_in_browser(url: &str) {
+    let _ = process::Command::new(BROWSER_OPENER)
+        .arg(url)
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn();
 }
 
 /// Serves HTTP until a request carries the expected `state`, and returns that request's query
 /// parameters.
 async fn await_browser(listener: std::net::TcpListener, state: String) -> io::Result<Params> {
     listener.set_nonblocking(true)?;
-    let (sender, mut returned) = mpsc::channel(1);
-    let page = move |url: &Uri| {
-        let params = params(url.query().unwrap_or_default());
+    let (sender, mut callbacks) = mpsc::channel(1);
+    let respond = move |url: &Uri| {
+        let params = query_params(url.query().unwrap_or_default());
         if params.get("state") == Some(&state) {
             // Only the first callback is used, so it does not matter if the channel is full.
             let _ = sender.try_send(params);
@@ -77,8 +84,8 @@ async fn await_browser(listener: std::net::TcpListener, state: String) -> io::Re
             "You can close this page, and return to the terminal.\n",
         )
     };
-    let end = timeout(LOGIN_TIME_MAX, returned.recv());
-    let params = pages::serve(TcpListener::from_std(listener)?, page, end)
+    let first_callback = timeout(LOGIN_TIME_MAX, callbacks.recv());
+    let params = pages::serve(TcpListener::from_std(listener)?, respond, first_callback)
         .await
         .ok()
         .flatten();
@@ -86,7 +93,7 @@ async fn await_browser(listener: std::net::TcpListener, state: String) -> io::Re
 }
 
 /// Decodes the query parameters of a URL, or of a bare query string.
-fn params(url: &str) -> Params {
+fn query_params(url: &str) -> Params {
     let decoded = |text: &str| {
         percent_decode_str(&text.replace('+', " "))
             .decode_utf8_lossy()

@@ -42,6 +42,8 @@ pub(crate) async fn run(
     }
 }
 
+/// Writes the change as JSON to the program's input, and closes it. Never returns, so that only the
+/// end of the program ends the `select!` in `run`.
 async fn write_input(stdin: Option<ChildStdin>, change: &Change) -> Infallible {
     if let Some(mut stdin) = stdin {
         let mut input = change.json();
@@ -52,6 +54,7 @@ async fn write_input(stdin: Option<ChildStdin>, change: &Change) -> Infallible {
     pending().await
 }
 
+/// The user's handler program, while it runs.
 struct Handler {
     child: Child,
     /// The program's process group, or `None` if this command has a terminal. The program then
@@ -69,13 +72,16 @@ impl Handler {
                 processes: None,
             });
         }
-        let (child, processes) = Processes::spawn(&mut command, false)?;
+        let reads_terminal = false;
+        let (child, processes) = Processes::spawn(&mut command, reads_terminal)?;
         Ok(Handler {
             child,
             processes: Some(processes),
         })
     }
 
+    /// Forwards signals to the program until it exits. After any signal but SIGUSR1 and SIGUSR2,
+    /// the program has `STOP_TIME_MAX` to end, and is then killed.
     async fn supervise(&mut self, signals: &mut Signals) -> io::Result<HandlerEnd> {
         loop {
             let signal = tokio::select! {
@@ -84,7 +90,8 @@ impl Handler {
                 status = self.child.wait() => return status.map(HandlerEnd::Exited),
             };
             self.send(signal);
-            if ![Signal::USR1, Signal::USR2].contains(&signal) {
+            let is_stop_signal = ![Signal::USR1, Signal::USR2].contains(&signal);
+            if is_stop_signal {
                 break;
             }
         }
@@ -107,13 +114,10 @@ impl Handler {
         if io::stdin().is_terminal() && [Signal::INT, Signal::QUIT].contains(&signal) {
             return;
         }
-        if let Some(id) = self
-            .child
-            .id()
-            .and_then(|id| Pid::from_raw(id.cast_signed()))
-        {
+        let child_id = self.child.id();
+        if let Some(pid) = child_id.and_then(|id| Pid::from_raw(id.cast_signed())) {
             // The program may have just exited.
-            let _ = kill_process(id, signal);
+            let _ = kill_process(pid, signal);
         }
     }
 

@@ -1,4 +1,4 @@
-//! The settings of a pool.
+//! The settings of a gossip pool: a group of nodes that probe each other to detect failures.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -66,6 +66,7 @@ pub struct Timing {
     /// How long a probe waits for an ack before it asks other nodes to probe the target too.
     /// Default: 200 ms (memberlist: 500 ms), which leaves them time before the interval ends.
     pub probe_timeout: Duration,
+    /// How many other nodes are asked to probe a target that has not answered in time.
     pub indirect_probes: usize,
     /// How often queued broadcasts are sent, each time to `gossip_nodes` other nodes.
     pub gossip_interval: Duration,

@@ -1,10 +1,14 @@
 //! The memory budget that all proxies and xDS clients of an agent share.
 //!
-//! Invariant: new clients cannot use the top of the budget. That headroom is kept for clients that
-//! are already running, so that they still get their next intention or instance. On top of the
-//! budget there is a spare pool for small reservations, which lets proxies reconnect and
-//! acknowledge updates even if large plans have used up the budget. When the spare pool is full
-//! too, a proxy that reconnects is refused, and its health check reports that.
+//! A reservation gets its memory from three places, in this order:
+//! 1. The first 70 to 90 percent of the budget, depending on its `Holder`.
+//! 2. The headroom, which is the rest of the budget. New clients cannot use it, so that those that
+//!    are already running still get their next intention or instance.
+//! 3. The spare pool, a small allowance on top of the budget. It lets proxies reconnect and
+//!    acknowledge updates even if large configurations have used up the budget.
+//!
+//! When the spare pool is full too, a proxy that reconnects is refused, and its health check
+//! reports that.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -25,6 +29,7 @@ const SPARE_DIVISOR: usize = 10;
 /// When the memory budget (`bytes_max`) is used up, one reservation can take at most 1/256 of that
 /// size from the extra allowance on top of it.
 const SPARE_SHARE_DIVISOR: usize = 256;
+const BYTES_PER_MIB: usize = 1024 * 1024;
 
 /// Who holds a reservation. As memory runs out, holders are refused in the order of the variants.
 #[derive(Clone, Copy, Debug)]
@@ -83,9 +88,9 @@ impl Budget {
     }
 
     /// Marks `bytes` as used. Returns false, and changes nothing, if the total would exceed
-    /// `bytes_max`.
-    fn take(&self, bytes: usize, bytes_max: usize) -> bool {
-        let add = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= bytes_max);
+    /// `limit`.
+    fn take(&self, bytes: usize, limit: usize) -> bool {
+        let add = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= limit);
         self.used_bytes.fetch_update(Relaxed, Relaxed, add).is_ok()
     }
 }
@@ -100,18 +105,19 @@ impl Reservation {
     /// # Errors
     /// Fails if there is not enough memory. The reservation then keeps its size.
     pub fn resize(&mut self, bytes: usize) -> Result<(), OverBudget> {
-        let result = self.resize_main_part(bytes);
+        let main_result = self.resize_main_part(bytes);
+        // If that has failed, `self.bytes` is still the old size.
         let lacking_bytes = bytes - self.bytes;
         let may_use_spare = !matches!(self.holder, Holder::Client)
             && lacking_bytes <= self.budget.bytes_max / SPARE_SHARE_DIVISOR;
-        if result.is_err() && !may_use_spare {
-            return result;
+        if main_result.is_err() && !may_use_spare {
+            return main_result;
         }
 
         // Take whatever did not fit into the budget from the extra allowance. If everything fitted,
         // `lacking_bytes` is 0, and this call releases what was taken from the allowance earlier.
         let has_room = self.resize_spare_part(lacking_bytes);
-        if has_room { Ok(()) } else { result }
+        if has_room { Ok(()) } else { main_result }
     }
 
     /// Sets how many bytes this reservation takes from the extra allowance on top of the memory
@@ -123,18 +129,21 @@ impl Reservation {
             spare_bytes,
             ..
         } = &*self.budget;
-        let replace = |used: usize| {
+        let new_total = |used: usize| {
             let total = used - self.spare_bytes + bytes;
             let fits = bytes <= self.spare_bytes || total <= bytes_max / SPARE_DIVISOR;
             fits.then_some(total)
         };
-        let has_room = spare_bytes.fetch_update(Relaxed, Relaxed, replace).is_ok();
+        let has_room = spare_bytes
+            .fetch_update(Relaxed, Relaxed, new_total)
+            .is_ok();
         if has_room {
             self.spare_bytes = bytes;
         }
         has_room
     }
 
+    /// Sets how many bytes this reservation takes from the budget itself, including its headroom.
     fn resize_main_part(&mut self, bytes: usize) -> Result<(), OverBudget> {
         let budget = &self.budget;
         let extra_bytes = bytes.saturating_sub(self.bytes);
@@ -143,16 +152,17 @@ impl Reservation {
             Holder::Connection => 8,
             Holder::Proxy => 9,
         };
+        let headroom_start = budget.bytes_max / 10 * limit_tenths;
         if extra_bytes == 0 {
             budget.used_bytes.fetch_sub(self.bytes - bytes, Relaxed);
-        } else if budget.take(extra_bytes, budget.bytes_max / 10 * limit_tenths) {
+        } else if budget.take(extra_bytes, headroom_start) {
             self.granted_bytes = self.granted_bytes.max(bytes);
         } else {
             let may_use_headroom = bytes / 2 <= self.granted_bytes;
             let has_room = may_use_headroom && budget.take(extra_bytes, budget.bytes_max);
             if !has_room {
                 return Err(OverBudget {
-                    mib_max: budget.bytes_max >> 20,
+                    mib_max: budget.bytes_max / BYTES_PER_MIB,
                 });
             }
         }
@@ -171,10 +181,12 @@ impl Reservation {
             used_bytes,
             ..
         } = &*self.budget;
-        let with_both = used_bytes.fetch_add(bytes, Relaxed) + bytes;
-        used_bytes.fetch_sub(self.bytes, Relaxed);
-        let earlier = std::mem::replace(&mut self.bytes, bytes);
-        with_both - earlier <= bytes_max.saturating_add(bytes_max / 4)
+        let old_bytes = self.bytes;
+        let used_before = used_bytes.fetch_add(bytes, Relaxed);
+        used_bytes.fetch_sub(old_bytes, Relaxed);
+        self.bytes = bytes;
+        let used_after = used_before + bytes - old_bytes;
+        used_after <= bytes_max.saturating_add(bytes_max / 4)
     }
 }
 

@@ -1,5 +1,8 @@
-//! Answers DNS queries from the local copies of a client agent. For a query that no local view
-//! covers, a background task keeps the answer current with blocking queries.
+//! Answers DNS queries from the memory of a client agent, without asking a server.
+//!
+//! An answer has one of two sources. A local view is the agent's copy of some cluster data, which
+//! the servers keep up to date. A query that no view covers is "followed": a background task keeps
+//! its answer current with blocking queries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +18,14 @@ use tribune_state::{Body, Caller, Index, Query};
 
 use super::reads::Reader;
 
+/// The index of a followed query that has no answer yet. Its next read does not block.
+const NO_ANSWER_YET: Index = Index(0);
+
 /// The data that a client agent can show one caller without asking a server.
 pub(super) struct AgentMemory {
     reader: Arc<Reader>,
     caller: Caller,
+    /// The digest of the caller's token.
     token: TokenId,
 }
 
@@ -32,10 +39,24 @@ impl AgentMemory {
     }
 
     fn find(&self, query: &Query) -> Option<CachedDnsAnswer> {
-        let caller = (&self.caller, &self.token);
-        self.reader
-            .store
-            .step(|state, context| state.dns.find(&mut state.cache, context, query, caller))
+        let caller_and_token = (&self.caller, &self.token);
+        self.reader.store.step(|state, context| {
+            state
+                .dns
+                .find(&mut state.cache, context, query, caller_and_token)
+        })
+    }
+
+    /// Records that a query had no answer in memory. The cache may then start to follow it.
+    fn note_miss(&self, query: &Query) {
+        self.reader.store.step(|state, context| {
+            let key = (query.clone(), self.caller.clone());
+            state
+                .dns
+                .note_miss(&mut state.cache, context.now, key, |wait_max| {
+                    self.start_following(query, wait_max)
+                });
+        });
     }
 
     /// Starts the task that keeps the answer to a query current.
@@ -55,14 +76,7 @@ impl Memory for AgentMemory {
             }
             Some(CachedDnsAnswer::Followed(body, _)) => Some(Body::clone(&body)),
             None => {
-                store.step(|state, context| {
-                    let key = (query.clone(), self.caller.clone());
-                    state
-                        .dns
-                        .note_miss(&mut state.cache, context.now, key, |wait_max| {
-                            self.start_following(query, wait_max)
-                        });
-                });
+                self.note_miss(query);
                 None
             }
         }
@@ -80,36 +94,44 @@ impl Memory for AgentMemory {
     fn index(&self, query: &Query) -> Option<Index> {
         match self.find(query)? {
             CachedDnsAnswer::View(found) => Some(Index(found.version)),
-            CachedDnsAnswer::Followed(_, at) => at.as_nanos().try_into().ok().map(Index),
+            // The time of arrival identifies a followed answer. Its index would not, because
+            // changed permissions can give a different answer at the same index.
+            CachedDnsAnswer::Followed(_, arrived_at) => {
+                arrived_at.as_nanos().try_into().ok().map(Index)
+            }
         }
     }
 }
 
 /// Repeats a blocking query and stores each answer, until nobody needs the query any more.
-async fn follow(reader: Arc<Reader>, key: (Query, Caller), max: Duration) {
+async fn follow(reader: Arc<Reader>, key: (Query, Caller), wait_max: Duration) {
     let store = &reader.store;
     let (query, caller) = &key;
-    let mut next = Some(Index(0));
-    while let Some(index) = next {
+    let mut next_index = Some(NO_ANSWER_YET);
+    while let Some(index) = next_index {
         // Once the agent is stopping, queries no longer block, so this loop would spin.
         if reader.ending.is_cancelled() {
             return;
         }
 
+        let waits_for_change = index != NO_ANSWER_YET;
         let read = Read {
-            wait: (index.0 > 0).then_some(Wait { index, max }),
+            wait: waits_for_change.then_some(Wait {
+                index,
+                max: wait_max,
+            }),
             ..Read::stale(caller)
         };
         let result = reader.read(query.clone(), read).await;
         let permissions = store.permissions(caller, Consistency::Stale).await.ok();
         let is_denied = matches!(result, Err(ClusterError::Denied(_)));
-        let rows = result.as_ref().ok().map(|shared| shared.answer().clone());
-        next = store.step(|state, context| {
+        let answer = result.as_ref().ok().map(|shared| shared.answer().clone());
+        next_index = store.step(|state, context| {
             state.dns.update(
                 &state.cache,
                 context.now,
                 &key,
-                rows,
+                answer,
                 is_denied,
                 permissions,
             )

@@ -10,28 +10,28 @@ use tribune_state::connect::CaRoot;
 
 use crate::CaError;
 
-/// Creates the root of a promoted datacenter, in the trust domain of the root certificate
-/// `earlier`. If `name` is given, the new root has that name and reuses the key of `own_root`.
-/// Otherwise it gets a new name and a new key.
+/// Creates the root of a datacenter that has become the primary, in the trust domain of the root
+/// certificate `earlier_root`. If `name` is given, the new root has that name and reuses the key of
+/// `own_root`. Otherwise it gets a new name and a new key.
 ///
 /// # Errors
-/// Fails if `earlier` has no trust domain, or if the certificate cannot be created.
+/// Fails if `earlier_root` has no trust domain, or if the certificate cannot be created.
 pub fn promoted_root(
     own_root: &CaRoot,
     name: Option<String>,
-    earlier: &str,
-    life: Duration,
+    earlier_root: &str,
+    lifetime: Duration,
 ) -> Result<CaRoot, CaError> {
-    let cluster = built_in::trust_domain_id(earlier).ok_or(CaError::NoTrustDomain)?;
+    let cluster_id = built_in::trust_domain_id(earlier_root).ok_or(CaError::NoTrustDomain)?;
 
-    let mut spec = built_in::root_spec(cluster, life);
-    let mut key = None;
+    let mut spec = built_in::root_spec(cluster_id, lifetime);
+    let mut reused_key = None;
     if let Some(name) = name {
         spec.common_name = name;
-        key =
+        reused_key =
             keys::pkcs8(own_root.signing_key.expose()).map(|der| keys::to_pem("PRIVATE KEY", &der));
     }
-    let created = spec.create(key.as_deref())?;
+    let created = spec.create(reused_key.as_deref())?;
     Ok(built_in::root_row(created)?)
 }
 
@@ -49,6 +49,7 @@ pub fn authority(root: &CaRoot, certificate: &str) -> Result<Authority, CaError>
         .map_err(CaError::from)
 }
 
+/// Issues the certificate that `spec` describes, for the public key in the signing `request`.
 pub fn sign(authority: &Authority, spec: &LeafSpec, request: &[u8]) -> Result<String, CaError> {
     let key = requested_key(request).map_err(CaError::InvalidRequest)?;
     authority.sign(spec, &key).map_err(CaError::from)
@@ -56,7 +57,8 @@ pub fn sign(authority: &Authority, spec: &LeafSpec, request: &[u8]) -> Result<St
 
 /// Returns a certificate signing request in DER form for the key of `root`.
 pub fn signing_request(root: &CaRoot) -> Option<Vec<u8>> {
-    let key = KeyPair::try_from(&*keys::pkcs8(root.signing_key.expose())?).ok()?;
+    let key_der = keys::pkcs8(root.signing_key.expose())?;
+    let key = KeyPair::try_from(key_der.as_slice()).ok()?;
     let request = CertificateParams::default().serialize_request(&key).ok()?;
     Some(request.der().to_vec())
 }

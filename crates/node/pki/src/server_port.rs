@@ -1,6 +1,9 @@
 //! TLS on the server port: which certificate an agent presents, whom it trusts, and what a peer's
 //! certificate allows.
 //!
+//! Certificates have two sources. The configured CAs come from the agent's settings. The built-in
+//! CA is the cluster's own, which signs the certificates of client agents under `auto_encrypt`.
+//!
 //! Invariant: over TLS, only a certificate of the configured CA with the name of a server opens a
 //! connection between servers.
 //! Source: Consul 2.1 documentation, "TLS parameters".
@@ -28,20 +31,26 @@ pub struct PortTlsSettings {
     pub versions: &'static [&'static SupportedProtocolVersion],
     /// The configured CAs. If there are any, this agent tries TLS first when it connects.
     pub roots: Arc<RootCertStore>,
+    /// The certificate that this agent presents, if it has one.
     pub own: Arc<OwnCertificate>,
     /// The name in the certificates of this datacenter's servers, from [`super::server_name`].
     pub server_name: String,
+    /// The setting `verify_incoming`: peers that connect to this agent need TLS and a certificate.
     pub verifies_incoming: bool,
+    /// The setting `verify_outgoing`: this agent refuses servers that do not use TLS.
     pub verifies_outgoing: bool,
+    /// The setting `verify_server_hostname`: a server's certificate must contain `server_name`.
     pub verifies_server_name: bool,
     /// True if `auto_encrypt` is on: a client agent then gets its certificate from the servers, and
     /// a server signs such certificates.
     pub has_auto_encrypt: bool,
 }
 
+/// The TLS configurations for accepting and for opening connections on the server port.
 #[derive(Debug)]
 pub struct PortTls {
     pub settings: PortTlsSettings,
+    /// The parsed form of `settings.server_name`.
     pub name: ServerName<'static>,
     pub acceptor: Arc<ServerConfig>,
     pub connector: Arc<ClientConfig>,
@@ -84,9 +93,9 @@ impl PortTls {
             ..
         } = &settings;
         let algorithms = provider.signature_verification_algorithms;
-        let name = ServerName::try_from(server_name.clone());
-        let name =
-            name.map_err(|_| Error::General(format!("{server_name:?} is not a DNS name")))?;
+        let name = ServerName::try_from(server_name.clone())
+            .map_err(|_| Error::General(format!("{server_name:?} is not a DNS name")))?;
+        // The handshake accepts a certificate from any CA. `admit` verifies it afterwards.
         let mut acceptor = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(versions)?
             .with_client_cert_verifier(Arc::new(LaterVerifier { algorithms }))
@@ -125,18 +134,19 @@ impl PortTls {
     /// would accept it, or if it has no certificate.
     pub fn own_fault(&self) -> Option<String> {
         let certificate = self.settings.own.0.borrow().clone()?;
+        let no_built_in_roots = &[];
         let admitted = self.admit(
             Some(&certificate.cert),
             Purpose::Servers,
             UnixTime::now(),
-            &[],
+            no_built_in_roots,
         );
         let fault = admitted.err()?;
         Some(fault.explain("this server", &self.settings.server_name))
     }
 
     /// Decides whether to accept a peer that has connected. `chain` is `None` without TLS, and
-    /// empty if the peer has presented no certificate.
+    /// empty if the peer has presented no certificate. `built_in` has the roots of the built-in CA.
     pub fn admit(
         &self,
         chain: Option<&[CertificateDer<'_>]>,
@@ -170,35 +180,52 @@ impl PortTls {
             };
         }
 
-        let role = match (verify_chain(chain, roots, now), purpose) {
+        // Once a CA is configured, a peer that connects as a server over TLS needs a valid
+        // certificate, even if plain text is allowed.
+        let is_certificate_optional = purpose == Purpose::Requests || roots.is_empty();
+        match self.verify_peer(chain, purpose, now, built_in) {
+            Err(_) if allows_plain_text && is_certificate_optional => Ok(PeerRole::Any),
+            role => role,
+        }
+    }
+
+    /// Verifies a peer's certificates against the configured CAs, and then against the built-in CA
+    /// where that is allowed.
+    fn verify_peer(
+        &self,
+        chain: &[CertificateDer<'_>],
+        purpose: Purpose,
+        now: UnixTime,
+        built_in: &[Arc<CaRoot>],
+    ) -> Result<PeerRole, TlsFault> {
+        let has_auto_encrypt = self.settings.has_auto_encrypt;
+        match (verify_chain(chain, &self.settings.roots, now), purpose) {
             (Ok(certificate), Purpose::Servers) => {
-                ParsedCertificate::try_from(&readable(certificate))
+                let has_server_name = ParsedCertificate::try_from(&readable(certificate))
                     .and_then(|parsed| verify_server_name(&parsed, &self.name))
-                    .map_or(Err(TlsFault::NotServer), |()| Ok(PeerRole::Any))
+                    .is_ok();
+                if has_server_name {
+                    Ok(PeerRole::Any)
+                } else {
+                    Err(TlsFault::NotServer)
+                }
             }
             (Ok(_), _) => Ok(PeerRole::Any),
             // A certificate from the built-in CA never admits a server. It is only verified here to
             // report the more precise fault.
             (Err(TlsFault::OtherCa), Purpose::Servers) => {
-                verify_with_built_in(chain, built_in, now).and(Err(TlsFault::NotServer))
+                verify_with_built_in(chain, built_in, now)?;
+                Err(TlsFault::NotServer)
             }
-            (Err(TlsFault::OtherCa), _) if *has_auto_encrypt => {
+            (Err(TlsFault::OtherCa), _) if has_auto_encrypt => {
                 verify_with_built_in(chain, built_in, now)
             }
             // The expired certificate may be just a cross-signed one in the peer's chain. So try
             // again with only the peer's own certificate and the roots of the built-in CA.
-            (Err(TlsFault::Expired), Purpose::Requests) if *has_auto_encrypt => {
+            (Err(TlsFault::Expired), Purpose::Requests) if has_auto_encrypt => {
                 verify_with_built_in(chain, built_in, now).or(Err(TlsFault::Expired))
             }
             (Err(fault), _) => Err(fault),
-        };
-
-        // Once a CA is configured, a peer that connects as a server over TLS needs a valid
-        // certificate, even if plain text is allowed.
-        let is_certificate_optional = purpose == Purpose::Requests || roots.is_empty();
-        match role {
-            Err(_) if allows_plain_text && is_certificate_optional => Ok(PeerRole::Any),
-            role => role,
         }
     }
 
@@ -208,6 +235,7 @@ impl PortTls {
         let Some(datacenter) = datacenter else {
             return Some(self.name.clone());
         };
+        // The name has the form `server.<datacenter>.<domain>`.
         let domain = self.settings.server_name.splitn(3, '.').nth(2)?;
         ServerName::try_from(super::server_name(datacenter, domain)).ok()
     }
@@ -225,8 +253,9 @@ impl PortTls {
         let Some(name) = self.name_in(datacenter) else {
             return false;
         };
+        let no_ocsp_response = &[];
         self.verifier
-            .verify_server_cert(first, others, &name, &[], now)
+            .verify_server_cert(first, others, &name, no_ocsp_response, now)
             .is_ok()
     }
 }

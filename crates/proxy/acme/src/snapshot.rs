@@ -1,4 +1,8 @@
-//! What a balancer reads from the shared keys in `state/`.
+//! Decodes the KV keys in `state/`, through which load balancers coordinate their certificate
+//! orders.
+//!
+//! The keys in `orders/` and `balancers/` count only while a session holds them, so those of a
+//! balancer that has stopped are ignored.
 
 use tribune_api::kv::KvPair;
 use tribune_sorted::SortedMap;
@@ -10,9 +14,13 @@ use crate::schedule::{Ledger, NameRecord};
 /// were at one index.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
+    /// The state of each host name's certificate.
     pub names: SortedMap<String, Versioned<NameRecord>>,
+    /// The orders that are in progress, by host name.
     pub orders: SortedMap<String, OrderLock>,
+    /// What each running balancer has published about itself.
     pub balancers: Vec<Presence>,
+    /// How much of the CA's rate limits all balancers together have used.
     pub ledger: Ledger,
 }
 
@@ -57,19 +65,20 @@ impl Snapshot {
     /// Returns true if the challenge with this token is open, and every running balancer has
     /// confirmed that it answers it.
     pub fn is_answered_by_all(&self, token: &str) -> bool {
-        let mut open = self.orders.values().flat_map(|lock| &lock.challenge);
-        open.any(|challenge| challenge.token == token)
-            && self
-                .balancers
-                .iter()
-                .all(|balancer| balancer.tokens.contains(token))
+        let mut open_challenges = self.orders.values().flat_map(|lock| &lock.challenge);
+        let is_open = open_challenges.any(|challenge| challenge.token == token);
+        let answers_it = |balancer: &Presence| balancer.tokens.contains(token);
+        is_open && self.balancers.iter().all(answers_it)
     }
 }
 
+/// The lock that a balancer holds while it orders the certificate of one host name.
 #[derive(Debug)]
 pub(crate) struct OrderLock {
     pub session: String,
+    /// The index at which the lock's key was last modified.
     pub index: u64,
+    /// The CA's challenge that the balancers must answer, if the order has one open.
     pub challenge: Option<OpenChallenge>,
 }
 

@@ -7,23 +7,24 @@ use tribune_balancer_core::matcher::url::{Url, replace_login};
 /// Gives `write` the URL in pieces, with `REDACTED` for the value of each parameter whose name
 /// suggests a secret.
 pub(crate) fn redact(url: &[u8], write: &mut dyn FnMut(&[u8])) {
-    let start = url
+    let query_start = url
         .iter()
         .position(|byte| *byte == b'?')
         .map_or(url.len(), |mark| mark + 1);
-    let (path, query) = url.split_at(start);
+    let (path, query) = url.split_at(query_start);
     write(path);
     // Split at `?` as well, because a parameter's value may be another URL with its own query.
     for parameter in query.split_inclusive(|byte| matches!(byte, b'&' | b'?')) {
-        let name = parameter
+        let name_with_equals = parameter
             .split_inclusive(|byte| *byte == b'=')
             .next()
             .unwrap_or_default();
-        if !name.strip_suffix(b"=").is_some_and(is_secret) {
+        let has_secret_value = name_with_equals.strip_suffix(b"=").is_some_and(is_secret);
+        if !has_secret_value {
             write(parameter);
             continue;
         }
-        write(name);
+        write(name_with_equals);
         write(b"REDACTED");
         match parameter.last() {
             Some(b'&') => write(b"&"),
@@ -47,20 +48,21 @@ pub(crate) fn without_login(url: &[u8]) -> Cow<'_, [u8]> {
     if parts.login.is_none() && parts.has_valid_host() {
         return url.into();
     }
-    let mut shown = Vec::new();
-    redact(url, &mut |piece| shown.extend_from_slice(piece));
-    let shown = String::from_utf8_lossy(&shown);
+    let mut redacted_bytes = Vec::new();
+    redact(url, &mut |piece| redacted_bytes.extend_from_slice(piece));
+    let redacted = String::from_utf8_lossy(&redacted_bytes);
     // The URL contained an `@`, which may end a `user:password@` part. If that `@` was redacted
     // along with a query parameter, the end of the password cannot be found anymore, so the whole
     // URL is hidden.
-    let hidden = if shown.contains('@') {
-        replace_login(&shown, "REDACTED@")
+    let safe_url = if redacted.contains('@') {
+        replace_login(&redacted, "REDACTED@")
     } else {
         "REDACTED".into()
     };
-    hidden.into_owned().into_bytes().into()
+    safe_url.into_owned().into_bytes().into()
 }
 
+/// True if the name of a query parameter suggests that its value is a secret.
 fn is_secret(name: &[u8]) -> bool {
     let has_secret_ending = SECRET_ENDINGS.iter().any(|ending| {
         let (_, tail) = name.split_at(name.len().saturating_sub(ending.len()));

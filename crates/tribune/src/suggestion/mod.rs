@@ -2,7 +2,8 @@
 //!
 //! The typed words are compared with phrases: the name of each command, the suffixes of that name,
 //! and the commands of other tools. The phrase that matches the most words wins, and ties go to the
-//! closest spelling.
+//! closest spelling. A *habit* is a command or flag of another tool that users may type instead of
+//! Tribune's. A *line* is the command line that is suggested for a phrase.
 
 pub mod habits;
 
@@ -52,7 +53,7 @@ pub(crate) fn instead_of_arguments(name: &str, arguments: &[String]) -> Option<S
 /// Returns the flag of `command` that the user probably meant by the flag `unknown`.
 pub fn flag(command: &Command, unknown: &str) -> Option<&'static str> {
     let own_flags = command.own_flags();
-    let known: Vec<_> = own_flags
+    let flag_names: Vec<_> = own_flags
         .iter()
         .chain(command.api_flags())
         .map(|flag| flag.name)
@@ -60,20 +61,20 @@ pub fn flag(command: &Command, unknown: &str) -> Option<&'static str> {
     let habits = FLAG_HABITS.iter().filter(|(typed, _)| *typed == unknown);
     let by_habit = habits
         .map(|(_, meant)| *meant)
-        .find(|meant| known.contains(meant));
-    by_habit.or_else(|| nearest(unknown, known).first().copied())
+        .find(|meant| flag_names.contains(meant));
+    by_habit.or_else(|| nearest(unknown, flag_names).first().copied())
 }
 
 /// Returns the command lines that the user probably meant by typing `words` after `parent`.
 pub fn meant(parent: &str, words: &[String]) -> Vec<&'static str> {
-    let below = best_match(phrases(), parent, words);
+    let under_parent = best_match(phrases(), parent, words);
     // The user is more likely to have put a real command under the wrong parent, as in `acl login`,
     // than to have misspelled a subcommand.
-    let elsewhere = best_match(command_phrases(), "", words)
-        .filter(|found| found.rank.distance == Distance::default() && found.lines.len() == 1);
-    let found = match below {
+    let at_top_level =
+        best_match(command_phrases(), NO_PARENT, words).filter(Match::is_exact_and_unique);
+    let found = match under_parent {
         Some(found) if found.is_spelled_right() => Some(found),
-        _ => elsewhere.or(below),
+        _ => at_top_level.or(under_parent),
     };
     found.map(|found| found.lines).unwrap_or_default()
 }
@@ -95,6 +96,7 @@ struct Phrase {
     line: &'static str,
 }
 
+/// Returns all phrases: the commands of other tools, and those of Tribune.
 fn phrases() -> impl Iterator<Item = Phrase> {
     let habits = HABITS.iter().flat_map(|(typed, lines)| {
         lines.iter().map(move |line| Phrase {
@@ -106,6 +108,7 @@ fn phrases() -> impl Iterator<Item = Phrase> {
     habits.chain(command_phrases())
 }
 
+/// Returns the name of each of Tribune's commands, and every suffix of that name.
 fn command_phrases() -> impl Iterator<Item = Phrase> {
     COMMANDS.iter().flat_map(|command| {
         (0..command.words().count()).map(move |omitted| {
@@ -128,6 +131,11 @@ struct Match {
 impl Match {
     fn is_spelled_right(&self) -> bool {
         self.rank.distance.spelling == 0
+    }
+
+    /// True if there is only one suggestion, and it needs neither a correction nor a synonym.
+    fn is_exact_and_unique(&self) -> bool {
+        self.is_spelled_right() && self.rank.distance.synonyms == 0 && self.lines.len() == 1
     }
 }
 
@@ -156,10 +164,10 @@ fn best_match(
     parent: &str,
     words: &[String],
 ) -> Option<Match> {
-    let words = words.iter().take_while(|word| !word.starts_with('-'));
-    let words: Vec<_> = words.map(|word| word.to_lowercase()).collect();
+    let before_flags = words.iter().take_while(|word| !word.starts_with('-'));
+    let typed: Vec<_> = before_flags.map(|word| word.to_lowercase()).collect();
     let ranked: Vec<_> = phrases
-        .filter_map(|phrase| Some((rank(&phrase, parent, &words)?, phrase.line)))
+        .filter_map(|phrase| Some((rank(&phrase, parent, &typed)?, phrase.line)))
         .collect();
     let best = ranked.iter().map(|(rank, _)| *rank).min()?;
     let mut lines = Vec::new();
@@ -178,10 +186,10 @@ fn best_match(
 /// must start with `parent` and have at least one more word. Each of those further words must
 /// resemble the word at the same position in `words`. Otherwise, the result is `None`.
 fn rank(phrase: &Phrase, parent: &str, words: &[String]) -> Option<Rank> {
-    let parent: Vec<_> = parent.split_whitespace().collect();
+    let parent_words: Vec<_> = parent.split_whitespace().collect();
     let rest = phrase
         .words
-        .strip_prefix(parent.as_slice())
+        .strip_prefix(parent_words.as_slice())
         .filter(|rest| !rest.is_empty())?;
     let mut sum = Distance::default();
     for (typed, known) in words.get(..rest.len())?.iter().zip(rest) {
@@ -199,9 +207,9 @@ fn rank(phrase: &Phrase, parent: &str, words: &[String]) -> Option<Rank> {
 /// Returns how far a typed word is from a known word or from its closest synonym. Returns `None` if
 /// it resembles none of them.
 fn distance(typed: &str, known: &str) -> Option<Distance> {
-    let classes = SYNONYMS.iter().filter(|class| class.contains(&known));
-    let forms = classes
-        .flat_map(|class| class.iter().copied())
+    let synonym_groups = SYNONYMS.iter().filter(|group| group.contains(&known));
+    let forms = synonym_groups
+        .flat_map(|group| group.iter().copied())
         .chain([known]);
     forms
         .filter_map(|form| {
@@ -231,6 +239,8 @@ fn spelling_distance(typed: &str, known: &str) -> Option<usize> {
     Some(2 * edits)
 }
 
+/// The parent of the commands at the top level.
+const NO_PARENT: &str = "";
 /// The maximum number of suggestions. A longer list would be no more useful than the help text.
 const SUGGESTIONS_MAX: usize = 3;
 /// The minimum length of an abbreviation. A shorter prefix would match too many commands.

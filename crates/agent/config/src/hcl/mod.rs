@@ -1,6 +1,9 @@
-//! Parses HCL, version 1, to the generic tree: the language of most configuration files
-//! (two attributes on a line, quoted keys, repeated and labelled blocks, heredocs). Not HCL 2: no
-//! expressions; `${...}` stays as it is written. Input that starts with a brace is read as JSON.
+//! Parses HCL 1, the language of most configuration files, into the same `Value` tree as JSON.
+//!
+//! It accepts two attributes on a line, quoted keys, repeated and labelled blocks, and heredocs.
+//! Unlike HCL 2, it has no expressions: `${...}` stays as it is written. Input that starts with a
+//! brace is read as JSON. The `depth` of a parser method is its level of nesting.
+//!
 //! Invariant: never panics and never recurses deeper than DEPTH_MAX.
 
 use super::json;
@@ -9,6 +12,8 @@ use crate::error::shortened;
 
 /// An error quotes at most this many characters of an unquoted value, because it may be a secret.
 const SHOWN_CHARS_MAX: usize = 20;
+const OCTAL: u32 = 8;
+const HEXADECIMAL: u32 = 16;
 
 /// Parses one document to an object.
 ///
@@ -22,7 +27,8 @@ pub fn parse(text: &str) -> Result<Value, SyntaxError> {
     let mut parser = Parser {
         cursor: Cursor::new(text),
     };
-    let members = parser.members(0, true)?;
+    let depth = 0;
+    let members = parser.members(depth, MembersEnd::EndOfInput)?;
     Ok(Value {
         position: Position::START,
         data: Data::Object(members),
@@ -45,6 +51,13 @@ fn is_secret_key(key: &str) -> bool {
         .any(|suffix| key.ends_with(suffix))
 }
 
+/// What ends a sequence of attributes and blocks.
+#[derive(Clone, Copy)]
+enum MembersEnd {
+    EndOfInput,
+    ClosingBrace,
+}
+
 struct Parser<'a> {
     cursor: Cursor<'a>,
 }
@@ -52,10 +65,11 @@ struct Parser<'a> {
 impl Parser<'_> {
     /// Parses attributes and blocks up to the closing brace, or to the end of the input at the
     /// root.
-    fn members(&mut self, depth: usize, at_root: bool) -> Result<Vec<Member>, SyntaxError> {
+    fn members(&mut self, depth: usize, end: MembersEnd) -> Result<Vec<Member>, SyntaxError> {
         if depth > DEPTH_MAX {
             return Err(self.cursor.error(format!("nested deeper than {DEPTH_MAX}")));
         }
+        let at_root = matches!(end, MembersEnd::EndOfInput);
         let mut members = Vec::new();
         loop {
             self.skip_blanks()?;
@@ -73,7 +87,9 @@ impl Parser<'_> {
         }
     }
 
+    /// Parses an attribute, `key = value`, or a block, `key "label" { ... }`.
     fn member(&mut self, depth: usize) -> Result<Member, SyntaxError> {
+        // The first key is the name. Any further keys are the labels of a block.
         let mut keys: Vec<(String, Position)> = Vec::new();
         let value = loop {
             self.skip_blanks()?;
@@ -92,7 +108,7 @@ impl Parser<'_> {
                 }
                 Some('{') if !keys.is_empty() => {
                     self.cursor.advance();
-                    let members = self.members(depth + 1, false);
+                    let members = self.members(depth + 1, MembersEnd::ClosingBrace);
                     let data = Data::Object(members.map_err(|error| without_secret(&keys, error))?);
                     break Value { position, data };
                 }
@@ -107,11 +123,13 @@ impl Parser<'_> {
         Ok(nest(keys, value))
     }
 
+    /// Builds the error for an unexpected character after `keys`, which may be empty.
     fn key_error(&self, keys: &[(String, Position)]) -> SyntaxError {
         if keys.is_empty() {
-            return self
-                .cursor
-                .error(format!("expected: IDENT | STRING got: {}", self.found()));
+            return self.cursor.error(format!(
+                "expected: IDENT | STRING got: {}",
+                self.describe_next()
+            ));
         }
         let words: Vec<&str> = keys.iter().map(|(key, _)| key.as_str()).collect();
         let mut error = self.cursor.error(format!(
@@ -135,13 +153,13 @@ impl Parser<'_> {
             Some('"') => Data::Text(self.string()?),
             Some('{') => {
                 self.cursor.advance();
-                Data::Object(self.members(depth + 1, false)?)
+                Data::Object(self.members(depth + 1, MembersEnd::ClosingBrace)?)
             }
             Some('[') => self.list(depth)?,
             Some('<') => Data::Text(self.heredoc()?),
             Some('-' | '0'..='9') => self.number()?,
             Some(start) if is_word_start(start) => self.boolean()?,
-            _ => return Err(unknown_token(position, self.found())),
+            _ => return Err(unknown_token(position, self.describe_next())),
         };
         Ok(Value { position, data })
     }
@@ -176,13 +194,13 @@ impl Parser<'_> {
             }
             return Err(self.cursor.error(format!(
                 "error parsing list, expected comma or list end, got: {}",
-                self.found()
+                self.describe_next()
             )));
         }
     }
 
     /// Describes the next character for an error message.
-    fn found(&self) -> String {
+    fn describe_next(&self) -> String {
         self.cursor
             .peek()
             .map_or("EOF".to_owned(), |c| c.escape_debug().collect())
@@ -196,50 +214,64 @@ impl Parser<'_> {
     fn string(&mut self) -> Result<String, SyntaxError> {
         self.cursor.advance();
         let mut text = String::new();
-        let mut braces = 0usize;
         loop {
-            if braces == 0 && self.cursor.eat("${") {
+            if self.cursor.eat("${") {
                 text.push_str("${");
-                braces = 1;
+                self.copy_interpolation(&mut text)?;
                 continue;
             }
             match self.cursor.peek() {
-                Some('"') if braces == 0 => {
+                Some('"') => {
                     self.cursor.advance();
                     return Ok(text);
                 }
-                Some('\\') if braces == 0 => {
+                Some('\\') => {
                     self.cursor.advance();
                     text.push(self.escape()?);
                 }
-                Some(c) if braces > 0 || c != '\n' => {
-                    match c {
-                        '{' if braces > 0 => braces += 1,
-                        '}' if braces > 0 => braces -= 1,
-                        _ => {}
-                    }
+                None | Some('\n') => return Err(self.cursor.error("literal not terminated")),
+                Some(c) => {
                     self.cursor.advance();
                     text.push(c);
                 }
-                _ => return Err(self.cursor.error("literal not terminated")),
             }
         }
     }
 
+    /// Copies what follows a `${` to `text`, up to and including the matching closing brace.
+    fn copy_interpolation(&mut self, text: &mut String) -> Result<(), SyntaxError> {
+        let mut open_braces = 1usize;
+        while open_braces > 0 {
+            let Some(c) = self.cursor.peek() else {
+                return Err(self.cursor.error("literal not terminated"));
+            };
+            match c {
+                '{' => open_braces += 1,
+                '}' => open_braces -= 1,
+                _ => {}
+            }
+            self.cursor.advance();
+            text.push(c);
+        }
+        Ok(())
+    }
+
+    /// Parses what follows a backslash, such as `n`, `101`, `x41` or `u0041`.
     fn escape(&mut self) -> Result<char, SyntaxError> {
         let illegal = self.cursor.error("illegal char escape");
         if let Some('0'..='7') = self.cursor.peek() {
-            return self.numeric_escape(8, 3).ok_or(illegal);
+            return self.numeric_escape(OCTAL, 3).ok_or(illegal);
         }
         let character = match self.cursor.advance() {
-            Some('x') => self.numeric_escape(16, 2),
-            Some('u') => self.numeric_escape(16, 4),
-            Some('U') => self.numeric_escape(16, 8),
+            Some('x') => self.numeric_escape(HEXADECIMAL, 2),
+            Some('u') => self.numeric_escape(HEXADECIMAL, 4),
+            Some('U') => self.numeric_escape(HEXADECIMAL, 8),
             other => other.and_then(unescape).map(char::from),
         };
         character.ok_or(illegal)
     }
 
+    /// Reads exactly `digits` digits, and returns the character with that code.
     fn numeric_escape(&mut self, radix: u32, digits: usize) -> Option<char> {
         let mut code = 0u32;
         for _ in 0..digits {
@@ -267,13 +299,14 @@ impl Parser<'_> {
             if line.trim() == anchor {
                 // This line ends the heredoc. Leave the newline after it unconsumed, because that
                 // newline separates this attribute from the next.
-                let shared = if indented {
+                let removed_bytes = if indented {
                     shared_indentation(&lines, line)
                 } else {
                     0
                 };
-                let rest = |line: &&str| format!("{}\n", line.get(shared..).unwrap_or(""));
-                return Ok(lines.iter().map(rest).collect());
+                let unindent =
+                    |line: &&str| format!("{}\n", line.get(removed_bytes..).unwrap_or(""));
+                return Ok(lines.iter().map(unindent).collect());
             }
             lines.push(line);
             if !self.cursor.eat("\n") {
@@ -282,6 +315,7 @@ impl Parser<'_> {
         }
     }
 
+    /// Parses a hexadecimal (`0x1f`), octal (`017`) or decimal number.
     fn number(&mut self) -> Result<Data, SyntaxError> {
         let position = self.cursor.position();
         let mut text = self
@@ -291,23 +325,16 @@ impl Parser<'_> {
         let digits = text.strip_prefix('-').unwrap_or(&text).to_ascii_lowercase();
         let sign = if text.starts_with('-') { "-" } else { "" };
         let all_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
+        let is_octal = digits.starts_with('0') && digits.len() > 1 && all_digits;
         let number = match digits.strip_prefix("0x") {
-            Some(hex) if hex.starts_with(|c: char| c.is_ascii_hexdigit()) => integer(sign, hex, 16),
-            Some(_) => None,
-            None if digits.starts_with('0') && digits.len() > 1 && all_digits => {
-                integer(sign, &digits, 8)
+            Some(hex) if hex.starts_with(|c: char| c.is_ascii_hexdigit()) => {
+                integer(sign, hex, HEXADECIMAL)
             }
+            Some(_) => None,
+            None if is_octal => integer(sign, &digits, OCTAL),
             None if digits.starts_with(|c: char| c.is_ascii_digit()) => {
                 text.make_ascii_lowercase();
-                if all_digits && let Ok(integer) = text.parse() {
-                    Some(Data::Int(integer))
-                } else {
-                    // An integer that does not fit in an `i64` becomes a float too.
-                    text.parse()
-                        .ok()
-                        .filter(|number: &f64| number.is_finite())
-                        .map(Data::Float)
-                }
+                decimal(&text, all_digits)
             }
             None => None,
         };
@@ -318,6 +345,7 @@ impl Parser<'_> {
         })
     }
 
+    /// Skips whitespace and comments.
     fn skip_blanks(&mut self) -> Result<(), SyntaxError> {
         loop {
             self.cursor.take_while(char::is_whitespace);
@@ -342,6 +370,17 @@ fn integer(sign: &str, digits: &str, radix: u32) -> Option<Data> {
     i64::from_str_radix(&format!("{sign}{digits}"), radix)
         .ok()
         .map(Data::Int)
+}
+
+/// Parses a decimal number. It is a float unless it has only digits and fits in an `i64`.
+fn decimal(text: &str, has_only_digits: bool) -> Option<Data> {
+    if has_only_digits && let Ok(integer) = text.parse() {
+        return Some(Data::Int(integer));
+    }
+    text.parse()
+        .ok()
+        .filter(|number: &f64| number.is_finite())
+        .map(Data::Float)
 }
 
 /// Turns the labels of a block into nested objects: `a "b" { .. }` becomes `a { b { .. } }`.

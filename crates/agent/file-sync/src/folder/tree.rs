@@ -24,6 +24,8 @@ const TEXT_BYTES_MAX: u64 = 64 << 20;
 #[error("{0}")]
 pub struct FolderError(pub(crate) String);
 
+/// An open directory, the root. Each `name` that its methods take is a path relative to the root,
+/// and the empty name stands for the root itself.
 #[derive(Debug)]
 pub(super) struct Tree {
     pub path: PathBuf,
@@ -62,15 +64,17 @@ impl Tree {
         })
     }
 
+    /// Opens an existing directory.
     pub fn directory(&self, name: &str) -> io::Result<File> {
-        self.descend(name, None)
+        let create_with = None;
+        self.descend(name, create_with)
     }
 
     /// Opens or creates a directory that only this user can access. Files in it inherit the same
     /// group and default ACL as the files next to the directory.
     pub fn hidden_directory(&self, name: &str) -> io::Result<File> {
-        let (parent, last) = self.parent(name)?;
-        match fs::mkdirat(parent, last, Mode::RWXU) {
+        let (parent, base_name) = self.parent(name)?;
+        match fs::mkdirat(parent, base_name, Mode::RWXU) {
             Ok(()) | Err(Errno::EXIST) => self.directory(name),
             Err(error) => Err(error.into()),
         }
@@ -88,9 +92,9 @@ impl Tree {
 
     /// Opens a regular file.
     pub fn file(&self, name: &str) -> io::Result<File> {
-        let (parent, last) = self.parent(name)?;
+        let (parent, base_name) = self.parent(name)?;
         let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let file = File::from(fs::openat(&parent, last, flags, Mode::empty())?);
+        let file = File::from(fs::openat(&parent, base_name, flags, Mode::empty())?);
         match file.metadata()?.file_type() {
             kind if kind.is_file() => Ok(file),
             kind if kind.is_dir() => Err(Errno::ISDIR.into()),
@@ -111,17 +115,17 @@ impl Tree {
 
     /// Creates a new file. Any missing parent directories are created with `permissions`.
     pub fn create(&self, name: &str, permissions: Permissions) -> io::Result<File> {
-        let (directory, last) = split(name);
+        let (directory, base_name) = split(name);
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let parent = self.descend(directory, Some(permissions))?;
-        Ok(fs::openat(parent, last, flags, files::mode(0o666))?.into())
+        Ok(fs::openat(parent, base_name, flags, files::mode(0o666))?.into())
     }
 
     /// Returns the type of the entry at `name`, or `None` if there is no such entry.
     pub fn type_of(&self, name: &str) -> io::Result<Option<FileType>> {
-        let found = self
-            .parent(name)
-            .and_then(|(parent, last)| Ok(fs::statat(parent, last, AtFlags::SYMLINK_NOFOLLOW)?));
+        let found = self.parent(name).and_then(|(parent, base_name)| {
+            Ok(fs::statat(parent, base_name, AtFlags::SYMLINK_NOFOLLOW)?)
+        });
         match found {
             Err(error) if error.kind() == io::ErrorKind::NotFound || is_other_type(&error) => {
                 Ok(None)
@@ -139,8 +143,10 @@ impl Tree {
         } else {
             Dir::new(self.directory(name)?)
         };
-        let all: Vec<_> = directory?.collect::<Result<_, _>>()?;
-        let names = all.iter().map(|entry| entry.file_name().to_string_lossy());
+        let entries: Vec<_> = directory?.collect::<Result<_, _>>()?;
+        let names = entries
+            .iter()
+            .map(|entry| entry.file_name().to_string_lossy());
         Ok(names
             .filter(|entry| entry != "." && entry != "..")
             .map(|entry| format!("{name}/{entry}"))
@@ -153,6 +159,7 @@ impl Tree {
         Ok(fs::renameat(from_parent, from, to_parent, to)?)
     }
 
+    /// Creates a hard link at `to` for the file at `from`.
     pub fn link(&self, from: &str, to: &str) -> io::Result<()> {
         let (from_parent, from) = self.parent(from)?;
         let (to_parent, to) = self.parent(to)?;
@@ -166,10 +173,11 @@ impl Tree {
     }
 
     pub fn remove_empty(&self, name: &str) -> io::Result<()> {
-        let (parent, last) = self.parent(name)?;
-        Ok(fs::unlinkat(parent, last, AtFlags::REMOVEDIR)?)
+        let (parent, base_name) = self.parent(name)?;
+        Ok(fs::unlinkat(parent, base_name, AtFlags::REMOVEDIR)?)
     }
 
+    /// Removes a file, or a directory with everything in it. A missing entry is not an error.
     pub fn remove_all(&self, name: &str) -> io::Result<()> {
         match self.type_of(name)? {
             None => Ok(()),
@@ -180,8 +188,8 @@ impl Tree {
                 self.remove_empty(name)
             }
             Some(_) => {
-                let (parent, last) = self.parent(name)?;
-                Ok(fs::unlinkat(parent, last, AtFlags::empty())?)
+                let (parent, base_name) = self.parent(name)?;
+                Ok(fs::unlinkat(parent, base_name, AtFlags::empty())?)
             }
         }
     }
@@ -190,12 +198,14 @@ impl Tree {
     /// would get in its place. Removing it and creating it again then loses nothing.
     pub fn has_new_permissions(&self, name: &str, permissions: Permissions) -> bool {
         let metadata = |path: &str| self.directory(path)?.metadata();
-        match (metadata(name), metadata(split(name).0)) {
+        let (parent_name, _) = split(name);
+        match (metadata(name), metadata(parent_name)) {
             (Ok(directory), Ok(parent)) => permissions.fit_directory(&directory, &parent),
             _ => false,
         }
     }
 
+    /// Describes an error in writing the entry at `name`.
     pub fn failure(&self, name: &str, error: &io::Error) -> FolderError {
         if name.is_empty() {
             failure(&self.path, error)
@@ -204,43 +214,48 @@ impl Tree {
         }
     }
 
+    /// Opens the directory that contains `name`, and returns it with the last segment of `name`.
     fn parent<'a>(&self, name: &'a str) -> io::Result<(File, &'a str)> {
-        let (directory, last) = split(name);
-        Ok((self.directory(directory)?, last))
+        let (directory, base_name) = split(name);
+        Ok((self.directory(directory)?, base_name))
     }
 
-    /// Opens the directory `name`, one path component at a time. If `permissions` is `Some`,
+    /// Opens the directory `name`, one path component at a time. If `create_with` is `Some`,
     /// missing directories on the way are created with those permissions.
-    fn descend(&self, name: &str, permissions: Option<Permissions>) -> io::Result<File> {
-        let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let mut parent = self.root.try_clone()?;
-        let mode = permissions
-            .and_then(Permissions::directory_mode)
-            .unwrap_or(0o777);
-        for part in name.split('/').filter(|part| !part.is_empty()) {
-            let mut is_new = false;
-            if permissions.is_some() {
-                match fs::mkdirat(&parent, part, files::mode(mode)) {
-                    Ok(()) => is_new = true,
-                    Err(Errno::EXIST) => {}
-                    Err(error) => return Err(error.into()),
-                }
-            }
-            let opened = fs::openat(&parent, part, flags, Mode::empty());
-            parent = opened
-                .map_err(|error| {
-                    if is_symlink(&parent, part) {
-                        Errno::LOOP
-                    } else {
-                        error
-                    }
-                })?
-                .into();
-            if is_new && let Some(permissions) = permissions {
-                permissions.set_on_directory(&parent)?;
+    fn descend(&self, name: &str, create_with: Option<Permissions>) -> io::Result<File> {
+        let mut current = self.root.try_clone()?;
+        for segment in name.split('/').filter(|segment| !segment.is_empty()) {
+            let is_new = match create_with {
+                Some(permissions) => create_if_missing(&current, segment, permissions)?,
+                None => false,
+            };
+            current = open_subdirectory(&current, segment)?;
+            if is_new && let Some(permissions) = create_with {
+                permissions.set_on_directory(&current)?;
             }
         }
-        Ok(parent)
+        Ok(current)
+    }
+}
+
+/// Creates a directory in `parent`. Returns false if the name is already taken.
+fn create_if_missing(parent: &File, name: &str, permissions: Permissions) -> io::Result<bool> {
+    let mode = permissions.directory_mode().unwrap_or(0o777);
+    match fs::mkdirat(parent, name, files::mode(mode)) {
+        Ok(()) => Ok(true),
+        Err(Errno::EXIST) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Opens a directory in `parent`. A symbolic link always fails with `Errno::LOOP`, whichever error
+/// the system reports for it.
+fn open_subdirectory(parent: &File, name: &str) -> io::Result<File> {
+    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    match fs::openat(parent, name, flags, Mode::empty()) {
+        Ok(directory) => Ok(directory.into()),
+        Err(_) if is_symlink(parent, name) => Err(Errno::LOOP.into()),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -259,6 +274,7 @@ pub(super) fn parents(name: &str) -> impl DoubleEndedIterator<Item = &str> {
     name.match_indices('/').filter_map(|(at, _)| name.get(..at))
 }
 
+/// True if the error says that a directory was found in place of a file, or the other way round.
 pub(super) fn is_other_type(error: &io::Error) -> bool {
     matches!(
         error.kind(),

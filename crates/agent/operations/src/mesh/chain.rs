@@ -16,14 +16,17 @@ use tribune_state::{Caller, query};
 #[derive(Debug)]
 pub struct ChainFacts {
     trust_domain: String,
+    /// The virtual IP address that the cluster has assigned to the service, if any.
     virtual_address: Option<IpAddr>,
 }
 
 impl ChainFacts {
+    /// Reads the mesh's trust domain and the virtual address of `service` from the cluster.
     pub async fn read(api: &Api, caller: &Caller, service: &str) -> Result<ChainFacts, HttpError> {
         let trust = lookup::ask(api, caller, query::trust()).await?;
         let address = lookup::ask(api, caller, query::virtual_address(service.into())).await?;
-        let trust_domain = trust_domain(trust.active().map_or("", |root| &root.root_cert));
+        let root_certificate: &str = trust.active().map_or("", |root| &root.root_cert);
+        let trust_domain = trust_domain(root_certificate);
         Ok(ChainFacts {
             trust_domain,
             virtual_address: *address,
@@ -42,10 +45,8 @@ impl ChainFacts {
             chain::shown(&entries, request, &self.trust_domain).map_err(ControlError::from)?;
         if let Some(address) = self.virtual_address {
             chain.auto_virtual_ips = vec![address.to_string()].into();
-            chain.manual_virtual_ips = entries
-                .find_or_empty::<ManualAddresses>(request.service)
-                .addresses
-                .into();
+            let manual = entries.find_or_empty::<ManualAddresses>(request.service);
+            chain.manual_virtual_ips = manual.addresses.into();
         }
         Ok(chain)
     }

@@ -1,5 +1,9 @@
 //! Runs the program that a lock protects. Signals are sent to the program and to every process that
 //! it has started.
+//!
+//! After SIGINT, SIGTERM or the loss of the lock, the program gets a limited time to end, and then
+//! SIGKILL. In case this process is itself paused or killed, a watchdog process kills the program
+//! at a deadline, which this process keeps postponing while it holds the lock.
 
 use std::cell::Cell;
 use std::future::pending;
@@ -36,8 +40,10 @@ pub(super) enum ProgramEnd {
 /// A program that has started.
 pub(super) struct Job {
     child: Child,
-    id: i32,
+    pid: i32,
+    /// The program and the processes that it has started.
     processes: Processes,
+    /// Identifies the program's processes that have detached themselves, as daemons do.
     adoption: Adoption,
     /// A helper process that kills the program if `lock` is paused or killed, and so stops renewing
     /// the lock. It is `None` if the program reads from the terminal: Ctrl-Z then pauses `lock`
@@ -53,18 +59,7 @@ pub(super) fn start(
     words: &[String],
     deadline: Duration,
 ) -> io::Result<Job> {
-    let mut command = if flags.text("shell").is_none() || flags.bool("shell") {
-        let shell = console
-            .variable_os("SHELL")
-            .filter(|shell| !shell.is_empty());
-        let mut command = Command::new(shell.unwrap_or_else(|| "/bin/sh".into()));
-        command.arg("-c").arg(words.join(" "));
-        command
-    } else {
-        let mut command = Command::new(&words[0]);
-        command.args(&words[1..]);
-        command
-    };
+    let mut command = program_command(console, flags, words);
     command.env("CONSUL_LOCK_HELD", "true");
     let passes_stdin = flags.bool("pass-stdin");
     command.stdin(if passes_stdin {
@@ -80,18 +75,18 @@ pub(super) fn start(
     }
     let adoption = Adoption::begin();
     let (child, processes) = Processes::spawn(&mut command, reads_terminal)?;
-    let id = child
+    let pid = child
         .id()
         .ok_or_else(|| io::Error::other("the program has no process id"))?;
     let mut job = Job {
         child,
-        id: id.cast_signed(),
+        pid: pid.cast_signed(),
         processes,
         adoption,
         watchdog: None,
     };
     if !reads_terminal {
-        match Watchdog::start(console.program(), job.id, deadline, &job.adoption) {
+        match Watchdog::start(console.program(), job.pid, deadline, &job.adoption) {
             Ok(watchdog) => {
                 job.adoption.bystanders.insert(watchdog.id());
                 job.watchdog = Some(watchdog);
@@ -106,40 +101,51 @@ pub(super) fn start(
     Ok(job)
 }
 
+/// Builds the command that runs `words`, through the user's shell unless `-shell=false` is given.
+fn program_command(console: &Console, flags: &Parsed, words: &[String]) -> Command {
+    let uses_shell = flags.text("shell").is_none() || flags.bool("shell");
+    if uses_shell {
+        let shell = console
+            .variable_os("SHELL")
+            .filter(|shell| !shell.is_empty());
+        let mut command = Command::new(shell.unwrap_or_else(|| "/bin/sh".into()));
+        command.arg("-c").arg(words.join(" "));
+        command
+    } else {
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]);
+        command
+    }
+}
+
 /// Supervises the program until it ends, and stops it if the lock is `lost`. If Ctrl-C has ended
 /// the program, that interrupt is returned too. The caller must pass it on after releasing the
 /// lock.
 pub(super) async fn run(
-    Job {
-        mut child,
-        id,
-        processes,
-        adoption,
-        mut watchdog,
-    }: Job,
+    job: Job,
     signals: &mut Signals,
     lost: impl Future<Output = ()>,
     deadline: impl Fn() -> Duration,
 ) -> (ProgramEnd, Option<Interrupt>) {
+    let Job {
+        mut child,
+        pid,
+        processes,
+        adoption,
+        mut watchdog,
+    } = job;
     let was_signalled = Cell::new(false);
     let send = |signal| {
         was_signalled.set(true);
         processes.send(signal);
     };
     let mut ended = pin!(wait_for_end(&mut child, &processes, &was_signalled));
-    let mut reaping = pin!(adoption.reap_orphans(id));
+    let mut reaping = pin!(adoption.reap_orphans(pid));
     let mut lost = pin!(lost);
     let mut is_lost = false;
     let mut kill_at = None;
     let mut next_deadline_check = Instant::now();
     let (status, interrupt) = loop {
-        let is_overdue = async move {
-            if let Some(at) = kill_at {
-                sleep_until(at).await
-            } else {
-                pending().await
-            }
-        };
         tokio::select! {
             biased;
             signal = signals.next_any() => {
@@ -156,10 +162,11 @@ pub(super) async fn run(
                 is_lost = true;
                 // If this process was suspended, someone else may already hold the lock. So never
                 // give the program time to stop beyond the lock's deadline, which may have passed.
-                let left = deadline().saturating_sub(since_boot());
-                kill_at = Some(Instant::now() + left.min(STOP_TIME_AFTER_LOSS));
+                let time_left = deadline().saturating_sub(since_boot());
+                kill_at = Some(Instant::now() + time_left.min(STOP_TIME_AFTER_LOSS));
             }
-            () = is_overdue => {
+            () = sleep_until_or_forever(kill_at) => {
+                // SIGKILL is repeated until all of the program's processes have ended.
                 send(Signal::KILL);
                 kill_at = Some(Instant::now() + POLL_INTERVAL);
             }
@@ -187,6 +194,13 @@ pub(super) async fn run(
     (end, interrupt)
 }
 
+async fn sleep_until_or_forever(wake_at: Option<Instant>) {
+    match wake_at {
+        Some(at) => sleep_until(at).await,
+        None => pending().await,
+    }
+}
+
 /// Waits for the program to exit. After a signal, it also waits for the processes that the program
 /// has started.
 async fn wait_for_end(
@@ -199,14 +213,15 @@ async fn wait_for_end(
         // The Ctrl-C that has ended the program may still be on its way to this process.
         sleep(POLL_INTERVAL).await;
     }
-    let interrupt = status
+    let interrupt_to_pass_on = status
         .as_ref()
         .ok()
         .and_then(|status| processes.interrupt(*status));
-    let is_interrupted = status
+    let got_unseen_interrupt = status
         .as_ref()
         .is_ok_and(|status| processes.was_interrupted(*status));
-    if is_interrupted && timeout(STOP_TIME_MAX, processes.ended()).await.is_err() {
+    // A Ctrl-C that only the program got also starts the time limit for its processes.
+    if got_unseen_interrupt && timeout(STOP_TIME_MAX, processes.ended()).await.is_err() {
         was_signalled.set(true);
         processes.send(Signal::KILL);
     }
@@ -216,7 +231,7 @@ async fn wait_for_end(
     if was_signalled.get() || processes.hides_interrupts() {
         processes.ended().await;
     }
-    (status, interrupt)
+    (status, interrupt_to_pass_on)
 }
 
 fn status_text(status: ExitStatus) -> String {

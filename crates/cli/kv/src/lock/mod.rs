@@ -1,4 +1,9 @@
 //! `lock`: runs a program while it holds a lock, or a slot of a semaphore.
+//!
+//! The command acquires the lock, waits until no evicted holder can still be running, runs the
+//! program, and releases the lock. An evicted holder is one that has lost the lock because its
+//! key was deleted, and so may still be stopping its own program.
+//!
 //! Invariant: the lock is released only after the program has ended.
 //!
 //! Source: transcripts/cli/lock.txt; Consul 2.1 documentation, `consul lock`.
@@ -69,8 +74,10 @@ struct LockRequest {
     /// The prefix of the lock's key. Unless it is empty, it ends with a slash.
     prefix: String,
     key: String,
+    /// How many processes may hold the lock at a time. More than one makes it a semaphore.
     holders_max: usize,
     session_name: String,
+    /// How long to wait for the lock. It is `Duration::MAX` if there is no timeout.
     wait_max: Duration,
 }
 
@@ -81,6 +88,7 @@ enum Holding {
 }
 
 impl Holding {
+    /// Waits until the lock or the slot is lost.
     async fn lost(&self, request: &LockRequest) {
         match self {
             Holding::Lock(guard) => guard.lost().await,
@@ -99,7 +107,26 @@ impl Holding {
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let holders_max = parse_holders_max(flags.text_or("n", "1"))?;
-    let (prefix, words) = match flags.words.as_slice() {
+    let (given_prefix, words) = prefix_and_program(&flags.words)?;
+    let timeout = flags.duration("timeout")?.or(flags.duration("try")?);
+    let default_name = format!("Consul lock for '{}' at '{given_prefix}'", words.join(" "));
+    let prefix = normalized_prefix(given_prefix);
+    let request = LockRequest {
+        client: console.client(flags)?,
+        key: format!("{prefix}.lock"),
+        prefix,
+        holders_max,
+        session_name: flags.text_or("name", &default_name).to_owned(),
+        wait_max: timeout
+            .filter(|time| !time.is_zero())
+            .unwrap_or(Duration::MAX),
+    };
+    runtime()?.block_on(hold_and_run(console, flags, &request, words))
+}
+
+/// Splits `PREFIX [--] PROGRAM...` into the prefix and the words of the program.
+fn prefix_and_program(arguments: &[String]) -> Result<(&String, &[String]), Failure> {
+    let (prefix, words) = match arguments {
         [prefix, dashes, words @ ..] if dashes == "--" && !words.is_empty() => (prefix, words),
         [prefix, words @ ..] if words.first().is_some_and(|word| word != "--") => (prefix, words),
         _ => {
@@ -115,23 +142,16 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
              with a dash"
         )));
     }
-    let wait_max = flags.duration("timeout")?.or(flags.duration("try")?);
-    let session_name = format!("Consul lock for '{}' at '{prefix}'", words.join(" "));
-    let segments = prefix
+    Ok((prefix, words))
+}
+
+/// Removes empty and `.` segments from a prefix, and ends each other segment with a slash.
+fn normalized_prefix(prefix: &str) -> String {
+    prefix
         .split('/')
-        .filter(|segment| !matches!(*segment, "" | "."));
-    let prefix: String = segments.flat_map(|segment| [segment, "/"]).collect();
-    let request = LockRequest {
-        client: console.client(flags)?,
-        key: format!("{prefix}.lock"),
-        prefix,
-        holders_max,
-        session_name: flags.text_or("name", &session_name).to_owned(),
-        wait_max: wait_max
-            .filter(|time| !time.is_zero())
-            .unwrap_or(Duration::MAX),
-    };
-    runtime()?.block_on(hold_and_run(console, flags, &request, words))
+        .filter(|segment| !matches!(*segment, "" | "."))
+        .flat_map(|segment| [segment, "/"])
+        .collect()
 }
 
 fn parse_holders_max(text: &str) -> Result<usize, Failure> {
@@ -146,6 +166,7 @@ fn parse_holders_max(text: &str) -> Result<usize, Failure> {
     Ok(number.unsigned_abs())
 }
 
+/// Acquires the lock, runs the program that `words` name, and releases the lock.
 async fn hold_and_run(
     console: &mut Console,
     flags: &Parsed,
@@ -159,24 +180,26 @@ async fn hold_and_run(
     log_step(console, flags, &format!("Setting up {setup}"));
     log_step(console, flags, "Attempting lock acquisition");
     let mut signals = Signals::listen()?;
-    let holding = request.acquire(&mut signals).await;
-    if !matches!(holding, Ok(Some(_))) {
+    let acquired = request.acquire(&mut signals).await;
+    let is_held = matches!(acquired, Ok(Some(_)));
+    if !is_held {
         tokio::time::sleep(CLEANUP_TIME).await;
     }
-    let holding = holding
+    let holding = acquired
         .map_err(|why| Failure::text(format!("Lock acquisition failed: {why}")))?
         .ok_or(Failure::text(
             "Shutdown triggered or timeout during lock acquisition",
         ))?;
+
     log_step(console, flags, "Starting handler");
-    let deadline = || holding.lease_end() + STOP_TIME_AFTER_LOSS;
+    let kill_deadline = || holding.lease_end() + STOP_TIME_AFTER_LOSS;
     // This process may have been suspended since it got the lock. Do not start the program if the
     // lock may have expired in the meantime.
     let (end, interrupt) = if since_boot() >= holding.lease_end() {
         (ProgramEnd::LockLost, None)
     } else {
-        match child::start(console, flags, words, deadline()) {
-            Ok(job) => child::run(job, &mut signals, holding.lost(request), deadline).await,
+        match child::start(console, flags, words, kill_deadline()) {
+            Ok(job) => child::run(job, &mut signals, holding.lost(request), kill_deadline).await,
             Err(error) => (
                 ProgramEnd::Failed(format!("Error starting handler: {}", io_text(&error))),
                 None,
@@ -186,14 +209,12 @@ async fn hold_and_run(
     if let ProgramEnd::Failed(why) = &end {
         console.error(why);
     }
+
     log_step(console, flags, "Child terminated, releasing lock");
-    let released = match request.release(holding).await {
-        _ if end == ProgramEnd::LockLost => Err("Lock lost: the program was terminated".to_owned()),
-        Ok(cleanup) => Ok(cleanup.message()),
-        Err(why) => Err(format!("Lock release failed: {why}")),
-    };
-    match released {
+    let released = request.release(holding).await;
+    match release_message(released, &end) {
         Ok(text) => log_step(console, flags, &text),
+        // Do not return yet, because the Ctrl-C that ended the program must still be passed on.
         Err(why) if interrupt.is_some() => console.error(&why),
         Err(why) => return Err(Failure::text(why)),
     }
@@ -205,6 +226,17 @@ async fn hold_and_run(
         Err(Failure::code(EXIT_CHILD_FAILED))
     } else {
         Ok(())
+    }
+}
+
+/// Describes the result of releasing the lock. A lost lock is an error, whatever that result is.
+fn release_message(released: Result<Cleanup, Error>, end: &ProgramEnd) -> Result<String, String> {
+    if *end == ProgramEnd::LockLost {
+        return Err("Lock lost: the program was terminated".to_owned());
+    }
+    match released {
+        Ok(cleanup) => Ok(cleanup.message()),
+        Err(why) => Err(format!("Lock release failed: {why}")),
     }
 }
 
@@ -222,6 +254,7 @@ impl LockRequest {
         let mut evicted = EvictedHolders::default();
         let holding = tokio::select! {
             biased;
+            // `follow` never ends. It records the evicted holders while this process waits.
             never = evicted.follow(self) => match never {},
             holding = self.compete(signals) => holding?,
         };
@@ -289,16 +322,16 @@ impl LockRequest {
             return Ok(Cleanup::KeyDeleted);
         };
         let is_free = pair.session.is_empty() && pair.flags == LOCK_FLAGS;
-        if is_free
-            && self
-                .client
-                .kv()
-                .delete_cas(&self.key, pair.modify_index)
-                .await?
-        {
-            return Ok(Cleanup::KeyDeleted);
+        if !is_free {
+            return Ok(Cleanup::KeyInUse);
         }
-        Ok(Cleanup::KeyInUse)
+        let kv = self.client.kv();
+        let is_deleted = kv.delete_cas(&self.key, pair.modify_index).await?;
+        if is_deleted {
+            Ok(Cleanup::KeyDeleted)
+        } else {
+            Ok(Cleanup::KeyInUse)
+        }
     }
 }
 

@@ -68,31 +68,20 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let settings = settings(flags)?;
     let client = console.client(flags)?;
     let is_once = flags.bool("once");
-    let has_report = settings.prefix.is_some() && !is_once;
+    let reports_status = settings.prefix.is_some() && !is_once;
     runtime()?.block_on(async {
         let mut signals = Signals::listen()?;
         let mut block = Block::new(settings, fetch(&client));
         let reporter = Reporter::start(&client);
         let updates = async {
             loop {
-                reporter.set(has_report.then(|| block.status().clone()));
+                reporter.set(reports_status.then(|| block.status().clone()));
                 let has_changed = block.update().await;
                 if has_changed {
-                    let status = block.status();
-                    if status.error.is_empty() {
-                        console.line(&up_to_date_message(status));
-                    } else if is_once {
-                        return Err(Failure::text(format!("Error! {}", status.error)));
-                    } else if stderr().is_terminal() {
-                        console.error(&format!("Error! {}", status.error));
-                    } else {
-                        // Standard error probably goes to a log, which must not contain the values
-                        // of keys.
-                        console.error(&format!("Error! {}", block.error_without_values()));
-                    }
+                    print_update(console, &block, is_once)?;
                 }
                 if is_once {
-                    return Ok(());
+                    return Ok::<(), Failure>(());
                 }
             }
         };
@@ -100,9 +89,26 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             result = updates => result,
             _ = signals.next() => if is_once { Err(Failure::code(1)) } else { Ok(()) },
         };
-        reporter.end(false).await;
+        let has_failed = false;
+        reporter.end(has_failed).await;
         result
     })
+}
+
+/// Prints the result of an update. With `-once`, a failed update fails the command instead.
+fn print_update(console: &mut Console, block: &Block, is_once: bool) -> Result<(), Failure> {
+    let status = block.status();
+    if status.error.is_empty() {
+        console.line(&up_to_date_message(status));
+    } else if is_once {
+        return Err(Failure::text(format!("Error! {}", status.error)));
+    } else if stderr().is_terminal() {
+        console.error(&format!("Error! {}", status.error));
+    } else {
+        // Standard error probably goes to a log, which must not contain the values of keys.
+        console.error(&format!("Error! {}", block.error_without_values()));
+    }
+    Ok(())
 }
 
 fn up_to_date_message(status: &SyncStatus) -> String {

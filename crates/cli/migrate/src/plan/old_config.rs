@@ -14,6 +14,7 @@ use tribune_sorted::SortedMap;
 
 #[derive(Default)]
 pub(crate) struct OldConfig {
+    /// The settings by their full key, such as `ports.http`.
     values: SortedMap<&'static str, Json>,
     /// The keys that Tribune does not know.
     pub unknown: BTreeSet<String>,
@@ -34,22 +35,24 @@ impl OldConfig {
     pub fn read(paths: &[String]) -> Result<OldConfig, Failure> {
         let mut config = OldConfig::default();
         for path in paths {
-            let files = files(Path::new(path)).map_err(failed(format!("Cannot read {path}")))?;
+            let files =
+                config_files(Path::new(path)).map_err(failed(format!("Cannot read {path}")))?;
             if files.is_empty() {
                 return Err(Failure::text(format!(
                     "{path} contains no .hcl or .json file"
                 )));
             }
             for file in files {
-                let cannot = || format!("Cannot read {}", file.display());
-                let bytes = Machine.read_file(&file).map_err(failed(cannot()))?;
-                let text = tribune_api::text::read(&bytes).map_err(failed(cannot()))?;
-                config.add(&text).map_err(failed(cannot()))?;
+                let cannot_read = || format!("Cannot read {}", file.display());
+                let bytes = Machine.read_file(&file).map_err(failed(cannot_read()))?;
+                let text = tribune_api::text::read(&bytes).map_err(failed(cannot_read()))?;
+                config.add(&text).map_err(failed(cannot_read()))?;
             }
         }
         Ok(config)
     }
 
+    /// Parses the content of one file, and merges it into the settings.
     pub fn add(&mut self, text: &str) -> Result<(), ParseError> {
         let is_json = text.trim_start().starts_with('{');
         let root = if is_json {
@@ -79,12 +82,15 @@ impl OldConfig {
         self.get(key).is_some_and(|value| *value == true)
     }
 
+    /// Returns each setting with its row in Tribune's table of configuration keys.
     pub fn rows(&self) -> impl Iterator<Item = (&'static Row, &Json)> {
         self.values
             .iter()
             .filter_map(|(key, value)| Some((table::find(key)?, value)))
     }
 
+    /// Adds the settings in a block, or in a list of blocks. `prefix` is the block's full key with
+    /// a trailing dot, or empty at the top level.
     fn add_block(&mut self, prefix: &str, block: &Value) {
         let members = match &block.data {
             Data::Object(members) => members,
@@ -111,6 +117,8 @@ impl OldConfig {
         }
     }
 
+    /// Stores the value of the key that `row` describes. A deprecated key is stored under the name
+    /// of its replacement, and may also turn on another key.
     fn set(&mut self, row: &'static Row, value: &Value) {
         if let Some(implied) = row.implies {
             self.values.entry(implied).or_insert(Json::Bool(true));
@@ -131,7 +139,8 @@ impl OldConfig {
     }
 }
 
-fn files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
+/// Returns `path` if it is a file, and otherwise its `.hcl` and `.json` files, sorted by name.
+fn config_files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     if !Machine.is_dir(path)? {
         return Ok(vec![path.to_owned()]);
     }

@@ -1,4 +1,4 @@
-//! Before a move: tests that Consul's client agents can connect to the new servers by TCP.
+//! Tests, before a migration, that Consul's client agents can connect to Tribune's servers by TCP.
 //!
 //! The new servers cannot be announced yet, because Consul's leader would add them to Raft. So an
 //! agent is asked to join each of their ports. On the server port that always fails, but the error
@@ -38,6 +38,7 @@ pub(super) type Ports = SortedMap<SocketAddr, String>;
 /// servers, by agent name.
 #[derive(Debug, Default)]
 pub(super) struct PortTests {
+    /// The tests that the agents have run themselves, at a request to their HTTP API.
     by_agents: SortedMap<String, Result<PortTest, TestError>>,
     /// For each agent on this machine, the server ports that this command could not reach from that
     /// agent's address.
@@ -77,6 +78,7 @@ enum JoinResult {
     Blocked,
 }
 
+/// Lists the ports to test. The gossip ports are taken from `pool`, the members of the gossip pool.
 pub(super) fn ports(new_servers: &Servers, pool: &[Member]) -> Ports {
     let mut ports: Ports = new_servers
         .iter()
@@ -106,10 +108,10 @@ impl PortTests {
             .map(async |(name, api)| (name.clone(), try_agent(name, api, ports, acl_leader).await));
         let by_agents = join_all(tests).await.into_iter().collect();
         if let Some(leader) = acl_leader {
-            let cannot = "Cannot delete the temporary tokens of this command from Consul";
+            let context = "Cannot delete the temporary tokens of this command from Consul";
             temporary_tokens::delete_all(leader)
                 .await
-                .map_err(failed(cannot))?;
+                .map_err(failed(context))?;
         }
         Ok(PortTests {
             by_agents,
@@ -143,40 +145,43 @@ impl PortTests {
     /// names agents with `-agent-addr` expects them to be tested.
     pub fn findings(&self, agents: &[Member], ports: &Ports, needs_one: bool) -> Vec<Finding> {
         let names = || agents.iter().map(|agent| agent.name.as_str());
-        let mut found = Vec::new();
+        let mut findings = Vec::new();
         for (address, server) in ports {
             let blocked = listed(names().filter(|name| self.is_blocked(name, address)));
             if !blocked.is_empty() {
-                found.push(Finding::change(format!(
+                findings.push(Finding::change(format!(
                     "These agents cannot connect to {server} at {address}: {blocked}. Open that \
                      port to all agents."
                 )));
             }
         }
         let cause = self.first_failure();
-        if needs_one && !agents.is_empty() && !self.by_agents.values().any(Result::is_ok) {
-            found.push(Finding::change(format!(
+        let has_any_agent_tried = self.by_agents.values().any(Result::is_ok);
+        if needs_one && !agents.is_empty() && !has_any_agent_tried {
+            findings.push(Finding::change(format!(
                 "No client agent could try the ports of the new servers{cause}. Check -agent-addr."
             )));
         }
-        let elsewhere = || names().filter(|name| !self.by_this_command.contains_key(*name));
-        let untried = listed(elsewhere().filter(|name| self.test_of(name).is_none()));
+        let not_tested_from_here =
+            || names().filter(|name| !self.by_this_command.contains_key(*name));
+        let untried = listed(not_tested_from_here().filter(|name| self.test_of(name).is_none()));
         if !untried.is_empty() {
-            found.push(Finding::unchecked(format!(
+            findings.push(Finding::unchecked(format!(
                 "These agents have not tried the server port of the new servers: {untried}{cause}. \
                  To try one, add -agent-addr=NAME=ADDRESS."
             )));
         }
         let has_other_source =
             |name: &&str| self.test_of(name).is_some_and(|test| test.has_other_source);
-        let rerouted = listed(elsewhere().filter(has_other_source));
-        if !rerouted.is_empty() {
-            found.push(Finding::unchecked(format!(
+        let with_other_source = listed(not_tested_from_here().filter(has_other_source));
+        if !with_other_source.is_empty() {
+            findings.push(Finding::unchecked(format!(
                 "These agents have tried the server port from another address than their \
-                 bind_addr, which their calls will use: {rerouted}. Check that it is open to both."
+                 bind_addr, which their calls will use: {with_other_source}. Check that it is open \
+                 to both."
             )));
         }
-        found
+        findings
     }
 
     fn test_of(&self, agent: &str) -> Option<&PortTest> {
@@ -184,12 +189,10 @@ impl PortTests {
     }
 
     fn is_blocked(&self, agent: &str, port: &SocketAddr) -> bool {
-        self.test_of(agent)
-            .is_some_and(|test| test.blocked.contains(port))
-            || self
-                .by_this_command
-                .get(agent)
-                .is_some_and(|blocked| blocked.contains(port))
+        let agent_test = self.test_of(agent);
+        let blocked_from_here = self.by_this_command.get(agent);
+        agent_test.is_some_and(|test| test.blocked.contains(port))
+            || blocked_from_here.is_some_and(|blocked| blocked.contains(port))
     }
 
     /// Names the first agent that could not try the servers' ports, with its error, as a suffix for
@@ -204,6 +207,7 @@ impl PortTests {
     }
 }
 
+/// Has the agent `name` try each of the ports, through its HTTP API `api`.
 async fn try_agent(
     name: &str,
     api: &Client,
@@ -246,17 +250,18 @@ async fn with_own_token(name: &str, api: &Client, leader: &Client) -> Result<Cli
     let mut attempt = 1;
     loop {
         let token = policy.create_token(leader).await?;
-        let api = consul::changed(api, |config| config.token = Some(token))?;
+        let api_with_token = consul::changed(api, |config| config.token = Some(token))?;
         sleep(TOKEN_SPREAD_TIME * attempt).await;
-        match consul::get::<AgentInfo>(&api, "/v1/agent/self").await {
+        match consul::get::<AgentInfo>(&api_with_token, "/v1/agent/self").await {
             Err(error) if error.status() == Some(403) && attempt < TOKEN_ATTEMPTS_MAX => {
                 attempt += 1;
             }
-            answer => return answer.map(|_| api),
+            answer => return answer.map(|_| api_with_token),
         }
     }
 }
 
+/// Asks an agent to join `port`, and returns whether it could open a connection to it.
 async fn join(api: &Client, port: SocketAddr) -> Result<JoinResult, Error> {
     let joined = api
         .put(&format!("/v1/agent/join/{port}"), "")

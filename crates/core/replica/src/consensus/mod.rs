@@ -2,6 +2,10 @@
 //! new entries gather for the next batch, and only messages that depend on the disk wait. This
 //! module keeps the end of the log in memory, and decodes no protobuf messages from the network.
 //!
+//! The crate hands out its work in numbered `Ready` values. Their entries gather in the `pending`
+//! batch, while at most one other batch is in flight to the disk. Messages that depend on a `Ready`
+//! wait in `after_sync` under its number, until `persisted` reports its batch as durable.
+//!
 //! Invariant: a vote or an acknowledgement is sent only after its batch is durable.
 
 mod election;
@@ -19,7 +23,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, HardState as RaftHardState};
-use raft::{ProgressState, RawNode, SnapshotStatus, StateRole};
+use raft::{ProgressState, RawNode, Ready, SnapshotStatus, StateRole};
 use rand_chacha::ChaCha12Rng;
 use tribune_storage::{Batch, HardState, LogEntry};
 
@@ -48,6 +52,9 @@ const OFFER_TICKS: u32 = 2 * ELECTION_TICKS;
 /// A disk counts as stalled once writing one batch of log entries has taken this many ticks (two
 /// seconds).
 const STALLED_TICKS: u32 = 4 * ELECTION_TICKS;
+
+/// The id that the `raft` crate uses for the leader while none is known.
+const NO_LEADER: u64 = 0;
 
 /// The state from which consensus starts.
 pub(crate) struct ConsensusStart {
@@ -82,6 +89,7 @@ pub(crate) struct Consensus {
     election_timeout: ElectionTimeout,
     /// Messages to send now.
     outgoing: Vec<ServerMessage>,
+    /// Recognizes messages with entries that were just sent, so that they are not repeated.
     sent_entries: SentEntries,
     /// Messages to send once the `Ready` with this number is durable.
     after_sync: VecDeque<(u64, ServerMessage)>,
@@ -94,7 +102,7 @@ pub(crate) struct Consensus {
     /// The number of the last `Ready` in the `pending` batch.
     pending_number: u64,
     /// The number of the last `Ready` in the batch that the disk is writing.
-    in_flight: Option<u64>,
+    in_flight_number: Option<u64>,
     unsynced: UnsyncedBytes,
     ticks: u32,
     /// The number of ticks since the disk began to write the current batch.
@@ -132,7 +140,7 @@ impl Consensus {
             in_flight_term: 0,
             pending: Batch::default(),
             pending_number: 0,
-            in_flight: None,
+            in_flight_number: None,
             unsynced: UnsyncedBytes::default(),
             ticks: 0,
             writing_ticks: 0,
@@ -156,6 +164,7 @@ impl Consensus {
         self.node.raft.state == StateRole::Leader
     }
 
+    /// The id of the leader, or 0 if none is known.
     pub fn leader(&self) -> u64 {
         self.node.raft.leader_id
     }
@@ -208,7 +217,7 @@ impl Consensus {
     pub fn tick(&mut self) {
         self.sent_entries.tick();
         self.node.tick();
-        if self.is_writing() && self.leader() == 0 {
+        if self.is_writing() && self.leader() == NO_LEADER {
             // Vote requests and votes are sent only once the disk write has finished. Hold the
             // election timer until then, or an election could time out before they are sent.
             self.node.raft.election_elapsed = 0;
@@ -275,7 +284,7 @@ impl Consensus {
 
     /// True while the disk writes a batch.
     pub fn is_writing(&self) -> bool {
-        self.in_flight.is_some()
+        self.in_flight_number.is_some()
     }
 
     /// True if the disk has been writing one batch of log entries for half a second. This server
@@ -315,7 +324,7 @@ impl Consensus {
     /// Forgets the leader after this server has left the cluster. The caller must not call `tick`
     /// afterwards.
     pub fn forget_leader(&mut self) {
-        self.node.raft.become_follower(self.term(), 0);
+        self.node.raft.become_follower(self.term(), NO_LEADER);
     }
 
     /// Discards the log and restarts Raft from a snapshot that was received from the leader.
@@ -334,10 +343,14 @@ impl Consensus {
     /// # Errors
     /// Fails if the `raft` crate refuses the configuration or the election.
     pub fn start_cluster(&mut self) -> Result<(), Fatal> {
-        self.rebuild(Members::of_voters(&[self.node.raft.id]), 0, 0)?;
+        let members = Members::of_voters(&[self.node.raft.id]);
+        let (applied_index, applied_term) = (0, 0);
+        self.rebuild(members, applied_index, applied_term)?;
         self.begin()
     }
 
+    /// Replaces this engine with one whose log is empty and follows the entry at `index` and
+    /// `term`.
     fn rebuild(&mut self, members: Members, index: u64, term: u64) -> Result<(), Fatal> {
         let mut next = Consensus::new(ConsensusStart {
             id: self.node.raft.id,
@@ -445,13 +458,15 @@ impl Consensus {
 
     /// Records that the batch that the disk was writing is now durable.
     pub fn persisted(&mut self) {
-        if let Some(number) = self.in_flight.take() {
+        if let Some(number) = self.in_flight_number.take() {
             self.unsynced.in_flight_bytes = 0;
             self.durable_term = self.in_flight_term;
             self.set_persisted(number);
         }
     }
 
+    /// Tells Raft that every `Ready` up to `number` is durable, and releases the messages that were
+    /// waiting for that.
     fn set_persisted(&mut self, number: u64) {
         self.node.on_persist_ready(number);
         while let Some((_, message)) = self.after_sync.pop_front_if(|(batch, _)| *batch <= number) {
@@ -471,7 +486,7 @@ impl Consensus {
 
     /// Removes the applied entries from memory. The log on disk keeps them.
     pub fn trim(&mut self, applied: u64) {
-        let replicated = self
+        let lowest_last_index = self
             .node
             .raft
             .prs()
@@ -480,78 +495,104 @@ impl Consensus {
             .min();
         self.node
             .mut_store()
-            .trim(applied, replicated.unwrap_or(applied));
+            .trim(applied, lowest_last_index.unwrap_or(applied));
     }
 
     /// Returns the work that is due now.
     pub fn poll(&mut self, applied: u64) -> ConsensusOutput {
         let mut output = ConsensusOutput::default();
         self.node.advance_apply_to(applied);
-        let proposed_bytes = std::mem::take(&mut self.unsynced.proposed_bytes) as u64;
-        if proposed_bytes > 0 && self.is_elected() {
-            let messages = proposed_bytes.div_ceil(MESSAGE_BYTES_MAX);
-            for _ in 0..messages {
-                self.node.raft.bcast_append();
-            }
-        }
-
+        self.send_proposed_entries();
         while self.node.has_ready() {
-            let mut ready = self.node.ready();
-            for entry in ready.committed_entries() {
-                output.committed.push(log_entry(entry));
-            }
-            for state in ready.read_states() {
-                // `confirm_read` puts the number of the read into the last bytes of the context.
-                if let Some(bytes) = state.request_ctx.last_chunk() {
-                    output.reads.push((u64::from_be_bytes(*bytes), state.index));
-                }
-            }
-
-            let number = ready.number();
-            for message in ready.messages().iter().filter_map(RaftMessage::from_raft) {
-                self.outgoing.push(message);
-            }
-            for message in ready
-                .persisted_messages()
-                .iter()
-                .filter_map(RaftMessage::from_raft)
-            {
-                if self.may_leave_now(&message) {
-                    self.outgoing.push(message);
-                } else {
-                    self.after_sync.push_back((number, message));
-                }
-            }
-
-            let entries = ready.take_entries();
-            self.cut_pending(entries.first().map_or(u64::MAX, Entry::get_index));
-            for entry in &entries {
-                self.unsynced.pending_bytes += entry.data.len();
-                self.pending.entries.push(log_entry(entry));
-            }
-            self.node.mut_store().append(entries);
-            if let Some(hard_state) = ready.hs() {
-                let hard_state = hard_state.clone();
-                self.update_hard_state(&hard_state, ready.must_sync());
-            }
-            self.pending_number = number;
-            self.node.advance_append_async(ready);
+            self.process_ready(&mut output);
         }
 
-        if self.in_flight.is_none() && !self.pending.is_empty() {
-            self.unsynced.in_flight_bytes = std::mem::take(&mut self.unsynced.pending_bytes);
-            let mut batch = std::mem::take(&mut self.pending);
-            batch.hard_state = Some(self.node.store().durable_hard_state());
-            self.in_flight = Some(self.pending_number);
-            self.in_flight_term = self.node.store().hard_state.get_term();
-            output.append = Some(batch);
-        } else if self.in_flight.is_none() && self.pending_number > 0 {
-            self.set_persisted(self.pending_number);
+        if !self.is_writing() {
+            if !self.pending.is_empty() {
+                output.append = Some(self.start_batch());
+            } else if self.pending_number > 0 {
+                // Nothing has to be written, so every `Ready` so far counts as durable.
+                self.set_persisted(self.pending_number);
+            }
         }
 
         let outgoing = std::mem::take(&mut self.outgoing);
         output.messages = self.sent_entries.without_repeated(outgoing);
         output
+    }
+
+    /// Has Raft send the entries that were proposed since the last `poll` to the followers.
+    fn send_proposed_entries(&mut self) {
+        let proposed_bytes = std::mem::take(&mut self.unsynced.proposed_bytes) as u64;
+        if proposed_bytes > 0 && self.is_elected() {
+            let message_count = proposed_bytes.div_ceil(MESSAGE_BYTES_MAX);
+            for _ in 0..message_count {
+                self.node.raft.bcast_append();
+            }
+        }
+    }
+
+    /// Takes the next `Ready` from Raft. Its committed entries and confirmed reads go to `output`,
+    /// its messages are queued, and its new entries join the `pending` batch.
+    fn process_ready(&mut self, output: &mut ConsensusOutput) {
+        let mut ready = self.node.ready();
+        for entry in ready.committed_entries() {
+            output.committed.push(log_entry(entry));
+        }
+        for state in ready.read_states() {
+            // `confirm_read` puts the number of the read into the last bytes of the context.
+            if let Some(bytes) = state.request_ctx.last_chunk() {
+                output.reads.push((u64::from_be_bytes(*bytes), state.index));
+            }
+        }
+        self.queue_messages(&ready);
+        self.add_to_pending(ready.take_entries());
+        if let Some(hard_state) = ready.hs() {
+            let hard_state = hard_state.clone();
+            self.update_hard_state(&hard_state, ready.must_sync());
+        }
+        self.pending_number = ready.number();
+        self.node.advance_append_async(ready);
+    }
+
+    /// Queues each message of a `Ready`, either to be sent now or once that `Ready` is durable.
+    fn queue_messages(&mut self, ready: &Ready) {
+        for message in ready.messages().iter().filter_map(RaftMessage::from_raft) {
+            self.outgoing.push(message);
+        }
+        for message in ready
+            .persisted_messages()
+            .iter()
+            .filter_map(RaftMessage::from_raft)
+        {
+            if self.may_leave_now(&message) {
+                self.outgoing.push(message);
+            } else {
+                self.after_sync.push_back((ready.number(), message));
+            }
+        }
+    }
+
+    /// Adds new entries to the next batch for the disk, and to the end of the log in memory.
+    fn add_to_pending(&mut self, entries: Vec<Entry>) {
+        if let Some(first) = entries.first() {
+            self.cut_pending(first.get_index());
+        }
+        for entry in &entries {
+            self.unsynced.pending_bytes += entry.data.len();
+            self.pending.entries.push(log_entry(entry));
+        }
+        self.node.mut_store().append(entries);
+    }
+
+    /// Takes the `pending` batch, and records that the disk is now writing it.
+    fn start_batch(&mut self) -> Batch {
+        self.unsynced.in_flight_bytes = std::mem::take(&mut self.unsynced.pending_bytes);
+        let mut batch = std::mem::take(&mut self.pending);
+        batch.hard_state = Some(self.node.store().durable_hard_state());
+        self.in_flight_number = Some(self.pending_number);
+        self.in_flight_term = self.node.store().hard_state.get_term();
+        batch
     }
 
     /// True if a message may be sent before the current batch is durable, because it says nothing

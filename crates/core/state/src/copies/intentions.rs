@@ -1,6 +1,9 @@
 //! Records the individual intentions that were deleted recently. One configuration entry holds all
 //! intentions of a destination. When two datacenters have both changed that entry, its versions
 //! cannot tell whether one side has deleted an intention or the other has added it.
+//!
+//! The record is `deleted_intentions` in `tables.copies`, the tables that track replication between
+//! datacenters.
 
 use std::sync::Arc;
 
@@ -27,7 +30,8 @@ pub(crate) fn write_entries(
     command: &EntryCommand,
     is_own: bool,
 ) -> Outcome {
-    if !writer.tables.copies.has_begun() {
+    let tracks_replication = writer.tables.copies.has_begun();
+    if !tracks_replication {
         return config_entry::apply(writer, command);
     }
 
@@ -38,9 +42,9 @@ pub(crate) fn write_entries(
         .chain(command.delete.iter().cloned())
         .filter(|key| key.kind == kind::INTENTIONS)
         .collect();
-    let before = intentions(writer, &keys);
+    let before = intentions_in(writer, &keys);
     let outcome = config_entry::apply(writer, command);
-    let after = intentions(writer, &keys);
+    let after = intentions_in(writer, &keys);
     for id in &before {
         if !after.contains(id) {
             note_deletion(writer, id, is_own);
@@ -53,25 +57,18 @@ pub(crate) fn write_entries(
 /// that still have it delete it too. Returns false if the intention does exist here, or if this
 /// datacenter replicates its configuration entries from another one.
 pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
-    if is_present(writer, id)
-        || writer
-            .tables
-            .copies
-            .streams
-            .contains_key(&CopyScope::Entries)
-    {
+    if is_present(writer, id) || replicates_entries(writer) {
         return false;
     }
-    note_deletion(writer, id, true);
+    let is_own = true;
+    note_deletion(writer, id, is_own);
 
     // Mark the list of recent changes as incomplete, so that the secondary datacenters fetch all
     // configuration entries. Only a reply with all entries lists the deleted intentions.
-    let log = &mut Arc::make_mut(&mut writer.tables.copies)
-        .lines
-        .of_mut(RowFamily::Entries)
-        .log;
-    log.floor = writer.index;
-    log.last = writer.index;
+    let copies = Arc::make_mut(&mut writer.tables.copies);
+    let recent_changes = &mut copies.lines.of_mut(RowFamily::Entries).log;
+    recent_changes.floor = writer.index;
+    recent_changes.last = writer.index;
     writer.events.push(Event::Copies);
     true
 }
@@ -100,7 +97,8 @@ pub(super) fn restore(writer: &mut Writer<'_>, repeats_deletions: bool) {
     }
     for id in deleted.keys() {
         if !recreated.contains(id) {
-            note_deletion(writer, id, true);
+            let is_own = true;
+            note_deletion(writer, id, is_own);
         }
     }
 }
@@ -111,11 +109,13 @@ fn recreated_intentions(writer: &Writer<'_>) -> SortedSet<IntentionId> {
     let mut keys: Vec<_> = deleted.keys().map(|id| id.entry.clone()).collect();
     keys.order();
     keys.dedup();
-    let mut present = intentions(writer, &keys);
+    let mut present = intentions_in(writer, &keys);
     present.retain(|id| deleted.contains_key(id));
     present
 }
 
+/// Records a deletion, and forgets the oldest one if there are too many. `is_own` is true if the
+/// deletion was made in this datacenter.
 fn note_deletion(writer: &mut Writer<'_>, id: &IntentionId, is_own: bool) {
     let deleted = &mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions;
     deleted.insert(
@@ -132,12 +132,18 @@ fn note_deletion(writer: &mut Writer<'_>, id: &IntentionId, is_own: bool) {
     }
 }
 
+/// True if this datacenter replicates its configuration entries from another one.
+fn replicates_entries(writer: &Writer<'_>) -> bool {
+    let streams = &writer.tables.copies.streams;
+    streams.contains_key(&CopyScope::Entries)
+}
+
 fn is_present(writer: &Writer<'_>, id: &IntentionId) -> bool {
-    intentions(writer, std::slice::from_ref(&id.entry)).contains(id)
+    intentions_in(writer, std::slice::from_ref(&id.entry)).contains(id)
 }
 
 /// Returns all intentions in the given configuration entries, each identified by kind and name.
-fn intentions(writer: &Writer<'_>, keys: &[EntryKey]) -> SortedSet<IntentionId> {
+fn intentions_in(writer: &Writer<'_>, keys: &[EntryKey]) -> SortedSet<IntentionId> {
     let entries = &writer.tables.connect.mesh.entries;
     let mut ids = SortedSet::new();
     for row in keys

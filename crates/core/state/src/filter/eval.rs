@@ -1,5 +1,9 @@
 //! Runs a filter over a row. The row's `Serialize` implementation supplies its fields by name.
 //!
+//! Each comparison serialises the row into a `ValueTest`, which follows the steps of the selector
+//! (a path such as `Meta.env`) and tests the value at their end. As soon as the result is known, it
+//! is returned as `Err(EarlyAnswer(result))`, which stops serde. That is not a failure.
+//!
 //! A test of an absent value, such as a key that a map lacks, is true only if it is negated. The
 //! exception is `matches`, which is then true whether or not it is negated. Consul does the same,
 //! and clients rely on it. A field that a row omits counts as the empty value of its type.
@@ -35,7 +39,7 @@ pub(super) fn matches<'a, R: Serialize + ?Sized + 'a>(
         } => {
             let test = ValueTest {
                 steps,
-                test: Test::Check(check),
+                condition: Condition::Check(check),
                 negated: *negated,
                 budget,
             };
@@ -48,14 +52,17 @@ pub(super) fn matches<'a, R: Serialize + ?Sized + 'a>(
 /// the result of testing the value that it finds there.
 #[derive(Clone, Copy)]
 struct ValueTest<'a> {
+    /// The part of the selector that remains to be followed.
     steps: &'a [Step],
-    test: Test<'a>,
+    condition: Condition<'a>,
     negated: bool,
     budget: &'a Budget,
 }
 
+/// What the selected value is tested for.
 #[derive(Clone, Copy)]
-enum Test<'a> {
+enum Condition<'a> {
+    /// A comparison that the filter contains.
     Check(&'a Check),
     /// Tests whether the value is exactly this string. It is used for list elements and map keys.
     Is(&'a str),
@@ -70,9 +77,9 @@ enum Test<'a> {
 #[error("{0}")]
 struct EarlyAnswer(bool);
 
-/// Comparing or parsing this many bytes counts as one step, because it takes about as long as
-/// looking up one field.
-const BYTES_PER_STEP: usize = 16;
+/// Comparing or parsing this many bytes counts as one unit of work, because it takes about as long
+/// as looking up one field.
+const BYTES_PER_UNIT: usize = 16;
 
 impl<'a> ValueTest<'a> {
     fn evaluate<T: Serialize + ?Sized>(self, value: &T) -> bool {
@@ -86,11 +93,11 @@ impl<'a> ValueTest<'a> {
         ValueTest { steps, ..self }.evaluate(value)
     }
 
-    /// Counts `steps` units of work against the limit on how much filtering one query may do. If
+    /// Counts `units` of work against the limit on how much filtering one query may do. If
     /// the limit is exceeded, the current comparison ends early as false.
-    fn spend(&self, steps: usize) -> Result<(), EarlyAnswer> {
-        let steps = u64::try_from(steps).unwrap_or(u64::MAX);
-        if self.budget.spend(steps) {
+    fn spend(&self, units: usize) -> Result<(), EarlyAnswer> {
+        let units = u64::try_from(units).unwrap_or(u64::MAX);
+        if self.budget.spend(units) {
             Ok(())
         } else {
             Err(EarlyAnswer(false))
@@ -107,9 +114,9 @@ impl<'a> ValueTest<'a> {
         if matches!(self.steps, [Step::Each, ..]) {
             return false;
         }
-        match self.test {
-            Test::Check(Check::Matches(_)) => true,
-            Test::Check(Check::Empty) => !self.negated,
+        match self.condition {
+            Condition::Check(Check::Matches(_)) => true,
+            Condition::Check(Check::Empty) => !self.negated,
             _ => self.negated,
         }
     }
@@ -124,21 +131,24 @@ impl<'a> ValueTest<'a> {
         match first_collection_step {
             Some(Step::Each) => false,
             Some(_) => self.result_if_absent(),
-            None => {
-                let (Test::Check(check) | Test::Json(check)) = self.test else {
-                    return false;
-                };
-                let holds = match check {
-                    Check::EqualText(wanted) | Check::Substring(wanted) => wanted.is_empty(),
-                    Check::EqualBool(wanted) => !wanted,
-                    Check::EqualInt(wanted) => *wanted == 0,
-                    Check::Contains(_) => false,
-                    Check::Empty => true,
-                    Check::Matches(regex) => regex.is_match("", self.budget),
-                };
-                holds != self.negated
-            }
+            None => self.result_for_empty_value(),
         }
+    }
+
+    /// Returns the result of the test for an empty value: `""`, `false`, 0 or an empty collection.
+    fn result_for_empty_value(self) -> bool {
+        let (Condition::Check(check) | Condition::Json(check)) = self.condition else {
+            return false;
+        };
+        let holds = match check {
+            Check::EqualText(wanted) | Check::Substring(wanted) => wanted.is_empty(),
+            Check::EqualBool(wanted) => !wanted,
+            Check::EqualInt(wanted) => *wanted == 0,
+            Check::Contains(_) => false,
+            Check::Empty => true,
+            Check::Matches(regex) => regex.is_match("", self.budget),
+        };
+        holds != self.negated
     }
 
     /// Follows the rest of the selector's path through parsed JSON, and evaluates the comparison on
@@ -169,7 +179,7 @@ impl<'a> ValueTest<'a> {
 
     fn check_number(self, number: i128) -> Result<bool, EarlyAnswer> {
         self.negate_if_needed(
-            matches!(self.test, Test::Check(Check::EqualInt(wanted)) if *wanted == number),
+            matches!(self.condition, Condition::Check(Check::EqualInt(wanted)) if *wanted == number),
         )
     }
 
@@ -179,11 +189,12 @@ impl<'a> ValueTest<'a> {
         self.spend(1 + elements.unwrap_or_default())?;
         Ok(Container {
             test: self,
-            is_wanted: false,
+            is_wanted_key: false,
         })
     }
 }
 
+/// Implements the `Serializer` methods for integers, which all compare the number in the same way.
 macro_rules! numbers {
     ($($method:ident $number:ty),*) => {$(
         fn $method(self, value: $number) -> Result<bool, EarlyAnswer> {
@@ -220,26 +231,26 @@ impl<'a> Serializer for ValueTest<'a> {
 
     fn serialize_bool(self, value: bool) -> Result<bool, EarlyAnswer> {
         self.negate_if_needed(
-            matches!(self.test, Test::Check(Check::EqualBool(wanted)) if *wanted == value),
+            matches!(self.condition, Condition::Check(Check::EqualBool(wanted)) if *wanted == value),
         )
     }
 
     fn serialize_str(self, text: &str) -> Result<bool, EarlyAnswer> {
-        self.spend(text.len() / BYTES_PER_STEP)?;
-        match self.test {
-            Test::Is(wanted) => Ok(wanted == text),
-            Test::Check(Check::EqualText(wanted)) => self.negate_if_needed(wanted == text),
-            Test::Check(Check::Substring(wanted)) => {
+        self.spend(text.len() / BYTES_PER_UNIT)?;
+        match self.condition {
+            Condition::Is(wanted) => Ok(wanted == text),
+            Condition::Check(Check::EqualText(wanted)) => self.negate_if_needed(wanted == text),
+            Condition::Check(Check::Substring(wanted)) => {
                 self.negate_if_needed(text.contains(wanted.as_str()))
             }
-            Test::Check(Check::Matches(regex)) => {
+            Condition::Check(Check::Matches(regex)) => {
                 self.negate_if_needed(regex.is_match(text, self.budget))
             }
-            Test::Check(_) => self.negate_if_needed(false),
-            Test::Json(check) => {
+            Condition::Check(_) => self.negate_if_needed(false),
+            Condition::Json(check) => {
                 let json = serde_json::from_slice(text.as_bytes()).unwrap_or(Json::Null);
                 let test = ValueTest {
-                    test: Test::Check(check),
+                    condition: Condition::Check(check),
                     ..self
                 };
                 Ok(test.evaluate_json(&json))
@@ -318,7 +329,7 @@ impl<'a> Serializer for ValueTest<'a> {
 struct Container<'a> {
     test: ValueTest<'a>,
     /// True if the map key that was visited last is the one that the selector asks for.
-    is_wanted: bool,
+    is_wanted_key: bool,
 }
 
 impl<'a> Container<'a> {
@@ -326,19 +337,20 @@ impl<'a> Container<'a> {
     /// if that element decides it.
     fn check_element<T: Serialize + ?Sized>(&self, element: &T) -> Result<(), EarlyAnswer> {
         let test = self.test;
-        match test.test {
-            Test::Check(Check::Empty) => Err(EarlyAnswer(test.negated)),
-            Test::Check(Check::Contains(wanted)) if self.is_string(wanted, element) => {
+        match test.condition {
+            Condition::Check(Check::Empty) => Err(EarlyAnswer(test.negated)),
+            Condition::Check(Check::Contains(wanted)) if self.is_string(wanted, element) => {
                 Err(EarlyAnswer(!test.negated))
             }
             _ => Ok(()),
         }
     }
 
+    /// Returns true if `value` serialises to exactly the string `wanted`.
     fn is_string<T: Serialize + ?Sized>(&self, wanted: &'a str, value: &T) -> bool {
         let test = ValueTest {
             steps: &[],
-            test: Test::Is(wanted),
+            condition: Condition::Is(wanted),
             negated: false,
             ..self.test
         };
@@ -371,7 +383,7 @@ impl ser::SerializeMap for Container<'_> {
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), EarlyAnswer> {
         match self.test.steps {
-            [Step::Key(wanted), ..] => self.is_wanted = self.is_string(wanted, key),
+            [Step::Key(wanted), ..] => self.is_wanted_key = self.is_string(wanted, key),
             _ => self.check_element(key)?,
         }
         Ok(())
@@ -379,7 +391,7 @@ impl ser::SerializeMap for Container<'_> {
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), EarlyAnswer> {
         match self.test.steps {
-            [_, rest @ ..] if self.is_wanted => {
+            [_, rest @ ..] if self.is_wanted_key => {
                 Err(EarlyAnswer(self.test.evaluate_nested(rest, value)))
             }
             _ => Ok(()),
@@ -400,15 +412,15 @@ impl ser::SerializeStruct for Container<'_> {
         name: &'static str,
         value: &T,
     ) -> Result<(), EarlyAnswer> {
-        match (self.test.steps, self.test.test) {
+        match (self.test.steps, self.test.condition) {
             ([Step::Field(wanted), rest @ ..], _) if *wanted == name => {
                 Err(EarlyAnswer(self.test.evaluate_nested(rest, value)))
             }
             // A row keeps its remaining fields as a JSON string, which is serialised last. No
             // earlier field had the wanted name, so look for it in that JSON.
-            (_, Test::Check(check)) if name == OTHER_FIELDS => {
+            (_, Condition::Check(check)) if name == OTHER_FIELDS => {
                 let test = ValueTest {
-                    test: Test::Json(check),
+                    condition: Condition::Json(check),
                     ..self.test
                 };
                 Err(EarlyAnswer(test.evaluate(value)))

@@ -1,4 +1,5 @@
-//! A group holds the histories of all keys that one rule covers, ordered by age.
+//! A group holds the histories of all KV keys that one rule covers. A rule limits how much history
+//! is kept under a prefix, so the histories are ordered by age, and the oldest are dropped first.
 //!
 //! Many keys are written only once. Such a key needs no list of changes. Instead, its row carries a
 //! *creation note* with the time and the author, and the group holds the row for as long as the
@@ -26,6 +27,7 @@ pub(super) struct Group {
     /// The total size of the changes recorded for these keys. It is compared with
     /// `rule.limits.bytes`.
     pub bytes: u64,
+    /// The histories that are stored as lists of changes.
     changed: OldestFirst<ChangeList>,
     /// The rows of keys that were written only once. They need no list of changes, because each row
     /// stores the time and the author of its own creation.
@@ -96,11 +98,13 @@ impl Group {
         }
     }
 
+    /// Switches from ordering the keys by the date of their oldest change to ordering by its index.
     pub fn order_by_index(&mut self) {
         self.changed.order_by_index();
         self.created.order_by_index();
     }
 
+    /// Returns the age of the oldest recorded change in this group.
     pub fn oldest(&self) -> Option<Age<'_>> {
         let changed = self.changed.first().map(|(age, _)| age);
         let created = self.created.first().map(|(age, _)| age);
@@ -118,9 +122,11 @@ impl Group {
         }
     }
 
+    /// Stores the changes of a key. `old` is the list that the key had so far, if any.
     pub fn put(&mut self, new: Arc<ChangeList>, old: Option<Arc<ChangeList>>) {
         self.bytes += new.bytes();
         match old {
+            // The set is keyed by age, so the insert below replaces a list of the same age.
             Some(old) if old.age() == new.age() => self.bytes -= old.bytes(),
             Some(old) => self.remove(old),
             None => {}
@@ -147,13 +153,13 @@ impl Group {
     }
 
     pub fn put_created(&mut self, row: &Arc<KvRow>) {
-        self.bytes += history_bytes(row.key(), first_change(row).as_slice());
+        self.bytes += creation_bytes(row);
         self.created.insert(row);
     }
 
     pub fn remove_created(&mut self, row: &Arc<KvRow>) {
         if self.created.remove(row) {
-            self.bytes -= history_bytes(row.key(), first_change(row).as_slice());
+            self.bytes -= creation_bytes(row);
         }
     }
 }
@@ -161,6 +167,11 @@ impl Group {
 /// Returns the size that the history of a key counts against the limits.
 fn history_bytes(key: &[u8], changes: &[Change]) -> u64 {
     KEY_BYTES + key.len() as u64 + changes.iter().map(Change::bytes).sum::<u64>()
+}
+
+/// Returns the size that a key which was written only once counts against the limits.
+fn creation_bytes(row: &KvRow) -> u64 {
+    history_bytes(row.key(), first_change(row).as_slice())
 }
 
 /// Builds the history of a key that was written only once, from the creation time and author that
@@ -172,6 +183,7 @@ pub(super) fn creation_of(row: &KvRow) -> KeyHistory<'_> {
     }
 }
 
+/// Returns the change that created a key, or `None` if its row does not record its creation.
 pub(super) fn first_change(row: &KvRow) -> Option<Change> {
     row.creation.0.get().map(|creation| Change {
         index: row.modify_index,

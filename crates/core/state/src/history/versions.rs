@@ -1,4 +1,8 @@
 //! Lists the versions of keys, the newest first.
+//!
+//! A search first picks the keys that can have the newest versions: from the journal of recent
+//! changes if possible, and otherwise by scanning the history. It then rebuilds their versions from
+//! the recorded changes. A change stores the value that it replaced, not the one that it wrote.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -41,16 +45,16 @@ impl<'a> Search<'a> {
             limit,
             ..
         } = *self;
-        let keys = self
+        let histories = self
             .recent_keys(journal, now)
             .unwrap_or_else(|| self.newest_keys());
-        let mut versions: Vec<_> = keys
+        let mut versions: Vec<_> = histories
             .iter()
             .flat_map(|history| versions_of(tables, history))
             .collect();
         // A single key without a history still has its present version.
         if !target.is_prefix
-            && keys.is_empty()
+            && histories.is_empty()
             && let Some(row) = tables.kv.get(&target.key)
         {
             versions.push(Version {
@@ -62,19 +66,9 @@ impl<'a> Search<'a> {
         }
 
         versions.retain(|version| after < version.index && version.index < before);
-        versions.order_by(|a, b| (b.index, &a.key).cmp(&(a.index, &b.key)));
+        versions.order_by(|a, b| b.index.cmp(&a.index).then_with(|| a.key.cmp(&b.key)));
         versions.truncate(limit);
-
-        let mut bytes = 0;
-        versions.retain_mut(|version| {
-            if let PreviousState::Row(row) = &mut version.value {
-                if !has_values {
-                    *row = Arc::new(row.without_value());
-                }
-                bytes += row.value().len();
-            }
-            bytes <= VALUES_BYTES_MAX
-        });
+        limit_values(&mut versions, has_values);
         versions
     }
 
@@ -85,16 +79,20 @@ impl<'a> Search<'a> {
     /// the search is for the newest versions under a prefix, and either covers all keys or sets
     /// `after`.
     fn recent_keys(&self, journal: &FeedJournal, now: Index) -> Option<Vec<KeyHistory<'a>>> {
-        let is_worthwhile = self.target.key.is_empty() || self.after.0 > 0;
-        if !is_worthwhile || !self.target.is_prefix || self.before <= now {
+        let covers_all_keys = self.target.key.is_empty();
+        let has_lower_bound = self.after > Index(0);
+        let is_worthwhile = self.target.is_prefix && (covers_all_keys || has_lower_bound);
+        let includes_newest = now < self.before;
+        if !is_worthwhile || !includes_newest {
             return None;
         }
 
         let position = Position::at(self.after);
         let mut found = SortedMap::new();
-        let mut oldest = now;
+        let mut oldest_found = now;
+        // The journal yields the newest change first.
         for change in journal.after(position, &[FeedTopic::Prefix(self.target.key.clone())]) {
-            if found.len() >= self.limit && change.index < oldest {
+            if found.len() >= self.limit && change.index < oldest_found {
                 return Some(found.into_values().collect());
             }
             let Some(Row::Key(row)) = change.after.as_ref().or(change.before.as_ref()) else {
@@ -113,7 +111,7 @@ impl<'a> Search<'a> {
                 .is_some_and(|last| last.index == change.index);
             if is_last_change {
                 found.insert(history.key, history);
-                oldest = change.index;
+                oldest_found = change.index;
             }
         }
 
@@ -134,21 +132,39 @@ impl<'a> Search<'a> {
             is_visible,
             ..
         } = *self;
-        let keys = tables
+        let visible = tables
             .history
             .of(&tables.kv, target)
-            .filter(|found| is_visible(found.key));
-        let mut keys: Vec<_> = keys
-            .map(|found| (Reverse(newest_version_before(&found, before)), found))
+            .filter(|history| is_visible(history.key));
+        let mut ranked: Vec<_> = visible
+            .map(|history| (Reverse(newest_version_before(&history, before)), history))
             .collect();
-        if keys.len() > limit {
-            keys.select_nth_unstable_by(limit, |a, b| (a.0, &a.1.key).cmp(&(b.0, &b.1.key)));
+        if ranked.len() > limit {
+            ranked.select_nth_unstable_by(limit, |(a_rank, a), (b_rank, b)| {
+                a_rank.cmp(b_rank).then_with(|| a.key.cmp(b.key))
+            });
         }
-        keys.into_iter()
+        ranked
+            .into_iter()
             .take(limit)
-            .map(|(_, found)| found)
+            .map(|(_, history)| history)
             .collect()
     }
+}
+
+/// Cuts off the list where its values exceed `VALUES_BYTES_MAX`. Unless `has_values` is set, the
+/// values are removed instead.
+fn limit_values(versions: &mut Vec<Version>, has_values: bool) {
+    let mut total_bytes = 0;
+    versions.retain_mut(|version| {
+        if let PreviousState::Row(row) = &mut version.value {
+            if !has_values {
+                *row = Arc::new(row.without_value());
+            }
+            total_bytes += row.value().len();
+        }
+        total_bytes <= VALUES_BYTES_MAX
+    });
 }
 
 /// Returns the index of the key's newest version below `before`. Each change also describes the
@@ -164,7 +180,8 @@ fn newest_version_before(history: &KeyHistory<'_>, before: Index) -> Option<Inde
 /// Returns the index and the value of the version that `change` has replaced, or `None` if no
 /// earlier version is known.
 fn replaced(change: &Change) -> Option<(Index, PreviousState)> {
-    let index = if change.previous.0 > 0 {
+    let knows_previous_change = change.previous > Index(0);
+    let index = if knows_previous_change {
         change.previous
     } else if let PreviousState::Row(row) = &change.before {
         row.modify_index
@@ -182,6 +199,7 @@ fn versions_of(tables: &Tables, history: &KeyHistory<'_>) -> Vec<Version> {
     for change in history.changes.iter() {
         match (versions.last_mut(), replaced(change)) {
             (Some(last), Some((index, value))) if last.index == index => last.value = value,
+            // The change that wrote the replaced version is not in the history.
             (_, Some((index, value))) => {
                 versions.push(Version {
                     key: key.clone(),
@@ -198,6 +216,7 @@ fn versions_of(tables: &Tables, history: &KeyHistory<'_>) -> Vec<Version> {
             key: key.clone(),
             index,
             made,
+            // The value stays unavailable unless the next change or the present row supplies it.
             value: PreviousState::Purged,
         });
     }

@@ -1,5 +1,10 @@
 //! Lists of services, instances, nodes and checks. Usually few checks fail, so the failing ones are
 //! collected first. All other instances are then known to be healthy without reading their checks.
+//!
+//! Each list first finds the rows that match the query, with their health. `page` then counts and
+//! sorts them, and builds the full entry only for the rows on the requested page.
+//!
+//! Node and service names are compared without regard to case: a `folded` name is in lower case.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,6 +39,8 @@ const TEXT_BYTES_MAX: usize = 200;
 /// In the list of checks, outputs are truncated to this length, which is the default of
 /// `check_output_max_size`.
 const OUTPUT_BYTES_MAX: usize = 4096;
+/// The instance id that stands for a node itself, because the checks of a node have no service id.
+const NODE_ITSELF: &str = "";
 
 /// The context for answering one `ListQuery` from the catalog. The methods that build a page return
 /// `None` if the query's filter exceeds its budget.
@@ -42,6 +49,7 @@ pub(super) struct Listing<'a> {
     query: &'a ListQuery,
     permissions: &'a RowFilter<'a>,
     search: Search,
+    /// Limits the work that the query's filter may do.
     budget: Budget,
     /// The worst check of every node and instance that has a failing check, grouped by node.
     failing: SortedMap<&'a NodeName, Failing<'a>>,
@@ -91,7 +99,7 @@ impl<'a> Listing<'a> {
 
     pub fn services(&self) -> Option<Page<ListedService>> {
         self.page(self.found_services(), |name, status| {
-            self.service(name, status)
+            self.describe_service(name, status)
         })
     }
 
@@ -103,9 +111,12 @@ impl<'a> Listing<'a> {
         let has_mesh = !self.tables.by_connect.is_empty();
         let found = self
             .found_services()
-            .filter(|found| !(has_mesh && self.is_folded(found.row)));
+            .filter(|found| !(has_mesh && self.is_shown_with_destinations(found.row)));
         self.page(found, |name, status| {
-            (self.service(name, status), self.count_sidecars(name))
+            (
+                self.describe_service(name, status),
+                self.count_sidecars(name),
+            )
         })
     }
 
@@ -114,12 +125,13 @@ impl<'a> Listing<'a> {
         let tables = self.tables;
         let permissions = self.permissions;
         for (node, failing) in &mut self.failing {
-            let rows = failing
+            let failing_instances = failing
                 .values()
-                .filter_map(|check| Some((&**tables.service(node, &check.service_id)?, *check)));
+                .filter_map(|check| Some((&**tables.service(node, &check.service_id)?, *check)))
+                .filter(|(row, _)| permissions.shows_instance(row));
             // Worse health sorts lower, so `keep_lowest_by` keeps the sidecars' worst check.
-            let sidecars = Sidecars::new(rows.filter(|(row, _)| permissions.shows_instance(row)))
-                .keep_lowest_by(|check| health(Some(check)));
+            let sidecars =
+                Sidecars::new(failing_instances).keep_lowest_by(|check| health(Some(check)));
             if sidecars.is_empty() {
                 continue;
             }
@@ -134,7 +146,7 @@ impl<'a> Listing<'a> {
 
     /// Returns true if a service needs no row of its own, because all of its instances are sidecars
     /// of services that are listed.
-    fn is_folded(&self, name: &ServiceName) -> bool {
+    fn is_shown_with_destinations(&self, name: &ServiceName) -> bool {
         let mut last_destination = None;
         for row in self.tables.instances(name) {
             if !is_sidecar(row) {
@@ -157,6 +169,7 @@ impl<'a> Listing<'a> {
             .any(|row| !is_sidecar(row) && self.shows(row))
     }
 
+    /// Counts the sidecars of a service by their health. Their alias checks are ignored.
     fn count_sidecars(&self, service: &ServiceName) -> HealthCounts {
         let node = self.query.node.as_ref().map(|node| Folded(node.as_str()));
         let sidecars = self.tables.endpoints(service).filter(|row| {
@@ -166,30 +179,29 @@ impl<'a> Listing<'a> {
         });
         let mut counts = HealthCounts::default();
         for row in sidecars {
-            let node_problem = self
-                .failing
-                .get(&row.node.folded())
-                .and_then(|failing| failing.get(""));
+            let node_problem = self.worst_node_check(&row.node.folded());
             let sidecar_checks = self
                 .tables
                 .checks_of(&row.node, &row.id)
                 .map(|check| &**check);
             let checks = sidecar_checks
-                .chain(node_problem.copied())
+                .chain(node_problem)
                 .filter(|check| !is_alias(check));
             counts.add(health(checks.reduce(worse)));
         }
         counts
     }
 
+    /// Returns true if the token may read this instance.
     fn shows(&self, row: &ServiceRow) -> bool {
         self.shows_all || self.permissions.shows_instance(row)
     }
 
+    /// Returns the names of the services that match the query, each with its health.
     fn found_services(&self) -> impl Iterator<Item = Found<&'a ServiceName>> {
         let ListQuery { node, service, .. } = self.query;
-        let is_whole = node.is_none() && service.is_none() && !self.is_narrowed();
-        let services = if is_whole && self.permissions.shows_all(Resource::Node) {
+        let lists_everything = node.is_none() && service.is_none() && !self.is_narrowed();
+        let services = if lists_everything && self.permissions.shows_all(Resource::Node) {
             self.all_services()
         } else {
             self.matching_services(|row| self.is_searched_service(row))
@@ -206,10 +218,10 @@ impl<'a> Listing<'a> {
             .accepts([row.service.as_str()].into_iter().chain(tags(row)))
     }
 
-    fn service(&self, name: &ServiceName, status: Health) -> ListedService {
+    fn describe_service(&self, name: &ServiceName, status: Health) -> ListedService {
         let instances = || self.listed_instances(Some(name), |row| self.is_searched_service(row));
-        let rows: Vec<_> = instances().take(TAGGED_INSTANCES_MAX).collect();
-        let all_tags = rows
+        let first_instances: Vec<_> = instances().take(TAGGED_INSTANCES_MAX).collect();
+        let all_tags = first_instances
             .iter()
             .flat_map(|row| tags(row).take(TAGS_MAX))
             .collect_set();
@@ -221,11 +233,14 @@ impl<'a> Listing<'a> {
                 .reduce(worse)
         };
         ListedService {
-            name: rows.first().map_or(name, |row| &row.service).to_string(),
+            name: first_instances
+                .first()
+                .map_or(name, |row| &row.service)
+                .to_string(),
             status,
-            instances: self.count(instances()),
+            instances: self.count_by_health(instances()),
             tags: first_tags(all_tags),
-            problem: problem.map(|row| self.check(row, TEXT_BYTES_MAX)),
+            problem: problem.map(|row| self.describe_check(row, TEXT_BYTES_MAX)),
         }
     }
 
@@ -243,7 +258,7 @@ impl<'a> Listing<'a> {
                 continue;
             }
             let health = if is_failing {
-                self.count(self.listed_instances(Some(name), |_| true))
+                self.count_by_health(self.listed_instances(Some(name), any_instance))
                     .overall()
             } else {
                 Health::Passing
@@ -258,7 +273,7 @@ impl<'a> Listing<'a> {
     fn failing_services(&self) -> BTreeSet<ServiceName> {
         let mut names = BTreeSet::new();
         for (node, failing) in &self.failing {
-            let node_fails = failing.contains_key("");
+            let node_fails = failing.contains_key(NODE_ITSELF);
             if node_fails {
                 for row in self.tables.services_on(node) {
                     names.insert(row.service.folded());
@@ -281,7 +296,9 @@ impl<'a> Listing<'a> {
             .next()
             .is_some();
         if has_capitalised_instance {
-            self.listed_instances(Some(name), |_| true).next().is_some()
+            self.listed_instances(Some(name), any_instance)
+                .next()
+                .is_some()
         } else {
             self.permissions.shows(Resource::Service, name)
         }
@@ -299,12 +316,18 @@ impl<'a> Listing<'a> {
             .chunk_by(|one, other| Folded(one.service.as_str()) == Folded(other.service.as_str()))
             .filter_map(|instances| {
                 let name = &instances.first()?.service;
-                Some((name, self.count(instances.iter().copied()).overall()))
+                Some((
+                    name,
+                    self.count_by_health(instances.iter().copied()).overall(),
+                ))
             });
         services.collect()
     }
 
-    fn count(&self, instances: impl Iterator<Item = &'a Arc<ServiceRow>>) -> HealthCounts {
+    fn count_by_health(
+        &self,
+        instances: impl Iterator<Item = &'a Arc<ServiceRow>>,
+    ) -> HealthCounts {
         let mut counts = HealthCounts::default();
         for row in instances {
             counts.add(health(self.worst_failing_check(row)));
@@ -338,7 +361,7 @@ impl<'a> Listing<'a> {
             tags: first_tags(tags(row)),
             problem: self
                 .worst_failing_check(row)
-                .map(|row| self.check(row, TEXT_BYTES_MAX)),
+                .map(|row| self.describe_check(row, TEXT_BYTES_MAX)),
         })
     }
 
@@ -354,14 +377,10 @@ impl<'a> Listing<'a> {
                 && self
                     .search
                     .accepts([row.node.as_str(), &row.id, &row.address])
-                && self.passes(row)
+                && self.passes_filter(row)
         });
         let found = rows.map(|(name, row)| {
-            let problem = self
-                .failing
-                .get(name)
-                .and_then(|failing| failing.get(""))
-                .copied();
+            let problem = self.worst_node_check(name);
             let is_exact = self.search.is_exact_match(name.as_str())
                 || self.search.is_exact_match(&row.address);
             Found {
@@ -371,7 +390,7 @@ impl<'a> Listing<'a> {
             }
         });
         self.page(found, |(row, problem), status| {
-            self.node(row, status, problem)
+            self.describe_node(row, status, problem)
         })
     }
 
@@ -407,7 +426,7 @@ impl<'a> Listing<'a> {
             }
             self.search
                 .accepts([row.id.as_str(), &row.name, &row.output])
-                && self.passes(row)
+                && self.passes_filter(row)
         });
         let found = rows.map(|row| Found {
             is_exact: self.search.is_exact_match(row.id.as_str()),
@@ -415,7 +434,7 @@ impl<'a> Listing<'a> {
             row,
         });
 
-        let mut page = self.page(found, |row, _| self.check(row, OUTPUT_BYTES_MAX))?;
+        let mut page = self.page(found, |row, _| self.describe_check(row, OUTPUT_BYTES_MAX))?;
         if skips_passing {
             page.counts.passing = self.tables.checks.len() - self.tables.failing.len();
         }
@@ -475,6 +494,7 @@ impl<'a> Listing<'a> {
                 _ => {}
             }
             total += 1;
+            // `false` sorts first, and so does worse health.
             let rank = (!is_exact, health);
             let kept = kept_by_rank.entry(rank).or_default();
             if *kept < self.query.end() {
@@ -497,7 +517,8 @@ impl<'a> Listing<'a> {
     }
 
     /// Returns the instances that the query selects, of one service or of all services. They are
-    /// ordered by service, node and id.
+    /// ordered by service, node and id. `matches` applies the search string to an instance, and may
+    /// be skipped if the query has none.
     fn listed_instances(
         &self,
         service: Option<&ServiceName>,
@@ -509,14 +530,14 @@ impl<'a> Listing<'a> {
             (None, Some(node)) => section(self.instances_on(node)),
             (None, None) => self.candidates(),
         };
-        let node = node.map(|node| Folded(node.as_str()));
+        let only_node = node.map(|node| Folded(node.as_str()));
         let rows =
-            rows.filter(move |row| node.is_none_or(|name| name == Folded(row.node.as_str())));
+            rows.filter(move |row| only_node.is_none_or(|name| name == Folded(row.node.as_str())));
         rows.filter(move |row| {
             if self.shows_all && !self.is_narrowed() {
                 return true;
             }
-            self.permissions.shows_instance(row) && matches(row) && self.instance_passes(row)
+            self.permissions.shows_instance(row) && matches(row) && self.instance_passes_filter(row)
         })
     }
 
@@ -549,6 +570,11 @@ impl<'a> Listing<'a> {
         rows
     }
 
+    /// Returns the worst failing check of a node itself, given the node's lower-case name.
+    fn worst_node_check(&self, node: &NodeName) -> Option<&'a CheckRow> {
+        self.failing.get(node)?.get(NODE_ITSELF).copied()
+    }
+
     /// Returns the worst failing check of an instance or its node. On a tie the instance's own
     /// check wins, so that maintenance mode on the node does not hide a real failure.
     fn worst_failing_check(
@@ -556,20 +582,21 @@ impl<'a> Listing<'a> {
         ServiceRow { node, id, .. }: &ServiceRow,
     ) -> Option<&'a CheckRow> {
         let failing = self.failing.get(&node.folded())?;
-        [id.as_str(), ""]
+        [id.as_str(), NODE_ITSELF]
             .into_iter()
             .filter_map(|id| failing.get(id).copied())
             .reduce(worse)
     }
 
-    fn passes(&self, row: &impl Serialize) -> bool {
+    fn passes_filter(&self, row: &impl Serialize) -> bool {
         self.query
             .filter
             .as_ref()
             .is_none_or(|filter| filter.matches(row, &self.budget))
     }
 
-    fn instance_passes(&self, row: &'a Arc<ServiceRow>) -> bool {
+    /// Applies the query's filter to an instance together with its node and its checks.
+    fn instance_passes_filter(&self, row: &'a Arc<ServiceRow>) -> bool {
         if self.query.filter.is_none() {
             return true;
         }
@@ -579,10 +606,11 @@ impl<'a> Listing<'a> {
         let Some(instance) = self.tables.with_checks([row].into_iter()).next() else {
             return false;
         };
-        let checks = u64::try_from(instance.checks.len()).unwrap_or(u64::MAX);
-        self.budget.spend(checks.saturating_mul(CHECK_STEPS)) && self.passes(&instance)
+        let check_count = u64::try_from(instance.checks.len()).unwrap_or(u64::MAX);
+        self.budget.spend(check_count.saturating_mul(CHECK_STEPS)) && self.passes_filter(&instance)
     }
 
+    /// Returns the address of an instance, or else that of its node, with the port if it has one.
     fn address(&self, row: &ServiceRow) -> String {
         let host: &str = if row.address.is_empty() {
             self.tables.node(&row.node).map_or("", |node| &node.address)
@@ -596,7 +624,12 @@ impl<'a> Listing<'a> {
         }
     }
 
-    fn node(&self, row: &NodeRow, status: Health, problem: Option<&CheckRow>) -> ListedNode {
+    fn describe_node(
+        &self,
+        row: &NodeRow,
+        status: Health,
+        problem: Option<&CheckRow>,
+    ) -> ListedNode {
         let instances = self.tables.services_on(&row.node);
         ListedNode {
             name: row.node.to_string(),
@@ -605,11 +638,11 @@ impl<'a> Listing<'a> {
             status,
             instances: instances.filter(|row| self.shows(row)).count(),
             meta: row.meta.as_ref().map(Into::into).unwrap_or_default(),
-            problem: problem.map(|row| self.check(row, TEXT_BYTES_MAX)),
+            problem: problem.map(|row| self.describe_check(row, TEXT_BYTES_MAX)),
         }
     }
 
-    fn check(&self, row: &CheckRow, output_bytes_max: usize) -> ListedCheck {
+    fn describe_check(&self, row: &CheckRow, output_bytes_max: usize) -> ListedCheck {
         let output: &str = if row.output.is_empty() {
             &row.notes
         } else {
@@ -634,13 +667,14 @@ pub(crate) fn health_counts(tables: &CatalogTables) -> BTreeMap<&str, HealthCoun
     let query = ListQuery::of(List::Services);
     let permissions = RowFilter::new(&Permissions::All);
     let listing = Listing::new(tables, &query, &permissions);
-    let mut all = BTreeMap::<_, HealthCounts>::new();
+    let mut by_service = BTreeMap::<_, HealthCounts>::new();
     for row in tables.services.iter() {
-        all.entry(row.service.as_str())
+        by_service
+            .entry(row.service.as_str())
             .or_default()
             .add(health(listing.worst_failing_check(row)));
     }
-    all
+    by_service
 }
 
 /// Summarises the health of a service from the instances that a client agent has cached. Returns
@@ -685,6 +719,10 @@ fn worse<'a>(first: &'a CheckRow, other: &'a CheckRow) -> &'a CheckRow {
     } else {
         first
     }
+}
+
+fn any_instance(_: &ServiceRow) -> bool {
+    true
 }
 
 fn tags(row: &ServiceRow) -> impl Iterator<Item = &str> {

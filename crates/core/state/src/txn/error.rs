@@ -1,4 +1,4 @@
-//! Why one operation of a transaction fails. The outcome carries the message.
+//! Why one operation of a transaction fails. The transaction's result carries the message.
 //!
 //! Source: transcripts txn/basic, txn/more; recording random/txn2.
 
@@ -56,6 +56,7 @@ pub(super) enum OpError {
     StaleRowSet { row: String },
     #[error("failed to delete {row}, index is stale")]
     StaleRowDelete { row: String },
+    /// An operation reads a health check, but gives no check id.
     #[error("failed check lookup: index error: object is missing a value for this index")]
     NoCheckId,
 }

@@ -5,6 +5,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+/// The characters that separate the segments of a path. Some applications read `\` as `/`.
+const SEPARATORS: [char; 2] = ['/', '\\'];
+
 /// Decodes unnecessary escapes, turns backslashes into slashes, and resolves `.` and `..`.
 /// Repeated slashes are kept.
 pub fn normalized(path: &str) -> Cow<'_, str> {
@@ -43,9 +46,10 @@ pub fn canonical(path: &str) -> String {
 /// Returns the canonical form of a path prefix. Its last segment may be incomplete, so `/.` is not
 /// resolved: it has to match `/.git`.
 pub fn canonical_prefix(prefix: &str) -> String {
-    let mut prefix = canonical(&format!("{prefix}x"));
-    prefix.pop();
-    prefix
+    // A temporary letter keeps the last segment from being read as `.` or `..`.
+    let mut extended = canonical(&format!("{prefix}x"));
+    extended.pop();
+    extended
 }
 
 /// Replaces each run of slashes in a path with a single slash.
@@ -63,7 +67,7 @@ pub fn merged(path: &str) -> String {
 /// Decodes `%2F` and `%5C` in a path. Returns `None` if the path contains neither.
 pub fn with_slashes(path: &str) -> Option<String> {
     let decoded = unescaped(path, |byte| b"/\\".contains(&byte));
-    if decoded.matches(['/', '\\']).count() > path.matches(['/', '\\']).count() {
+    if decoded.matches(SEPARATORS).count() > path.matches(SEPARATORS).count() {
         Some(decoded)
     } else {
         None
@@ -95,12 +99,13 @@ fn readings(path: &str) -> BTreeSet<String> {
         without_dots,
         merged,
     ];
-    let mut all = BTreeSet::from([canonical(path)]);
+    // Each step may be applied or skipped, so it adds a variant of every reading found so far.
+    let mut readings = BTreeSet::from([canonical(path)]);
     for step in steps {
-        let derived: Vec<String> = all.iter().map(|reading| step(reading)).collect();
-        all.extend(derived);
+        let derived: Vec<String> = readings.iter().map(|reading| step(reading)).collect();
+        readings.extend(derived);
     }
-    all
+    readings
 }
 
 /// Returns true if a path needs no normalization, and every application interprets it alike.
@@ -116,6 +121,7 @@ fn is_plain(path: &str) -> bool {
         && !bytes.windows(2).any(|pair| matches!(pair, b"//" | b"/."))
 }
 
+/// True for the characters that never need an escape in a URL.
 fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
 }
@@ -125,18 +131,18 @@ fn is_unreserved(byte: u8) -> bool {
 fn unescaped(path: &str, decodes: fn(u8) -> bool) -> String {
     let mut text = String::new();
     let mut rest = path.as_bytes();
-    while let [byte, after @ ..] = rest {
-        if let [b'%', high, low, after @ ..] = rest
-            && let Some(high_bits) = hex_value(*high)
-            && let Some(low_bits) = hex_value(*low)
+    while let [byte, after_byte @ ..] = rest {
+        if let [b'%', high, low, after_escape @ ..] = rest
+            && let Some(high_value) = hex_value(*high)
+            && let Some(low_value) = hex_value(*low)
         {
-            let value = high_bits << 4 | low_bits;
+            let value = high_value * 16 + low_value;
             if decodes(value) {
                 text.push(value.into())
             } else {
-                text.extend([byte, high, low].map(|byte| char::from(*byte)))
+                text.extend(['%', char::from(*high), char::from(*low)])
             }
-            rest = after;
+            rest = after_escape;
             continue;
         }
         if byte.is_ascii_graphic() && *byte != b'%' {
@@ -144,7 +150,7 @@ fn unescaped(path: &str, decodes: fn(u8) -> bool) -> String {
         } else {
             text += &format!("%{byte:02X}")
         }
-        rest = after;
+        rest = after_byte;
     }
     text
 }
@@ -153,22 +159,21 @@ fn hex_value(digit: u8) -> Option<u8> {
     u8::try_from(char::from(digit).to_digit(16)?).ok()
 }
 
+/// Removes the `;parameters` from each segment: `/a;b=1/c` becomes `/a/c`.
 fn without_parameters(path: &str) -> String {
     let names: Vec<&str> = path
-        .split(['/', '\\'])
+        .split(SEPARATORS)
         .filter_map(|segment| segment.split(';').next())
         .collect();
     names.join("/")
 }
 
+/// Resolves the segments `.` and `..`. The result always starts with a slash.
 fn without_dots(path: &str) -> String {
     let mut kept = Vec::new();
     let mut ends_with_dots = false;
-    for segment in path
-        .strip_prefix(['/', '\\'])
-        .unwrap_or(path)
-        .split(['/', '\\'])
-    {
+    let relative = path.strip_prefix(SEPARATORS).unwrap_or(path);
+    for segment in relative.split(SEPARATORS) {
         ends_with_dots = matches!(segment, "." | "..");
         match segment {
             "." => {}

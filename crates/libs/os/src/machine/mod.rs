@@ -1,6 +1,9 @@
 //! The machine that the agent runs on: its memory, processors, system, disk and name.
 //! What the system does not report stays empty, or is `None`.
 //!
+//! The readings have two implementations, called forms: `linux`, and `portable` for other systems.
+//! The module `form` re-exports the one that this build uses.
+//!
 //! Source: transcripts/agent/node.txt for the names.
 
 pub mod allowance;
@@ -89,12 +92,13 @@ pub fn uptime_s() -> u64 {
 /// # Errors
 /// If there is nothing at the path.
 pub fn disk(path: &Path) -> io::Result<HostDisk> {
-    let found = rustix::fs::statvfs(path)?;
-    let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-    let total = bytes(found.f_blocks);
-    let free = bytes(found.f_bavail);
-    let used = bytes(found.f_blocks.saturating_sub(found.f_bfree));
-    let inodes_used = found.f_files.saturating_sub(found.f_ffree);
+    let stats = rustix::fs::statvfs(path)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+    let total = bytes(stats.f_blocks);
+    // Blocks that are reserved for root count as neither free nor used.
+    let free = bytes(stats.f_bavail);
+    let used = bytes(stats.f_blocks.saturating_sub(stats.f_bfree));
+    let inodes_used = stats.f_files.saturating_sub(stats.f_ffree);
     Ok(HostDisk {
         path: path.display().to_string(),
         fstype: form::file_system(path).unwrap_or_default(),
@@ -102,10 +106,10 @@ pub fn disk(path: &Path) -> io::Result<HostDisk> {
         free,
         used,
         used_percent: percent(used, used.saturating_add(free)),
-        inodes_total: found.f_files,
+        inodes_total: stats.f_files,
         inodes_used,
-        inodes_free: found.f_ffree,
-        inodes_used_percent: percent(inodes_used, found.f_files),
+        inodes_free: stats.f_ffree,
+        inodes_used_percent: percent(inodes_used, stats.f_files),
     })
 }
 

@@ -1,4 +1,7 @@
 //! Keeps a program's [`Groups`] up to date, and sends signals to the groups that it selects.
+//!
+//! A child program starts in one process group, and may create more. `Groups` records them but
+//! makes no system calls. This file reads the process table for it, and sends the signals.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -18,11 +21,14 @@ use super::task::spawn_boxed;
 pub(super) struct FollowedGroups(Arc<Mutex<Groups>>);
 
 impl FollowedGroups {
+    /// `first` is the process group in which the child program was started.
     pub fn new(first: Pid) -> FollowedGroups {
         let groups = Groups::new(getpid().as_raw_pid(), first.as_raw_pid());
         FollowedGroups(Arc::new(Mutex::new(groups)))
     }
 
+    /// From now on, also counts the program's descendants that have moved to another session, as
+    /// daemons do.
     pub fn include_detached(&self, adoption: &Adoption) {
         lock_and_prune(&self.0).include_detached(adoption.clone());
     }
@@ -65,12 +71,13 @@ impl FollowedGroups {
         let mut table = process_table::all();
         if groups.includes_detached() {
             // A daemon of another user cannot be stopped, so a wait for it would never end.
-            let session = table.get(&getpid().as_raw_pid()).map(|entry| entry.session);
-            table.retain(|id, entry| Some(entry.session) == session || may_signal(*id));
+            let own_session = table.get(&getpid().as_raw_pid()).map(|entry| entry.session);
+            table.retain(|id, entry| Some(entry.session) == own_session || may_signal(*id));
         }
-        let had_others = groups.has_others();
+        let had_extra_groups = groups.has_others();
         groups.extend(&table);
-        if groups.has_others() && !had_others {
+        let has_extra_groups = groups.has_others();
+        if has_extra_groups && !had_extra_groups {
             spawn_boxed(forget_ended(Arc::downgrade(&self.0)));
         }
         (groups, table)
@@ -81,12 +88,17 @@ impl FollowedGroups {
 /// reuse the id of an exited group, so a signal that is sent hours later could otherwise hit an
 /// unrelated process.
 async fn forget_ended(groups: Weak<Mutex<Groups>>) {
-    while groups
-        .upgrade()
-        .is_some_and(|groups| lock_and_prune(&groups).has_others())
-    {
+    while prune_and_check_extra_groups(&groups) {
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Forgets the groups that have ended. Returns true if the program is still being followed, and has
+/// a group besides the one in which it was started.
+fn prune_and_check_extra_groups(groups: &Weak<Mutex<Groups>>) -> bool {
+    groups
+        .upgrade()
+        .is_some_and(|groups| lock_and_prune(&groups).has_others())
 }
 
 /// Locks the groups, and forgets those that have ended.
@@ -96,6 +108,7 @@ fn lock_and_prune(groups: &Mutex<Groups>) -> MutexGuard<'_, Groups> {
     groups
 }
 
+/// True unless the system forbids this process to signal the process `id`.
 fn may_signal(id: i32) -> bool {
     Pid::from_raw(id).is_some_and(|id| test_kill_process(id) != Err(Errno::PERM))
 }

@@ -1,7 +1,9 @@
-//! The link of a client agent to its servers. It knows nothing of the agent's copies.
+//! The link of a client agent to its servers. It does not deal with the agent's cache.
 //!
 //! [`ServerRequests`] decides which server gets a request, when it is sent again, and which
-//! requests share one. This module carries out those decisions.
+//! requests share one. It does no I/O, and queues its decisions as effects. `step` changes it under
+//! a lock, and then carries out those effects. The `run` loop fires its timers, and each connection
+//! has a task that writes requests and reads answers.
 //!
 //! Invariant: the state is never locked while a request waits.
 
@@ -53,7 +55,7 @@ pub struct ServerLink {
     pub runtime: Handle,
     state: Mutex<Traffic>,
     /// Wakes the `run` loop when a deadline comes up that is earlier than the one it sleeps for.
-    is_due_earlier: Notify,
+    earlier_deadline: Notify,
     /// Notified when a server is reachable again after a period in which none was.
     pub server_returned: Notify,
     /// True once this link has connected to any server.
@@ -74,7 +76,7 @@ impl ServerLink {
             dialer,
             runtime: Handle::current(),
             state: Mutex::new(Traffic::new(requests)),
-            is_due_earlier: Notify::new(),
+            earlier_deadline: Notify::new(),
             server_returned: Notify::new(),
             has_found_server: watch::Sender::default(),
             metrics: ClientMetrics {
@@ -87,34 +89,39 @@ impl ServerLink {
 
     /// Drives `ServerRequests`: fires its timers, and tells it when the list of servers changes.
     pub async fn run(self: &Arc<Self>) {
-        let mut servers = self.dialer.own_cluster.clone();
-        let mut has_list = true;
-        let mut cluster = None;
-        servers.mark_changed();
+        let mut cluster_updates = self.dialer.own_cluster.clone();
+        let mut are_updates_open = true;
+        let mut current_cluster_id = None;
+        cluster_updates.mark_changed();
         loop {
             let deadline = self.next_deadline();
             tokio::select! {
-                changed = servers.changed(), if has_list => {
-                    has_list = changed.is_ok();
-                    let own_cluster = servers.borrow_and_update().clone();
-                    let id = own_cluster.id().map(|cluster| cluster.id);
-                    if cluster != id {
-                        cluster = id;
-                        // Log positions from the previous cluster mean nothing in the new one.
-                        let contact = &mut self.state().contact;
-                        contact.seen_at = 0;
-                        contact.shown_at = 0;
+                changed = cluster_updates.changed(), if are_updates_open => {
+                    are_updates_open = changed.is_ok();
+                    let own_cluster = cluster_updates.borrow_and_update().clone();
+                    let cluster_id = own_cluster.id().map(|cluster| cluster.id);
+                    if current_cluster_id != cluster_id {
+                        current_cluster_id = cluster_id;
+                        self.forget_log_positions();
                     }
                     let addresses = own_cluster.servers;
                     let foreign = own_cluster.foreign_addresses;
                     self.step(|state, now| state.requests.set_servers(now, addresses, &foreign));
                 }
-                () = self.is_due_earlier.notified() => {}
+                () = self.earlier_deadline.notified() => {}
                 () = sleep(deadline.unwrap_or_default()), if deadline.is_some() => {
                     self.step(|state, now| state.requests.tick(now));
                 }
             }
         }
+    }
+
+    /// Call this when the agent's cluster changes, because log positions from the previous cluster
+    /// mean nothing in the new one.
+    fn forget_log_positions(&self) {
+        let contact = &mut self.state().contact;
+        contact.seen_at = 0;
+        contact.shown_at = 0;
     }
 
     pub fn state(&self) -> MutexGuard<'_, Traffic> {
@@ -136,18 +143,13 @@ impl ServerLink {
         result
     }
 
+    /// Performs the effects that `ServerRequests` has queued, and wakes `run` if a timer is now due
+    /// earlier.
     fn carry_out(self: &Arc<Self>, state: &mut Traffic) {
         for effect in state.requests.take_effects() {
             match effect {
                 ServerEffect::Connect(id, address) => {
-                    let (outgoing, frames) = mpsc::unbounded_channel();
-                    let connection = self.clone().connect(id, address, frames);
-                    let task = AbortOnDropHandle::new(self.runtime.spawn(boxed(connection)));
-                    let connection = Connection {
-                        outgoing,
-                        parts: HashMap::default(),
-                        _task: task,
-                    };
+                    let connection = self.spawn_connection(id, address);
                     state.connections.insert(id, connection);
                 }
                 ServerEffect::Close(id) => drop(state.connections.remove(&id)),
@@ -170,10 +172,24 @@ impl ServerLink {
                 }
             }
         }
-        let next = state.requests.next_deadline();
-        if next.is_some_and(|next| state.wakes_at.is_none_or(|wakes_at| next < wakes_at)) {
-            state.wakes_at = next;
-            self.is_due_earlier.notify_one();
+        let Some(deadline) = state.requests.next_deadline() else {
+            return;
+        };
+        if state.wakes_at.is_none_or(|wakes_at| deadline < wakes_at) {
+            state.wakes_at = Some(deadline);
+            self.earlier_deadline.notify_one();
+        }
+    }
+
+    /// Starts the task that opens and serves a connection to a server.
+    fn spawn_connection(self: &Arc<Self>, id: ConnectionId, address: SocketAddr) -> Connection {
+        let (outgoing, frames) = mpsc::unbounded_channel();
+        let serving = self.clone().connect(id, address, frames);
+        let task = AbortOnDropHandle::new(self.runtime.spawn(boxed(serving)));
+        Connection {
+            outgoing,
+            parts: HashMap::default(),
+            _task: task,
         }
     }
 
@@ -190,7 +206,7 @@ impl ServerLink {
                 .requests
                 .begin(now, kind, work, Recipient::Once(caller))
         });
-        let _active = ActiveRequest { link: self, ticket };
+        let _cancels_on_drop = ActiveRequest { link: self, ticket };
         let answer = answer.await.unwrap_or(Err(ClusterError::Stopping));
         if answer.is_err() {
             self.metrics.rpc_failed.incr();
@@ -239,7 +255,7 @@ impl ServerLink {
         } = state.contact;
         if state.requests.is_connected() {
             return Contact {
-                known_leader: leader != 0,
+                known_leader: leader != NO_LEADER,
                 last_contact_ms,
             };
         }
@@ -253,8 +269,8 @@ impl ServerLink {
     /// Fails with `Overloaded` if a request of size `bytes` would make the pending requests too
     /// large in total. The lower the request's `priority`, the lower the limit.
     pub fn admit(&self, priority: Priority, bytes: usize) -> Result<(), ClusterError> {
-        let waiting = self.state().requests.bytes();
-        let has_room = priority.has_room(waiting + bytes, REQUESTS_BYTES_MAX);
+        let pending_bytes = self.state().requests.bytes();
+        let has_room = priority.has_room(pending_bytes + bytes, REQUESTS_BYTES_MAX);
         if has_room {
             Ok(())
         } else {
@@ -324,6 +340,7 @@ impl ServerLink {
         }
     }
 
+    /// Sends work that is answered with a reply rather than with rows, such as a write.
     pub async fn request_reply(
         self: &Arc<Self>,
         kind: RequestKind,
@@ -337,6 +354,7 @@ impl ServerLink {
         }
     }
 
+    /// Asks a server for the ACL rules of the caller's token.
     pub fn request_rules<'a>(
         self: &'a Arc<Self>,
         caller: &'a Caller,
@@ -378,7 +396,7 @@ impl ServerLink {
         let read = AgentRead {
             query,
             consistency,
-            after: 0,
+            after: ANSWER_AT_ONCE,
             seen_at,
         };
         self.request_rows(RequestKind::Stale, Source::Agent, read)
@@ -387,6 +405,7 @@ impl ServerLink {
             .await
     }
 
+    /// Sends a read to a server, and returns the rows of its answer without decoding them.
     pub async fn request_rows(
         self: &Arc<Self>,
         kind: RequestKind,
@@ -422,7 +441,7 @@ impl ServerLink {
             Ok(OpenConnection {
                 stream, session, ..
             }) => {
-                self.connected(id, address, stream.certificates().is_some());
+                self.on_connected(id, address, stream.certificates().is_some());
                 let (reader, writer) = tokio::io::split(stream);
                 let ended = tokio::select! {
                     received = self.receive(id, reader) => received,
@@ -435,9 +454,10 @@ impl ServerLink {
             }
             Err(error) => error,
         };
-        self.ended(id, address, &error);
+        self.on_closed(id, address, &error);
     }
 
+    /// Handles the messages that arrive on a connection, until the server closes it.
     async fn receive(
         self: &Arc<Self>,
         id: ConnectionId,
@@ -448,7 +468,7 @@ impl ServerLink {
             let content = frame::read_content(&mut reader, length).await?;
             match self.step(|state, now| state.receive(now, id, content))? {
                 PendingWork::Handled => {}
-                PendingWork::Status => *lock(&self.dialer.refusal) = None,
+                PendingWork::Status => self.clear_refusal(),
                 PendingWork::Answer(recipients, result) => {
                     for recipient in recipients {
                         recipient.finish(result.clone());
@@ -457,6 +477,11 @@ impl ServerLink {
             }
         }
         Ok(())
+    }
+
+    /// Forgets why this agent could not use a server, now that one has accepted it.
+    fn clear_refusal(&self) {
+        *lock(&self.dialer.refusal) = None;
     }
 
     /// Returns the name of the datacenter that this link connects to, or `None` if it is the
@@ -470,23 +495,23 @@ impl ServerLink {
     }
 
     /// Handles a connection that has just been opened.
-    fn connected(self: &Arc<Self>, id: ConnectionId, address: SocketAddr, has_tls: bool) {
+    fn on_connected(self: &Arc<Self>, id: ConnectionId, address: SocketAddr, has_tls: bool) {
         let datacenter = self.remote_name();
         let tls = has_tls.then_some(true);
         tracing::info!(%address, datacenter, tls, "connected to a server");
-        *lock(&self.dialer.refusal) = None;
-        let was_lost = std::mem::take(&mut self.state().is_loss_reported);
+        self.clear_refusal();
+        let ends_outage = std::mem::take(&mut self.state().is_loss_reported);
         self.state()
-            .send_work(id, u64::MAX, &AgentWork::KnowsTokens);
+            .send_work(id, UNUSED_REQUEST_NUMBER, &AgentWork::KnowsTokens);
         self.step(|state, now| state.requests.connected(now, id));
         self.has_found_server.send_replace(true);
-        if was_lost {
+        if ends_outage {
             self.server_returned.notify_one();
         }
     }
 
     /// Handles a connection that has closed, or could not be opened.
-    fn ended(self: &Arc<Self>, id: ConnectionId, address: SocketAddr, error: &io::Error) {
+    fn on_closed(self: &Arc<Self>, id: ConnectionId, address: SocketAddr, error: &io::Error) {
         let is_new_outage = {
             let mut state = self.state();
             state.requests.closed(self.clock.now(), id);
@@ -531,6 +556,7 @@ impl Drop for ActiveRequest<'_> {
     }
 }
 
+/// Writes the queued frames to a connection, several at a time if more than one is waiting.
 async fn send(
     mut outgoing: mpsc::UnboundedReceiver<Vec<u8>>,
     mut writer: WriteHalf<Stream>,
@@ -551,6 +577,12 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// The Raft id that a server reports as the leader's if it knows no leader.
+const NO_LEADER: u64 = 0;
+/// The value of a read's `after` index that makes the server answer without waiting for a change.
+const ANSWER_AT_ONCE: u64 = 0;
+/// The request number of a message whose answer nobody waits for.
+const UNUSED_REQUEST_NUMBER: u64 = u64::MAX;
 /// The maximum total size of all unanswered requests. Requests with a low priority are refused
 /// before this limit is reached.
 const REQUESTS_BYTES_MAX: usize = 64 << 20;

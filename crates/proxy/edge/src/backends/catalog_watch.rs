@@ -1,4 +1,8 @@
-//! A catalog watch is one query that the caller of this crate runs on behalf of the backends.
+//! Delivers the instances of services from the catalog to the backends of the load balancer.
+//!
+//! This crate does not query the catalog itself. Its caller gets a `CatalogWatch` for each query,
+//! runs the query that `source` describes, and passes each result to `set_rows`, until `unused`
+//! returns.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, Weak};
@@ -15,11 +19,14 @@ use crate::lock;
 /// Passes the results of one catalog query to the backends that need them.
 pub struct CatalogWatch {
     source: Source,
-    receiver: Receiver,
+    recipient: Recipient,
 }
 
-enum Receiver {
+/// Where the results of the query go.
+enum Recipient {
+    /// The backends in the load balancer's shared state.
     Backends {
+        /// Only the closing of this channel matters: it means that no backend needs the query.
         needed: watch::Receiver<()>,
         state: Weak<Mutex<State>>,
     },
@@ -32,11 +39,11 @@ impl CatalogWatch {
         match request {
             CatalogWatchRequest::Backends { source, needed } => CatalogWatch {
                 source,
-                receiver: Receiver::Backends { needed, state },
+                recipient: Recipient::Backends { needed, state },
             },
             CatalogWatchRequest::Host { source, instances } => CatalogWatch {
                 source,
-                receiver: Receiver::Host(instances),
+                recipient: Recipient::Host(instances),
             },
         }
     }
@@ -47,45 +54,48 @@ impl CatalogWatch {
 
     /// Waits until no backend needs this watch anymore.
     pub async fn unused(&self) {
-        match &self.receiver {
-            Receiver::Backends { needed, .. } => drop(needed.clone().changed().await),
-            Receiver::Host(instances) => instances.unused().await,
+        match &self.recipient {
+            Recipient::Backends { needed, .. } => {
+                let _closed = needed.clone().changed().await;
+            }
+            Recipient::Host(instances) => instances.unused().await,
         }
     }
 
     /// Returns the nodes whose instances are missing from `rows`. Before [`Self::set_rows`], the
     /// caller looks these nodes up in the catalog to learn whether they have left the cluster.
     pub fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
-        match &self.receiver {
-            Receiver::Backends { .. } => self
+        match &self.recipient {
+            Recipient::Backends { .. } => self
                 .update(|backends| backends.missing_nodes(&self.source, rows))
                 .unwrap_or_default(),
-            Receiver::Host(instances) => instances.nodes_missing_from(rows),
+            Recipient::Host(instances) => instances.nodes_missing_from(rows),
         }
     }
 
-    /// Passes on a query result. `left` contains the nodes that have left the cluster. Returns
-    /// false if no backend needs this watch anymore.
-    pub fn set_rows(&self, rows: Vec<CheckServiceNode>, left: &BTreeSet<String>) -> bool {
-        match &self.receiver {
-            Receiver::Backends { .. } => self.set(Rows::new(
-                rows.into_iter().map(SharedRow::new).collect(),
-                left,
-            )),
-            Receiver::Host(instances) => instances.set_rows(&rows, left),
+    /// Passes on a query result. `left_nodes` contains the nodes that have left the cluster.
+    /// Returns false if no backend needs this watch anymore.
+    pub fn set_rows(&self, rows: Vec<CheckServiceNode>, left_nodes: &BTreeSet<String>) -> bool {
+        match &self.recipient {
+            Recipient::Backends { .. } => {
+                let shared_rows = rows.into_iter().map(SharedRow::new).collect();
+                self.set_on_backends(Rows::new(shared_rows, left_nodes))
+            }
+            Recipient::Host(instances) => instances.set_rows(&rows, left_nodes),
         }
     }
 
     /// Removes all instances, because the agent does not let the balancer read any. Returns false
     /// if no backend needs this watch anymore.
     pub fn hide(&self) -> bool {
-        match &self.receiver {
-            Receiver::Backends { .. } => self.set(Rows::hidden()),
-            Receiver::Host(instances) => instances.hide().is_some(),
+        match &self.recipient {
+            Recipient::Backends { .. } => self.set_on_backends(Rows::hidden()),
+            Recipient::Host(instances) => instances.hide().is_some(),
         }
     }
 
-    fn set(&self, rows: Rows) -> bool {
+    /// Gives the rows to the backends. Returns false if none of them needs this watch anymore.
+    fn set_on_backends(&self, rows: Rows) -> bool {
         self.update(|backends| backends.set_followed(&self.source, rows))
             .is_some()
     }
@@ -93,11 +103,12 @@ impl CatalogWatch {
     /// Applies `update` to the backends, or returns `None` if this watch is no longer needed. An
     /// outdated watch must change nothing, because a newer watch may have the same source.
     fn update<T>(&self, update: impl FnOnce(&mut Backends) -> T) -> Option<T> {
-        let Receiver::Backends { needed, state } = &self.receiver else {
+        let Recipient::Backends { needed, state } = &self.recipient else {
             return None;
         };
-        let state = state.upgrade()?;
-        let mut state = lock(&state);
+        let shared_state = state.upgrade()?;
+        let mut state = lock(&shared_state);
+        // `has_changed` fails only if the channel is closed.
         let is_needed = needed.has_changed().is_ok();
         if !is_needed {
             return None;

@@ -30,8 +30,11 @@ pub(super) enum SyntaxError {
     TooDeep,
 }
 
+/// A recursive descent parser. Its methods take the `depth`, which is the number of parentheses and
+/// negations around the current position.
 struct Parser<'a> {
     whole: &'a str,
+    /// The end of `whole` that has not been parsed yet.
     rest: &'a str,
 }
 
@@ -41,7 +44,8 @@ impl Rule {
             whole: text,
             rest: text,
         };
-        let rule = parser.any(0)?;
+        let depth = 0;
+        let rule = parser.any_of(depth)?;
         if parser.rest.trim().is_empty() {
             Ok(rule)
         } else {
@@ -51,15 +55,17 @@ impl Rule {
 }
 
 impl Parser<'_> {
-    fn any(&mut self, depth: usize) -> Result<Rule, SyntaxError> {
-        let mut parts = vec![self.all(depth)?];
+    /// Parses `a || b || …`.
+    fn any_of(&mut self, depth: usize) -> Result<Rule, SyntaxError> {
+        let mut parts = vec![self.all_of(depth)?];
         while self.eat("||") {
-            parts.push(self.all(depth)?);
+            parts.push(self.all_of(depth)?);
         }
         Ok(Rule::Any(parts))
     }
 
-    fn all(&mut self, depth: usize) -> Result<Rule, SyntaxError> {
+    /// Parses `a && b && …`, which binds more tightly than `||`.
+    fn all_of(&mut self, depth: usize) -> Result<Rule, SyntaxError> {
         let mut parts = vec![self.operand(depth)?];
         while self.eat("&&") {
             parts.push(self.operand(depth)?);
@@ -67,6 +73,7 @@ impl Parser<'_> {
         Ok(Rule::All(parts))
     }
 
+    /// Parses a negation, a rule in parentheses, or a call.
     fn operand(&mut self, depth: usize) -> Result<Rule, SyntaxError> {
         if depth > RULE_DEPTH_MAX {
             return Err(SyntaxError::TooDeep);
@@ -77,7 +84,7 @@ impl Parser<'_> {
         if !self.eat("(") {
             return self.call().map(Rule::Call);
         }
-        let inner = self.any(depth + 1)?;
+        let inner = self.any_of(depth + 1)?;
         if self.eat(")") {
             Ok(inner)
         } else {
@@ -85,6 +92,7 @@ impl Parser<'_> {
         }
     }
 
+    /// Parses a call such as ``Host(`a`, `b`)``. A comma may follow its last value.
     fn call(&mut self) -> Result<Call, SyntaxError> {
         let end = self.rest.find(|letter: char| !letter.is_ascii_alphabetic());
         let (matcher, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
@@ -108,6 +116,7 @@ impl Parser<'_> {
         }
     }
 
+    /// Parses a value in backticks or in double quotes.
     fn value(&mut self) -> Result<String, SyntaxError> {
         if self.eat("`") {
             let found = self.rest.split_once('`');
@@ -118,6 +127,11 @@ impl Parser<'_> {
         if !self.eat("\"") {
             return Err(self.expected("a value in backticks"));
         }
+        self.rest_of_quoted_value()
+    }
+
+    /// Parses a value after its opening double quote, up to and including the closing one.
+    fn rest_of_quoted_value(&mut self) -> Result<String, SyntaxError> {
         let mut value = String::new();
         let mut letters = self.rest.chars();
         while let Some(letter) = letters.next() {
@@ -144,6 +158,7 @@ impl Parser<'_> {
         after.is_some()
     }
 
+    /// Builds the error for the current position, counted in characters from 1.
     fn expected(&self, what: &'static str) -> SyntaxError {
         let position = self.whole.chars().count() - self.rest.chars().count() + 1;
         SyntaxError::Expected { what, position }

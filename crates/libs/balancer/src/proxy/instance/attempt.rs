@@ -24,6 +24,7 @@ pub struct Attempt<'a> {
     pub upstreams: &'a Upstreams,
     pub settings: &'a LoadBalancer,
     pub address: &'a str,
+    /// Sends interim (1xx) responses to the client, and gives access to the client's connection.
     pub interim: &'a Interim<'a>,
 }
 
@@ -57,6 +58,9 @@ impl Attempt<'_> {
     /// Sends a request, and waits for the head of its response. `dedicated` is a connection that is
     /// reserved for this client, which is used in preference to the pool.
     ///
+    /// The instance may have closed a connection while it was idle. If a reused connection fails,
+    /// the request is therefore sent again on another one, where that is safe.
+    ///
     /// # Errors
     /// Fails if no valid response head arrives in time.
     pub async fn send(
@@ -65,19 +69,19 @@ impl Attempt<'_> {
         dedicated: Option<Connection>,
     ) -> Result<Response<InstanceBody>, AttemptError> {
         let wants_http2 = request.version() == Version::HTTP_2;
-        let is_safe = is_safe(request);
-        let reuse = || self.upstreams.take(self.address, wants_http2);
-        let mut open = dedicated.or_else(reuse);
+        let is_idempotent = is_idempotent(request);
+        let take_idle = || self.upstreams.take(self.address, wants_http2);
+        let mut idle_connection = dedicated.or_else(take_idle);
         loop {
-            let was_open = open.is_some();
-            let connection = match open {
+            let is_reused = idle_connection.is_some();
+            let connection = match idle_connection {
                 Some(connection) => connection,
                 // The future is boxed, so that only requests that connect need the memory for a TLS
                 // handshake.
                 None => Box::pin(self.upstreams.connect(self.address, wants_http2)).await?,
             };
-            if was_open && !wants_http2 {
-                if is_safe {
+            if is_reused && !wants_http2 {
+                if is_idempotent {
                     rounds::before_write().await;
                 } else {
                     // This request cannot be retried, so yield first, which lets the runtime notice
@@ -86,37 +90,39 @@ impl Attempt<'_> {
                 }
             }
             let body = request.body().clone();
-            let time = self.settings.response_timeout.to_std();
+            let response_timeout = self.settings.response_timeout.to_std();
             let error = tokio::select! {
                 biased;
                 sent = connection.send(request, self.interim) => match sent {
                     Ok(response) => return Ok(response),
                     Err(error) => error,
                 },
-                () = body.silence(time) => {
-                    return Err(AttemptError::timeout(&body, wants_http2, time));
+                () = body.silence(response_timeout) => {
+                    return Err(AttemptError::timeout(&body, wants_http2, response_timeout));
                 }
             };
 
             // If the client has half-closed its connection, the proxy has passed that on, and the
             // instance has probably closed in response. Blame the client, and do not retry.
-            if self
-                .interim
-                .link()
-                .is_some_and(|link| link.has_half_closed())
-            {
+            if self.has_client_half_closed() {
                 return Err(SendError::Client("the client has closed its side".into()).into());
             }
-            open = match error {
-                SendError::GoneAway(_) if body.can_restart() => reuse(),
-                error if !was_open || !body.can_restart() => return Err(error.into()),
-                SendError::NotSent => reuse(),
+            // Choose the connection for the next try. `None` means that a new one is opened.
+            idle_connection = match error {
+                SendError::GoneAway(_) if body.can_restart() => take_idle(),
+                error if !is_reused || !body.can_restart() => return Err(error.into()),
+                SendError::NotSent => take_idle(),
                 // The other idle connections are probably closed too, so open a new one.
-                SendError::Broken(_) if is_safe && self.settings.retries > 0 => None,
+                SendError::Broken(_) if is_idempotent && self.settings.retries > 0 => None,
                 error => return Err(error.into()),
             };
             request.body_mut().restart();
         }
+    }
+
+    fn has_client_half_closed(&self) -> bool {
+        let client_connection = self.interim.link();
+        client_connection.is_some_and(|connection| connection.has_half_closed())
     }
 }
 
@@ -166,20 +172,27 @@ impl From<ConnectError> for AttemptError {
 impl From<SendError> for AttemptError {
     fn from(error: SendError) -> AttemptError {
         let blamed = Some(RequestResult::Failed);
+        let not_blamed = None;
         let (cause, result, reason) = match error {
             SendError::NotSent => (Cause::Unusable, blamed, "it closed the connection".into()),
             SendError::GoneAway(source) | SendError::Refused(source) => {
-                (Cause::Refused, None, source)
+                (Cause::Refused, not_blamed, source)
             }
             SendError::TooLarge => {
                 let cause = Cause::Final(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
-                (cause, None, "it does not accept such a long head".into())
+                (
+                    cause,
+                    not_blamed,
+                    "it does not accept such a long head".into(),
+                )
             }
             SendError::Broken(source) => (Cause::Broken, blamed, source),
-            SendError::Cancelled(source) => (Cause::Cancelled, None, source),
-            SendError::Reset(source) => (Cause::Broken, None, source),
+            SendError::Cancelled(source) => (Cause::Cancelled, not_blamed, source),
+            SendError::Reset(source) => (Cause::Broken, not_blamed, source),
             SendError::Invalid(source) => (Cause::Invalid, blamed, source),
-            SendError::Client(source) => (Cause::Final(StatusCode::BAD_REQUEST), None, source),
+            SendError::Client(source) => {
+                (Cause::Final(StatusCode::BAD_REQUEST), not_blamed, source)
+            }
         };
         AttemptError {
             cause,
@@ -222,13 +235,13 @@ impl Cause {
     pub fn is_safe_to_repeat(self, request: &Request<RequestBody>) -> bool {
         match self {
             Cause::Unreachable | Cause::Unusable | Cause::Refused => true,
-            Cause::Broken | Cause::Invalid => is_safe(request),
+            Cause::Broken | Cause::Invalid => is_idempotent(request),
             Cause::Cancelled | Cause::Final(_) => false,
         }
     }
 }
 
 /// Returns true if processing a request twice has the same effect as processing it once.
-fn is_safe(request: &Request<RequestBody>) -> bool {
+fn is_idempotent(request: &Request<RequestBody>) -> bool {
     request.method().is_idempotent()
 }

@@ -24,12 +24,14 @@ struct MemoryUse {
     active: u64,
     /// Memory that the kernel reclaims when programs need more.
     inactive: u64,
+    /// Memory that the kernel can never page out.
     wired: u64,
 }
 
 /// The time that a processor has spent in each state.
 struct ProcessorTicks {
     user: u32,
+    /// The time in user programs that run at a low priority.
     nice: u32,
     system: u32,
     idle: u32,
@@ -45,8 +47,9 @@ struct Task {
 }
 
 pub(super) fn memory() -> io::Result<HostMemory> {
-    let found = memory_bytes().zip(kernel::memory_use());
-    let (total, usage) = found.ok_or_else(|| io::Error::other("the system does not report it"))?;
+    let (Some(total), Some(usage)) = (memory_bytes(), kernel::memory_use()) else {
+        return Err(io::Error::other("the system does not report it"));
+    };
     Ok(memory_of(total, &usage))
 }
 
@@ -87,7 +90,7 @@ pub(super) fn uptime_s() -> u64 {
 
 /// Returns empty strings, because no portable call identifies the virtualization system.
 pub(super) fn virtualization() -> (String, String) {
-    Default::default()
+    (String::new(), String::new())
 }
 
 pub(super) fn processors() -> Vec<HostCpu> {
@@ -106,6 +109,7 @@ pub(super) fn processors() -> Vec<HostCpu> {
         .collect()
 }
 
+/// Returns the time that each processor has spent in each state, by names such as `cpu0`.
 pub(super) fn ticks() -> BTreeMap<String, Ticks> {
     ticks_of(&kernel::processor_ticks())
 }
@@ -131,18 +135,18 @@ fn ticks_of(processors: &[ProcessorTicks]) -> BTreeMap<String, Ticks> {
 
 pub(super) fn process() -> Option<Process> {
     let task = kernel::task();
-    let of_task = |field: fn(&Task) -> u64| task.as_ref().map(field).map(count_as_f64);
-    let slots = task
+    let task_value = |field: fn(&Task) -> u64| task.as_ref().map(field).map(count_as_f64);
+    let descriptor_slots = task
         .as_ref()
         .map(|task| task.descriptor_slots)
         .or_else(descriptors_max);
     Some(Process {
-        resident_bytes: of_task(|task| task.resident_bytes),
-        virtual_bytes: of_task(|task| task.virtual_bytes),
+        resident_bytes: task_value(|task| task.resident_bytes),
+        virtual_bytes: task_value(|task| task.virtual_bytes),
         cpu_s: Some(clock::read(libc::CLOCK_PROCESS_CPUTIME_ID).as_secs_f64()),
-        fds: count_descriptors(slots.unwrap_or(u64::MAX), is_open).map(count_as_f64),
+        fds: count_descriptors(descriptor_slots.unwrap_or(u64::MAX), is_open).map(count_as_f64),
         fds_max: descriptors_max().map(count_as_f64),
-        start_unix_s: of_task(|task| task.start_unix_s),
+        start_unix_s: task_value(|task| task.start_unix_s),
     })
 }
 
@@ -168,6 +172,7 @@ fn is_open(descriptor: c_int) -> bool {
     unsafe { libc::fcntl(descriptor, libc::F_GETFD) != -1 }
 }
 
+/// Returns a system setting, or `None` if the system reports no positive value for it.
 #[expect(unsafe_code, reason = "rustix has no sysconf")]
 fn sysconf(name: c_int) -> Option<u64> {
     // SAFETY: the call takes and returns a number.

@@ -16,6 +16,7 @@ use tribune_sorted::SortedMap;
 use super::hash::{HashError, PasswordHash};
 use crate::lock;
 
+/// The password hashes of users, by name.
 #[derive(Default)]
 pub(super) struct Users(SortedMap<String, Arc<PasswordHash>>);
 
@@ -32,7 +33,7 @@ pub(super) struct UsersFile {
     /// When the file is due to be read again, or `None` while it is being read.
     due_at: Mutex<Option<Duration>>,
     /// The content of the file at the last read, or `None` if that read failed.
-    text: Mutex<Option<String>>,
+    last_text: Mutex<Option<String>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +54,9 @@ impl Users {
             // In an `htpasswd` line, a colon and a comment may follow the hash.
             let hash = hash.expose().split(':').next().unwrap_or_default();
             match PasswordHash::parse(hash) {
-                Ok(hash) => drop(users.entry(name.clone()).or_insert(Arc::new(hash))),
+                Ok(hash) => {
+                    users.entry(name.clone()).or_insert(Arc::new(hash));
+                }
                 Err(source) => problems.push(UsersError::Hash {
                     user: name.clone(),
                     source,
@@ -73,17 +76,17 @@ impl Users {
 }
 
 impl UserFiles {
+    /// Returns the file at `path`, and reads it unless another route already uses it.
     pub(super) fn open(&mut self, path: &str) -> Arc<UsersFile> {
         if let Some(file) = self.0.get(path).and_then(Weak::upgrade) {
             return file;
         }
-        let due_at = Some(Duration::ZERO).into();
-        let text = Some(String::new()).into();
         let file = Arc::new(UsersFile {
             path: path.to_owned(),
-            due_at,
-            text,
-            ..Default::default()
+            users: ArcSwap::default(),
+            due_at: Mutex::new(Some(Duration::ZERO)),
+            // Start as if the file had been empty, so that a failure of the first read is logged.
+            last_text: Mutex::new(Some(String::new())),
         });
         self.0.insert(path.to_owned(), Arc::downgrade(&file));
         file.read_again();
@@ -106,6 +109,7 @@ impl UsersFile {
     /// Returns the file's users. If the file is due to be read again, this request starts the read
     /// and waits briefly for it. Concurrent requests get the previous users without waiting.
     pub async fn users(self: &Arc<Self>, now: Duration) -> Arc<Users> {
+        // Taking the time out of `due_at` keeps other requests from starting a second read.
         let is_due = lock(&self.due_at)
             .take_if(|due_at| *due_at <= now)
             .is_some();
@@ -120,27 +124,32 @@ impl UsersFile {
         self.users.load_full()
     }
 
+    /// Reads the file, and replaces the users if its content has changed.
     fn read_again(&self) {
         let path = &self.path;
-        let mut last = lock(&self.text);
-        let text = match read(path) {
+        let mut last_text = lock(&self.last_text);
+        let content = match read(path) {
             // `htpasswd` truncates the file before it writes, so a file that has just become empty
             // is read once more after a short pause.
-            Ok(text) if text.is_empty() && last.as_ref() != Some(&text) => {
+            Ok(text) if text.is_empty() && last_text.as_ref() != Some(&text) => {
                 std::thread::sleep(REWRITE_TIME);
                 read(path)
             }
             other => other,
         };
-        if text.as_ref().ok() == last.as_ref() {
+        let is_unchanged = content.as_ref().ok() == last_text.as_ref();
+        if is_unchanged {
             return;
         }
-        let (users, problems) = Users::of(&text.as_deref().map(parse).unwrap_or_default());
-        for error in text.as_ref().err().into_iter().chain(&problems) {
+
+        let listed = content.as_deref().map(parse).unwrap_or_default();
+        let (users, hash_errors) = Users::of(&listed);
+        let read_error = content.as_ref().err();
+        for error in read_error.into_iter().chain(&hash_errors) {
             tracing::warn!(path, %error, "users of a password file cannot log in");
         }
         self.users.store(Arc::new(users));
-        *last = text.ok();
+        *last_text = content.ok();
     }
 }
 
@@ -159,7 +168,8 @@ fn read_regular_file(path: &str) -> io::Result<String> {
     let mut bytes = Vec::new();
     let mut file = File::open(path)?.take(USERS_FILE_BYTES_MAX + 1);
     file.read_to_end(&mut bytes)?;
-    if file.limit() == 0 {
+    let is_too_long = file.limit() == 0;
+    if is_too_long {
         return Err(io::Error::other(format!(
             "it is longer than {USERS_FILE_BYTES_MAX} bytes"
         )));
@@ -168,17 +178,20 @@ fn read_regular_file(path: &str) -> io::Result<String> {
 }
 
 fn parse(text: &str) -> Vec<User> {
-    let lines = text.trim_start_matches('\u{feff}').lines();
+    let lines = text.trim_start_matches(BYTE_ORDER_MARK).lines();
     lines
         .filter(|line| !line.trim_start().starts_with('#'))
         .filter_map(User::parse)
         .collect()
 }
 
+const BYTE_ORDER_MARK: char = '\u{feff}';
+/// How long the content of a users file is used before a request reads the file again.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a request waits for the users file to be read. If the disk is slower, the request is
 /// checked against the users from the previous read.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
+/// How long `htpasswd` is given to write the file after it has truncated it.
 const REWRITE_TIME: Duration = Duration::from_millis(20);
 /// The size limit of an `htpasswd` file, which is enough for about 50,000 users.
 const USERS_FILE_BYTES_MAX: u64 = 4 << 20;
