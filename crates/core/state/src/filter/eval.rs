@@ -178,9 +178,11 @@ impl<'a> ValueTest<'a> {
     }
 
     fn check_number(self, number: i128) -> Result<bool, EarlyAnswer> {
-        self.negate_if_needed(
-            matches!(self.condition, Condition::Check(Check::EqualInt(wanted)) if *wanted == number),
-        )
+        let holds = match self.condition {
+            Condition::Check(Check::EqualInt(wanted)) => *wanted == number,
+            _ => false,
+        };
+        self.negate_if_needed(holds)
     }
 
     /// Starts to visit a list, map or struct. Its elements count against the limit on how much
@@ -230,9 +232,11 @@ impl<'a> Serializer for ValueTest<'a> {
     );
 
     fn serialize_bool(self, value: bool) -> Result<bool, EarlyAnswer> {
-        self.negate_if_needed(
-            matches!(self.condition, Condition::Check(Check::EqualBool(wanted)) if *wanted == value),
-        )
+        let holds = match self.condition {
+            Condition::Check(Check::EqualBool(wanted)) => *wanted == value,
+            _ => false,
+        };
+        self.negate_if_needed(holds)
     }
 
     fn serialize_str(self, text: &str) -> Result<bool, EarlyAnswer> {
