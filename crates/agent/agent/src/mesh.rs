@@ -1,10 +1,14 @@
 //! The agent's own work for the mesh: the settings of its server, and the sidecars that it runs.
+//!
+//! Each sidecar is two tasks: the proxy itself, and one that subscribes to the proxy's
+//! configuration (its plan) and forwards the updates. Plans count against a memory budget. If a
+//! plan does not fit, the proxy gets only its intentions, the rules for who may call the service.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -26,7 +30,11 @@ use tribune_server::mesh::{MeshSettings, MeshState};
 use tribune_sidecar::Options;
 use tribune_state::Caller;
 
+/// The pause before a sidecar subscribes to its configuration again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How often to check for changes that cause no notification: a service's new token, or memory that
+/// has become free.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum time between two scans for sidecars, so that a burst of registrations causes one.
 const SCAN_PAUSE: Duration = Duration::from_millis(100);
 /// How often the `envoy` gossip tag is updated. An Envoy that reconnects between two updates does
@@ -85,7 +93,7 @@ pub async fn run_sidecars(api: Arc<Api>, local: Local) {
     let mut running = HashMap::<String, Sidecar>::new();
     let mut proxies = JoinSet::new();
     while !api.lifecycle.ending.is_cancelled() {
-        running.retain(|_, sidecar| !sidecar.updates.is_finished());
+        running.retain(|_, sidecar| !sidecar.update_task.is_finished());
         for registration in local.registrations().await {
             let Some(row) = registration
                 .service
@@ -105,7 +113,7 @@ pub async fn run_sidecars(api: Arc<Api>, local: Local) {
             Some(_) = proxies.join_next() => {}
             // Also poll, because `changes` does not fire when a service is registered again with
             // only its token changed.
-            () = sleep(RETRY_PAUSE * 10) => {}
+            () = sleep(POLL_INTERVAL) => {}
             () = api.lifecycle.ending.cancelled() => {}
         }
     }
@@ -116,20 +124,22 @@ pub async fn run_sidecars(api: Arc<Api>, local: Local) {
 /// A sidecar proxy that runs inside the agent. The proxy stops when this value is dropped, or when
 /// its service is deregistered.
 struct Sidecar {
-    token: tokio::sync::watch::Sender<Caller>,
-    updates: AbortOnDropHandle<()>,
+    /// Tells the sidecar's tasks the token with which its service is currently registered.
+    token: watch::Sender<Caller>,
+    /// The task that forwards configuration updates to the proxy.
+    update_task: AbortOnDropHandle<()>,
 }
 
 impl Sidecar {
     fn start(api: &Arc<Api>, id: String, caller: &Caller, proxies: &mut JoinSet<()>) -> Sidecar {
-        let (token, tokens) = tokio::sync::watch::channel(caller.clone());
-        let (sender, updates) = mpsc::channel(1);
+        let (token_sender, token_receiver) = watch::channel(caller.clone());
+        let (update_sender, update_receiver) = mpsc::channel(1);
         let api = api.clone();
-        let report = {
+        let send_report = {
             let api = api.clone();
-            let tokens = tokens.clone();
+            let token_receiver = token_receiver.clone();
             move |report: Report| -> Task {
-                let sent = accept(api.clone(), tokens.borrow().clone(), report);
+                let sent = accept(api.clone(), token_receiver.borrow().clone(), report);
                 boxed(async { drop(sent.await) })
             }
         };
@@ -140,17 +150,23 @@ impl Sidecar {
             public_tls: None,
             traces: tribune_sidecar::traces::of_agent(),
         };
-        proxies.spawn(tribune_sidecar::run(options, updates, Box::new(report)));
+        proxies.spawn(tribune_sidecar::run(
+            options,
+            update_receiver,
+            Box::new(send_report),
+        ));
 
-        let follow = boxed(async move {
+        let forward_updates = boxed(async move {
+            let current_token = Arc::new(move || token_receiver.borrow().clone());
             tokio::select! {
-                () = pass_updates(api, id, Arc::new(move || tokens.borrow().clone()), &sender) => {}
-                () = sender.closed() => {}
+                () = pass_updates(api, id, current_token, &update_sender) => {}
+                // The proxy has stopped.
+                () = update_sender.closed() => {}
             }
         });
         Sidecar {
-            token,
-            updates: AbortOnDropHandle::new(tokio::spawn(follow)),
+            token: token_sender,
+            update_task: AbortOnDropHandle::new(tokio::spawn(forward_updates)),
         }
     }
 }
@@ -165,7 +181,8 @@ async fn pass_updates(
 ) {
     let mut last_error = None;
     let mut is_running = false;
-    let Ok(reservation) = memory::reserve(Holder::Proxy, 0) else {
+    let initial_bytes = 0;
+    let Ok(reservation) = memory::reserve(Holder::Proxy, initial_bytes) else {
         return;
     };
     let mut memory = SidecarMemory {
@@ -187,9 +204,12 @@ async fn pass_updates(
                 // it fits again, leave this loop and subscribe anew, because a new subscription
                 // resends everything that the proxy has missed.
                 while !memory.recover() {
-                    let next = timeout(RETRY_PAUSE * 10, updates.recv());
-                    let Ok(update) = next.await else { continue };
-                    let Some(mut update) = update else { break };
+                    let mut update = match timeout(POLL_INTERVAL, updates.recv()).await {
+                        Ok(Some(update)) => update,
+                        // The subscription has ended.
+                        Ok(None) => break,
+                        Err(_timed_out) => continue,
+                    };
                     if let Update::Plan(plan) = &mut update {
                         plan.close_routes_to(&api_ports(&api.config));
                         if let Err(error) = memory.fit(plan) {
@@ -201,6 +221,7 @@ async fn pass_updates(
                 }
             }
             Err(ControlError::UnknownProxy(_)) => return,
+            // The proxy has already been told about this error.
             Err(error) if last_error.as_ref() == Some(&error) => {}
             Err(error) => {
                 let problem = Update::Problem(error.to_string());
@@ -236,9 +257,11 @@ impl SidecarMemory {
             let thread_bytes =
                 plan.listeners.len() * tribune_os::machine::allowance::thread_bytes();
             let route_bytes = route_regex_bytes(plan) + thread_bytes;
-            result = self.reservation.resize(route_bytes + intention_bytes);
-            if result.is_err() || self.wanted_bytes.is_some() {
-                self.wanted_bytes = Some(route_bytes + intention_bytes);
+            let plan_bytes = route_bytes + intention_bytes;
+            result = self.reservation.resize(plan_bytes);
+            let awaits_recovery = self.wanted_bytes.is_some();
+            if result.is_err() || awaits_recovery {
+                self.wanted_bytes = Some(plan_bytes);
             }
             if result.is_ok() {
                 self.route_bytes = route_bytes;
@@ -274,6 +297,7 @@ impl SidecarMemory {
     }
 }
 
+/// Returns the TCP ports on which this agent serves its HTTP and gRPC APIs.
 fn api_ports(config: &RuntimeConfig) -> Vec<u16> {
     let network = &config.network;
     [

@@ -20,14 +20,14 @@ pub fn to_json(row: &Row) -> Value {
         Row::Service(row) => json!({ "Node": row.node, "Service": NodeService::from(&**row) }),
         Row::Check(row) => json!({ "Node": row.node, "Check": HealthCheck::from(&**row) }),
         Row::Coordinate(row) => {
-            let point = &row.coordinate;
-            let point = json!({
-                "Vec": point.vec,
-                "Error": point.error,
-                "Adjustment": point.adjustment,
-                "Height": point.height,
+            let coordinate = &row.coordinate;
+            let fields = json!({
+                "Vec": coordinate.vec,
+                "Error": coordinate.error,
+                "Adjustment": coordinate.adjustment,
+                "Height": coordinate.height,
             });
-            json!({ "Node": row.node, "Segment": row.segment, "Coord": point })
+            json!({ "Node": row.node, "Segment": row.segment, "Coord": fields })
         }
         Row::Session(row) => session(row),
         Row::Key(row) => json!({
@@ -39,15 +39,7 @@ pub fn to_json(row: &Row) -> Value {
             "CreateIndex": row.create_index,
             "ModifyIndex": row.modify_index,
         }),
-        Row::Acl(row) => {
-            let mut shown = Value::from(&**row);
-            for secret in ["SecretID", "Config"] {
-                if let Some(value) = shown.get_mut(secret) {
-                    *value = HIDDEN.into();
-                }
-            }
-            shown
-        }
+        Row::Acl(row) => with_hidden(Value::from(&**row), &["SecretID", "Config"]),
         Row::Prepared(row) => {
             let token = if row.token.is_empty() { "" } else { HIDDEN };
             json!(PreparedQuery {
@@ -58,11 +50,8 @@ pub fn to_json(row: &Row) -> Value {
         Row::AclBootstrap(index) => json!({ "ACLBootstrap": index }),
         Row::CaRoot(root) => json!({ "ID": root.id, "RootCert": root.root_cert }),
         Row::Entry(row) => {
-            let mut shown = json!(tribune_mesh_model::entry::shown(row));
-            if let Some(key) = shown.get_mut("PrivateKey") {
-                *key = HIDDEN.into();
-            }
-            shown
+            let entry = json!(tribune_mesh_model::entry::shown(row));
+            with_hidden(entry, &["PrivateKey"])
         }
         Row::MeshCa(_) => json!({ "Provider": "consul", "Config": HIDDEN }),
         Row::History(row) => history(row),
@@ -76,6 +65,18 @@ pub fn to_json(row: &Row) -> Value {
     }
 }
 
+/// Replaces the value of each of `secret_fields` that `object` has with a placeholder.
+fn with_hidden(mut object: Value, secret_fields: &[&str]) -> Value {
+    for field in secret_fields {
+        if let Some(value) = object.get_mut(*field) {
+            *value = HIDDEN.into();
+        }
+    }
+    object
+}
+
+/// Converts a row of the history of keys. A `floor` is the index up to which the history of a
+/// prefix may be incomplete.
 fn history(row: &HistoryRow) -> Value {
     match row {
         HistoryRow::Rule(Rule {
@@ -110,6 +111,7 @@ fn session(row: &SessionRow) -> Value {
         let check = |(id, namespace): &(_, _)| json!({ "ID": id, "Namespace": namespace });
         checks.iter().map(check).collect::<Value>()
     });
+    let checks_or_null = Some(&row.checks).filter(|checks| !checks.is_empty());
     json!({
         "ID": row.id,
         "Name": row.name,
@@ -117,7 +119,7 @@ fn session(row: &SessionRow) -> Value {
         "LockDelay": row.lock_delay_ns,
         "Behavior": if row.behavior == Behavior::Delete { "delete" } else { "release" },
         "TTL": row.ttl,
-        "Checks": Some(&row.checks).filter(|checks| !checks.is_empty()),
+        "Checks": checks_or_null,
         "NodeChecks": row.node_checks,
         "ServiceChecks": service_checks,
         "CreateIndex": row.create_index,

@@ -32,6 +32,7 @@ pub async fn report(
     cluster: Arc<dyn Cluster>,
     local: Local,
 ) {
+    // The tokens that the leader has accepted, and its Raft term. `None` forces a new report.
     let mut reported = None;
     let mut accepted_at = Instant::now();
     loop {
@@ -54,10 +55,12 @@ pub async fn report(
                 pause = retry_pause(&error, accepted_at.elapsed());
             }
         }
-        if reported.is_some() {
+        let is_accepted = reported.is_some();
+        if is_accepted {
             accepted_at = Instant::now();
         }
 
+        // A restore can end the pause early, by asking for a new report.
         let is_requested = timeout(pause, access.report_request.notified())
             .await
             .is_ok();
@@ -67,20 +70,24 @@ pub async fn report(
     }
 }
 
+/// Returns the pause after a failed report. Retries are quick at first, and slow down later. They
+/// slow down much sooner if the server is too old to know this kind of report.
 fn retry_pause(error: &ClusterError, failing_for: Duration) -> Duration {
     let is_old_server = *error == ClusterError::UnknownRequest;
-    let grace = if is_old_server {
+    let quick_retry_time = if is_old_server {
         RETRY_INTERVAL
     } else {
         RECOVERY_TIME
     };
-    if failing_for > grace {
+    if failing_for > quick_retry_time {
         RETRY_INTERVAL
     } else {
         CHECK_INTERVAL
     }
 }
 
+/// Returns a hash of each token that this agent uses: its own tokens, and those of its `sync`
+/// blocks, its watches, and its registered services and checks.
 async fn used_token_fingerprints(
     config: &RuntimeConfig,
     access: &AgentAccess,
@@ -88,25 +95,18 @@ async fn used_token_fingerprints(
 ) -> Vec<u64> {
     let tokens = access.tokens.borrow().clone();
     let mut callers = vec![tokens.default, tokens.agent, tokens.files, tokens.dns];
-    callers.extend(
-        config
-            .syncs
-            .iter()
-            .map(|block| block.token.expose().as_str().into()),
-    );
+    for block in &config.syncs {
+        callers.push(block.token.expose().as_str().into());
+    }
     let watches = config
         .watches
         .expose()
         .iter()
         .filter_map(|watch| ConfiguredWatch::parse(watch).ok());
     callers.extend(watches.map(|watch| watch.token.secret().into()));
-    callers.extend(
-        local
-            .registrations()
-            .await
-            .into_iter()
-            .map(|item| item.caller),
-    );
+    for registration in local.registrations().await {
+        callers.push(registration.caller);
+    }
     callers.order();
     callers.dedup();
     callers

@@ -31,24 +31,23 @@ pub fn server(
     let provider = Arc::new(tls_provider(listener, name)?);
     let files = TlsFiles::from(listener);
     let describe = |error: &dyn Display| format!("TLS for {name}: {error}");
-    let builder = ServerConfig::builder_with_provider(provider.clone());
-    let builder = builder.with_protocol_versions(versions(&listener.version_min));
-    let builder = builder.map_err(|error| describe(&error))?;
-    let builder = if listener.verify_incoming {
+    let with_versions = ServerConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(versions(&listener.version_min))
+        .map_err(|error| describe(&error))?;
+    let with_client_auth = if listener.verify_incoming {
         let roots = roots(&files)?
             .filter(|roots| !roots.is_empty())
             .ok_or_else(|| describe(&"ca_file and ca_path contain no certificate"))?;
-        builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(
-            roots,
-            provider.signature_verification_algorithms,
-        )))
+        let verifier = ClientVerifier::new(roots, provider.signature_verification_algorithms);
+        with_versions.with_client_cert_verifier(Arc::new(verifier))
     } else {
-        builder.with_no_client_auth()
+        with_versions.with_no_client_auth()
     };
     let mut config = match identity(&files)? {
-        None => builder.with_cert_resolver(automatic.clone()),
+        None => with_client_auth.with_cert_resolver(automatic.clone()),
         Some(identity) => {
-            builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified(&identity)?)))
+            let configured = SingleCertAndKey::from(certified(&identity)?);
+            with_client_auth.with_cert_resolver(Arc::new(configured))
         }
     };
     config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];

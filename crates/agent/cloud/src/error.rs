@@ -1,4 +1,5 @@
-//! The reasons why a search of a cloud finds no address. No error message contains a secret.
+//! The errors of cloud auto-join, which asks a cloud's API for the addresses of agents to join.
+//! No error message contains a secret.
 
 use std::error::Error;
 use std::io;
@@ -12,6 +13,7 @@ use tribune_kubernetes::KubernetesError;
 use crate::call::PAGES_MAX;
 use crate::refusal::Refusal;
 
+/// Why a search of a cloud has found no address.
 #[derive(Debug, thiserror::Error)]
 pub enum CloudError {
     #[error(transparent)]
@@ -103,6 +105,7 @@ pub enum SettingsError {
     CredentialProcess { profile: String, cause: io::Error },
     #[error("the URI of the container's credentials must use HTTPS or a local address")]
     UnsafeContainerUri,
+    /// A required value is missing. The string names it.
     #[error("it needs {0}")]
     Incomplete(&'static str),
     #[error("{path:?} is not a PEM file with a certificate and its unencrypted RSA key")]
@@ -117,6 +120,7 @@ pub enum SettingsError {
     NoTokenField(String),
     #[error("private_key in the credentials is not an RSA key")]
     InvalidPrivateKey,
+    /// The Google credentials are for a separate installation of Google Cloud (a universe).
     #[error(
         "they belong to the universe {0:?}, so they are not sent to googleapis.com: set endpoint \
          in the entry, and token_uri in a key file"

@@ -23,7 +23,9 @@ pub struct CallOptions {
     pub allow_stale: bool,
     pub require_consistent: bool,
     pub max_stale_duration: GoDuration,
+    /// A blocking call waits for an index above this one. Zero means that the call does not block.
     pub min_query_index: u64,
+    /// The longest wait of a blocking call. Zero selects the server's default.
     pub max_query_time: GoDuration,
     pub filter: String,
 }
@@ -36,14 +38,17 @@ impl CallOptions {
     /// Fails if the arguments are malformed, or if an option has the wrong type.
     pub fn of(arguments: &[u8]) -> Result<CallOptions, CodecError> {
         let mut rest = arguments;
-        let Head::Bytes(_) = read_head(&mut rest)? else {
+        let is_packed_in_string = matches!(read_head(&mut rest)?, Head::Bytes(_));
+        if !is_packed_in_string {
             return msgpack::decode_nonzero(arguments);
-        };
+        }
+        // `rest` now starts at the content of the string. Skip to its last value.
         loop {
-            match split_value(rest)? {
-                (last, []) => return msgpack::decode_nonzero(last),
-                (_, later) => rest = later,
+            let (value, later_values) = split_value(rest)?;
+            if later_values.is_empty() {
+                return msgpack::decode_nonzero(value);
             }
+            rest = later_values;
         }
     }
 

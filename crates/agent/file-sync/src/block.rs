@@ -1,4 +1,10 @@
-//! Runs one `sync` block: waits for changes, and carries out the steps that the `Updater` asks for.
+//! Runs one `sync` block of the configuration, which keeps files equal to KV keys. It writes either
+//! one file per key to a directory, or one file that a template renders from keys and services.
+//!
+//! After each change, `Block` computes the desired files. The `Updater` then chooses the steps, and
+//! `Block` carries them out: stage the new files, run the user's check command on them, rename them
+//! into place, and run the user's reload command. A reload is "owed" from the rename until it has
+//! succeeded. A hidden file, the ledger, records which keys were synced.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -35,6 +41,7 @@ pub struct Block {
 /// The files that should exist according to the newest data.
 struct DesiredFiles {
     version: KeysVersion,
+    /// The names and the origin of the keys, for the hidden file that records what was synced.
     keys: HeldKeys,
     files: Files,
 }
@@ -51,8 +58,9 @@ struct Staged {
 
 impl Block {
     pub fn new(settings: SyncSettings, fetch: Fetch) -> Block {
-        let (folder, name) = split_destination(&settings);
-        let owes_reload = has_staging(folder, &tag(name));
+        let (folder, file_name) = split_destination(&settings);
+        // A staging directory that an earlier process has left behind marks a missed reload.
+        let owes_reload = has_staging(folder, &hidden_file_suffix(file_name));
         let name = settings.destination().to_string_lossy().into_owned();
         let updater = Updater::new(name, settings.prefix_text().to_owned(), owes_reload);
         let inputs = Inputs::new(fetch, settings.prefix.clone());
@@ -97,7 +105,7 @@ impl Block {
             self.recover().await;
         }
         let before = self.status().clone();
-        match self.wanted().await {
+        match self.desired_files().await {
             Ok(wanted) => self.apply(Arc::new(wanted)).await,
             Err((version, error)) => self.fail(version, error),
         }
@@ -129,9 +137,10 @@ impl Block {
     /// Waits until the watched keys and services have been read, and computes the content of the
     /// files from them. An error comes with the version of the KV keys for which it occurred, or
     /// with `None` if a retry may succeed.
-    async fn wanted(&mut self) -> Result<DesiredFiles, (Option<KeysVersion>, UpdateError)> {
+    async fn desired_files(&mut self) -> Result<DesiredFiles, (Option<KeysVersion>, UpdateError)> {
         loop {
-            if let Some(error) = self.inputs.error(&BTreeSet::new()) {
+            let no_services = BTreeSet::new();
+            if let Some(error) = self.inputs.error(&no_services) {
                 return Err((error.version(), error.text.clone().into()));
             }
             if !self.inputs.is_complete() {
@@ -139,6 +148,7 @@ impl Block {
                 continue;
             }
 
+            // A block watches at most one prefix.
             let keys = self
                 .inputs
                 .keys
@@ -147,9 +157,10 @@ impl Block {
                 .cloned()
                 .unwrap_or_default();
             let held = keys.held();
-            let (Some(path), (_, Some(name))) =
-                (&self.settings.template, split_destination(&self.settings))
+            let (_, file_name) = split_destination(&self.settings);
+            let (Some(template_path), Some(file_name)) = (&self.settings.template, file_name)
             else {
+                // Without a template, each key becomes one file.
                 return Ok(DesiredFiles {
                     version: keys.version,
                     keys: held,
@@ -165,7 +176,7 @@ impl Block {
                 .map(|(name, value)| (name, String::from_utf8(value.into()).ok()))
                 .collect_map();
             let job = template::Job {
-                path: path.clone(),
+                path: template_path.clone(),
                 prefix,
                 keys: values,
                 services,
@@ -177,24 +188,23 @@ impl Block {
                 };
                 (Some(keys.version.clone()), error)
             };
-            let (output, used) = render_process::render(&job).await.map_err(failed)?;
+            let (output, used_services) = render_process::render(&job).await.map_err(failed)?;
 
             let followed = self.inputs.followed_services();
-            if !used.is_subset(&followed) {
+            if !used_services.is_subset(&followed) {
                 // The template asked for services that are not watched yet, so add them and render
                 // again. Keep watching the previous services too, because the next rendering has
                 // more data and may ask for them again.
-                self.inputs.follow_services(&(&used | &followed));
+                let union = &used_services | &followed;
+                self.inputs.follow_services(&union);
                 continue;
             }
-            self.inputs.follow_services(&used);
-            if let Some(error) = self.inputs.error(&used) {
-                return Err((
-                    error.is_refusal.then_some(keys.version),
-                    error.text.clone().into(),
-                ));
+            self.inputs.follow_services(&used_services);
+            if let Some(error) = self.inputs.error(&used_services) {
+                let failed_version = error.is_refusal.then_some(keys.version);
+                return Err((failed_version, error.text.clone().into()));
             }
-            let files = [(name.to_owned(), output.map_err(failed)?)].into();
+            let files = [(file_name.to_owned(), output.map_err(failed)?)].into();
             return Ok(DesiredFiles {
                 version: keys.version,
                 keys: held,
@@ -203,19 +213,21 @@ impl Block {
         }
     }
 
+    /// Carries out the steps that bring the files on disk up to date, until one fails or none is
+    /// left.
     async fn apply(&mut self, wanted: Arc<DesiredFiles>) {
-        let mut step = Some(
-            self.updater
-                .begin(wanted.version.clone(), hash(&wanted.files)),
-        );
+        let first_step = self
+            .updater
+            .begin(wanted.version.clone(), hash(&wanted.files));
+        let mut next_step = Some(first_step);
         let mut staged: Option<Arc<Staged>> = None;
-        while let Some(current) = step {
+        while let Some(step) = next_step {
             let settings = self.settings.clone();
             let wanted = wanted.clone();
             let owes_reload = self.updater.owes_reload();
             // `Step::Stage` (the last arm) prepares the new files, and yields `Ok(false)` if the
             // files on disk are already up to date. The other steps yield `Ok(true)` on success.
-            let result = match (current, staged.clone()) {
+            let result = match (step, staged.clone()) {
                 (Step::Check, Some(staged)) => commands::check(&settings, &staged.copy)
                     .await
                     .map(|()| true),
@@ -230,10 +242,8 @@ impl Block {
                     Err(error) => Err(error),
                 },
             };
-            step = self.updater.next(
-                current,
-                result.as_ref().copied().map_err(ToString::to_string),
-            );
+            let outcome = result.as_ref().copied().map_err(ToString::to_string);
+            next_step = self.updater.next(step, outcome);
             match result {
                 Err(error) if error.is_transient => self.fail(None, error),
                 Err(error) => self.last_error = error,
@@ -265,6 +275,8 @@ impl Staged {
         Ok(staged)
     }
 
+    /// Compares the `wanted` files with those on disk. If they differ, locks the directory, and
+    /// sets `changes` and, for a check command, `copy`.
     fn prepare(
         &mut self,
         settings: &SyncSettings,
@@ -276,28 +288,17 @@ impl Staged {
         let keys = ledger
             .keys
             .replaced_by(wanted.keys.clone())
-            .map_err(|lost| match lost {
-                LostKey::Unconfirmed(_) => UpdateError {
-                    is_transient: true,
-                    ..lost.to_string().into()
-                },
-                LostKey::Lost(_) => {
-                    let ledger = path.join(Ledger::name(folder));
-                    format!(
-                        "{lost}. The files stay until then, or until you delete {}",
-                        ledger.display()
-                    )
-                    .into()
-                }
-            })?;
+            .map_err(|lost| lost_key_error(&lost, path, folder))?;
 
-        let old = if name.is_some() {
+        // Only the files of earlier keys may be deleted. A template has no such files.
+        let is_template = name.is_some();
+        let synced_before = if is_template {
             &BTreeSet::new()
         } else {
             &ledger.keys.names
         };
-        let mut changes = folder.compare(&wanted.files, old)?;
-        let has_other_files = !changes.is_empty();
+        let mut changes = folder.compare(&wanted.files, synced_before)?;
+        let changes_synced_files = !changes.is_empty();
         ledger.update(folder, keys, &mut changes);
         if changes.is_empty() {
             return Ok(());
@@ -308,7 +309,7 @@ impl Staged {
         if is_newly_locked {
             return self.prepare(settings, wanted);
         }
-        if !has_other_files {
+        if !changes_synced_files {
             // Only the ledger (the hidden file that lists the synced keys) changes. Write it
             // directly, without running the user's check and reload commands.
             return Ok(folder.apply(&changes)?);
@@ -343,6 +344,24 @@ impl Staged {
     }
 }
 
+/// Builds the error for a synced key that has vanished from the cluster, but may not have been
+/// deleted on purpose. `path` is the directory of `folder`.
+fn lost_key_error(lost: &LostKey, path: &Path, folder: &Folder) -> UpdateError {
+    match lost {
+        LostKey::Unconfirmed(_) => UpdateError {
+            is_transient: true,
+            ..UpdateError::from(lost.to_string())
+        },
+        LostKey::Lost(_) => {
+            let ledger = path.join(Ledger::name(folder));
+            UpdateError::from(format!(
+                "{lost}. The files stay until then, or until you delete {}",
+                ledger.display()
+            ))
+        }
+    }
+}
+
 fn open(settings: &SyncSettings) -> Result<Folder, UpdateError> {
     let (path, name) = split_destination(settings);
     let mode = settings.mode_bits()?;
@@ -352,7 +371,7 @@ fn open(settings: &SyncSettings) -> Result<Folder, UpdateError> {
         owner,
         default_mode: Some(0o644),
     };
-    Ok(Folder::open(path, &tag(name), permissions)?)
+    Ok(Folder::open(path, &hidden_file_suffix(name), permissions)?)
 }
 
 /// Returns the directory that a `sync` configuration block writes to. If the block renders a
@@ -372,7 +391,7 @@ fn split_destination(settings: &SyncSettings) -> (&Path, Option<&str>) {
 
 /// Returns the suffix for the names of Tribune's hidden bookkeeping files. For a template, it
 /// contains the output file's `name`, so that several templates can write to the same directory.
-fn tag(name: Option<&str>) -> String {
+fn hidden_file_suffix(name: Option<&str>) -> String {
     name.map(|name| format!("-{name}")).unwrap_or_default()
 }
 
@@ -383,6 +402,7 @@ pub fn hash(files: &Files) -> String {
         .iter()
         .flat_map(|(name, content)| [name.as_bytes(), content])
     {
+        // The length comes first, so that different lists of files never yield the same bytes.
         context.update(&(part.len() as u64).to_be_bytes());
         context.update(part);
     }
@@ -394,6 +414,7 @@ pub fn hash(files: &Files) -> String {
         .collect()
 }
 
+/// Runs `work` on a thread that may block.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, UpdateError> + Send + 'static,
 ) -> Result<T, UpdateError> {

@@ -1,5 +1,8 @@
 //! Runs the credential plugin of a kubeconfig, such as `aws eks get-token`.
 //!
+//! A plugin is a program that gets its input as JSON in an environment variable, and prints a token
+//! or a client certificate as JSON.
+//!
 //! Source: Kubernetes 1.34 documentation, "client-go credential plugins".
 
 use std::io;
@@ -23,7 +26,7 @@ const PLUGIN_OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// for clock skew.
 const EXPIRY_MARGIN_SECONDS: i64 = 30;
 
-/// The `exec` section of a user.
+/// The `exec` section of a user in a kubeconfig, which says how to run the plugin.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Plugin {
@@ -41,6 +44,7 @@ pub(crate) struct Plugin {
     pub directory: PathBuf,
 }
 
+/// An environment variable for the plugin.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Variable {
@@ -85,15 +89,17 @@ impl Plugin {
         command.env("KUBERNETES_EXEC_INFO", exec_info);
 
         let mut output = Vec::new();
-        let status =
-            tribune_subprocess::run_for_stdout(command, PLUGIN_TIME_MAX, |chunk: &[u8]| {
-                if output.len() < PLUGIN_OUTPUT_BYTES_MAX {
-                    output.extend_from_slice(chunk);
-                }
-            })
-            .await;
+        let collect_output = |chunk: &[u8]| {
+            if output.len() < PLUGIN_OUTPUT_BYTES_MAX {
+                output.extend_from_slice(chunk);
+            }
+        };
+        let status_if_in_time =
+            tribune_subprocess::run_for_stdout(command, PLUGIN_TIME_MAX, collect_output)
+                .await
+                .map_err(|error| self.explain(error))?;
 
-        let Some(status) = status.map_err(|error| self.explain(error))? else {
+        let Some(status) = status_if_in_time else {
             let message = format!("it did not finish within {PLUGIN_TIME_MAX:?}");
             return Err(io::Error::other(message).into());
         };
@@ -145,14 +151,15 @@ impl Credential {
     }
 
     fn decode(output: &[u8]) -> Option<Credential> {
-        let Output { status } = json::decode(output).ok()?;
-        if status.token.is_empty() && status.client_key_data.is_empty() {
+        let Output { status: credential } = json::decode(output).ok()?;
+        if credential.token.is_empty() && credential.client_key_data.is_empty() {
             return None;
         }
-        Some(status)
+        Some(credential)
     }
 }
 
+/// The JSON that a plugin prints.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Output {

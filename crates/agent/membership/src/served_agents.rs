@@ -43,7 +43,9 @@ pub struct ServedConnection {
 impl Drop for ServedConnection {
     fn drop(&mut self) {
         let mut counts = self.agents.counts();
-        if let Some(count @ 2..) = counts.remove(&self.address) {
+        if let Some(count) = counts.remove(&self.address)
+            && count > 1
+        {
             counts.insert(self.address, count - 1);
         }
     }

@@ -1,10 +1,10 @@
 //! Lets the proxies of an agent share their waits for a change of configuration entries.
 //!
-//! All entries have one index, but a write wakes only the queries that it concerns. So proxies with
-//! the same rows know them under different indexes, and the link to the servers would send a
-//! blocking query for each index.
+//! A wait is a blocking query to the servers. All entries have one index, but a write wakes only
+//! the queries that it concerns. So proxies with the same rows know them under different indexes,
+//! and without sharing, the agent would send one blocking query for each index.
 //!
-//! Invariant: a subscription joins only a wait for the same query with the same token, which began
+//! Invariant: a proxy joins only a wait for the same query with the same token, which began
 //! with the same rows at no later index. Any change of its rows therefore ends that wait.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -30,19 +30,23 @@ const WAIT_FIXED_BYTES: usize = 320;
 type EntryRows = Rows<Vec<Arc<EntryRow>>>;
 type WaitKey = (Caller, EntryQuery);
 
+/// The running blocking queries, by token and query. The references are weak, so a query ends when
+/// the last proxy stops waiting for it.
 #[derive(Default)]
 pub(crate) struct EntryWaits(Mutex<Cache<WaitKey, Weak<SharedWait>, WAITS_BYTES_MAX>>);
 
+/// One blocking query, for whose answer several proxies may be waiting.
 struct SharedWait {
-    known: EntryRows,
+    /// The rows, with their index, that the first proxy had when the query began.
+    initial_rows: EntryRows,
     /// The result of the blocking query that several proxies share. The task of one proxy runs the
     /// query. If that task is cancelled, the task of another proxy takes over.
-    next: OnceCell<NextAnswer>,
+    answer: OnceCell<NextAnswer>,
 }
 
 impl EntryWaits {
     /// Waits until the `known` rows may have changed. `ask` starts a blocking query above their
-    /// index, and runs only if no other subscription is already waiting for the same rows. The
+    /// index, and runs only if no other proxy is already waiting for the same rows. The
     /// returned answer is never older than `known`.
     pub async fn next(
         &self,
@@ -50,29 +54,33 @@ impl EntryWaits {
         known: EntryRows,
         ask: impl FnOnce(&Arc<SharedAnswer>) -> Task<NextAnswer>,
     ) -> NextAnswer {
-        let wait = self.join(key, &known);
-        let next = wait.next.get_or_init(|| ask(known.shared())).await;
+        let wait = self.join_or_create(key, &known);
+        let next = wait.answer.get_or_init(|| ask(known.shared())).await;
         next.clone()
             .filter(|next| next.answer().index >= index(&known))
     }
 
-    fn join(&self, key: WaitKey, known: &EntryRows) -> Arc<SharedWait> {
-        let new = || {
+    /// Returns a running wait that a proxy with the `known` rows can share, or else a new one.
+    fn join_or_create(&self, key: WaitKey, known: &EntryRows) -> Arc<SharedWait> {
+        let new_wait = || {
             Arc::new(SharedWait {
-                known: known.share(),
-                next: OnceCell::new(),
+                initial_rows: known.share(),
+                answer: OnceCell::new(),
             })
         };
         let mut waits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let running = waits.find(&key, |wait| wait.upgrade());
-        match running.filter(|wait| !wait.next.initialized()) {
+        let running = waits
+            .find(&key, |wait| wait.upgrade())
+            .filter(|wait| !wait.answer.initialized());
+        match running {
             // The running blocking query started from a newer index than this caller has, so the
             // servers will answer the caller at once. Give the caller a query of its own, and leave
             // the running one in the table for others to share.
-            Some(wait) if index(&wait.known) > index(known) => new(),
-            Some(wait) if *wait.known == **known => wait,
+            Some(wait) if index(&wait.initial_rows) > index(known) => new_wait(),
+            // The rows are equal, even if their indexes differ.
+            Some(wait) if *wait.initial_rows == **known => wait,
             _ => {
-                let wait = new();
+                let wait = new_wait();
                 let bytes = WAIT_FIXED_BYTES + encoded_bytes(&key);
                 waits.insert(key, Arc::downgrade(&wait), bytes);
                 wait

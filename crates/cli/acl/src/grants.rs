@@ -1,4 +1,8 @@
 //! The flags that give permissions to a token or role.
+//!
+//! A grant is one source of permissions: a policy, a role, a service or node identity, or a
+//! templated policy. Its flag may have the prefix `append-` or `replace-`, which says what happens
+//! to the grants of that kind that the token or role already has.
 
 use serde_json::{Value, json};
 use tribune_cli_base::input::load_text;
@@ -62,6 +66,7 @@ struct GrantList {
     field: &'static str,
     /// The flag that keeps the existing items of the list.
     merge_flag: Option<&'static str>,
+    /// The items from the flags, or an error if one of those flags is invalid.
     grants: Result<Vec<Value>, Failure>,
 }
 
@@ -76,8 +81,8 @@ pub(super) fn fill(
     let mut has_any = false;
     for flag_prefix in ["", "replace-", "append-"] {
         for list in grant_lists(requests, flag_prefix) {
-            let new = list.grants?;
-            if new.is_empty() {
+            let new_grants = list.grants?;
+            if new_grants.is_empty() {
                 continue;
             }
             let keeps_existing = match flag_prefix {
@@ -93,7 +98,7 @@ pub(super) fn fill(
             } else {
                 &[]
             };
-            object[list.field] = kept.iter().cloned().chain(new).collect();
+            object[list.field] = kept.iter().cloned().chain(new_grants).collect();
             has_any = true;
         }
     }
@@ -180,30 +185,41 @@ pub(super) fn templates(
     file_flag: &str,
 ) -> Result<Vec<Value>, Failure> {
     let flags = requests.flags;
-    let mut all = Vec::new();
-    let template =
-        |name: &str, vars: Value| json!({ "TemplateName": name, "TemplateVariables": vars });
+    let mut policies = Vec::new();
     if let Some(name) = flags.given(name_flag) {
-        all.push(template(name, variables(flags.list("var"), ':')?));
+        policies.push(templated_policy(name, &variables(flags.list("var"), ':')?));
     }
-    let Some(file) = flags.given(file_flag) else {
-        return Ok(all);
-    };
+    if let Some(file) = flags.given(file_flag) {
+        add_templates_from_file(requests, file, &mut policies)?;
+    }
+    Ok(policies)
+}
+
+fn templated_policy(name: &str, variables: &Value) -> Value {
+    json!({ "TemplateName": name, "TemplateVariables": variables })
+}
+
+/// Reads the `TemplatedPolicy` blocks of an HCL or JSON file, and appends them to `policies`.
+fn add_templates_from_file(
+    requests: &mut Requests<'_>,
+    file: &str,
+    policies: &mut Vec<Value>,
+) -> Result<(), Failure> {
     let content = load_text(requests.console, &format!("@{file}"), "templated policies")?;
-    let root = if content.trim_start().starts_with('{') {
+    let parsed = if content.trim_start().starts_with('{') {
         tribune_config::json::parse(&content)
     } else {
         tribune_config::hcl::parse(&content)
     };
     let root =
-        root.map_err(|why| Failure::text(format!("{file}:{}: {}", why.position, why.message)))?;
+        parsed.map_err(|why| Failure::text(format!("{file}:{}: {}", why.position, why.message)))?;
     let Data::Object(blocks) = root.data else {
-        return Ok(all);
+        return Ok(());
     };
     for block in blocks {
         let is_template = block.key.eq_ignore_ascii_case("TemplatedPolicy");
-        let named = match block.value.to_json() {
-            Value::Object(named) if is_template => named,
+        let variables_by_name = match block.value.to_json() {
+            Value::Object(fields) if is_template => fields,
             _ => {
                 return Err(Failure::text(format!(
                     "{file}:{}: expected a block TemplatedPolicy",
@@ -211,22 +227,24 @@ pub(super) fn templates(
                 )));
             }
         };
-        for (name, value) in named {
+        for (name, value) in variables_by_name {
             // If the file uses a templated policy several times, `value` is an array with one set
             // of variables for each use.
             let uses = match value {
                 Value::Array(uses) => uses,
                 single => vec![single],
             };
-            all.extend(uses.into_iter().map(|variables| template(&name, variables)));
+            for variables in uses {
+                policies.push(templated_policy(&name, &variables));
+            }
         }
     }
-    Ok(all)
+    Ok(())
 }
 
 /// Parses pairs such as `name:web` into a JSON object. Returns `null` if there are no pairs.
 pub(super) fn variables(pairs: &[String], separator: char) -> Result<Value, Failure> {
-    let mut all = Value::Null;
+    let mut object = Value::Null;
     for pair in pairs {
         let malformed = || {
             Failure::text(format!(
@@ -234,7 +252,8 @@ pub(super) fn variables(pairs: &[String], separator: char) -> Result<Value, Fail
             ))
         };
         let (name, value) = pair.split_once(separator).ok_or_else(malformed)?;
-        all[name] = value.into();
+        // The first assignment turns `null` into an object.
+        object[name] = value.into();
     }
-    Ok(all)
+    Ok(object)
 }

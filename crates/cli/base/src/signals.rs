@@ -14,31 +14,36 @@ use super::Failure;
 const ENDING_SIGNALS: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 
 /// Listens for the signals that ask a command to exit, and for SIGUSR1 and SIGUSR2.
-pub struct Signals(Vec<(Signal, unix::Signal)>);
+pub struct Signals {
+    /// Each caught signal, with the stream that reports its arrival.
+    streams: Vec<(Signal, unix::Signal)>,
+}
 
 impl Signals {
     /// Installs the signal handlers, and must be called inside a tokio runtime. Afterwards, neither
     /// the caught signals nor unused ones such as SIGALRM terminate the process.
     pub fn listen() -> Result<Signals, Failure> {
-        let listen = |signal: Signal| {
+        let catch = |signal: Signal| {
             let stream = unix::signal(SignalKind::from_raw(signal.as_raw()));
             stream.map_err(|error| Failure::text(format!("cannot handle signals: {error}")))
         };
         for signal in UNUSED_SIGNALS {
             // Tokio keeps the handler after the stream is dropped. We use a handler and not
             // SIG_IGN, which children would inherit.
-            drop(listen(*signal)?);
+            drop(catch(*signal)?);
         }
         let mut streams = Vec::new();
         for signal in ENDING_SIGNALS
             .into_iter()
             .chain([Signal::USR1, Signal::USR2])
         {
-            if signal != Signal::HUP || !ignores_hangup() {
-                streams.push((signal, listen(signal)?));
+            // If the process was started to ignore SIGHUP, as `nohup` does, keep ignoring it.
+            let stays_ignored = signal == Signal::HUP && ignores_hangup();
+            if !stays_ignored {
+                streams.push((signal, catch(signal)?));
             }
         }
-        Ok(Signals(streams))
+        Ok(Signals { streams })
     }
 
     /// Waits for a signal that asks the command to end. SIGUSR1 and SIGUSR2, which log rotation
@@ -55,7 +60,7 @@ impl Signals {
     /// Waits for any signal, including SIGUSR1 and SIGUSR2, to forward it to a program.
     pub async fn next_any(&mut self) -> Signal {
         poll_fn(|context| {
-            for (signal, stream) in &mut self.0 {
+            for (signal, stream) in &mut self.streams {
                 if stream.poll_recv(context).is_ready() {
                     return Poll::Ready(*signal);
                 }
@@ -67,25 +72,29 @@ impl Signals {
 }
 
 /// Listens for SIGTERM and SIGINT, which ask the process to exit.
-pub struct Ends(unix::Signal, unix::Signal);
+pub struct Ends {
+    terminate: unix::Signal,
+    interrupt: unix::Signal,
+}
 
 impl Ends {
     pub fn listen() -> std::io::Result<Ends> {
-        Ok(Ends(
-            unix::signal(SignalKind::terminate())?,
-            unix::signal(SignalKind::interrupt())?,
-        ))
+        Ok(Ends {
+            terminate: unix::signal(SignalKind::terminate())?,
+            interrupt: unix::signal(SignalKind::interrupt())?,
+        })
     }
 
     pub async fn next(&mut self) {
         tokio::select! {
-            _ = self.0.recv() => {}
-            _ = self.1.recv() => {}
+            _ = self.terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
         }
     }
 }
 
-/// The exit code of a program, as a shell reports it.
+/// The exit code of a program, as a shell reports it: 128 plus the number of the signal if one
+/// killed the program.
 pub fn exit_code(status: ExitStatus) -> u8 {
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)

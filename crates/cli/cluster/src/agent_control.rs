@@ -1,4 +1,5 @@
-//! Small commands that control a running agent.
+//! Small commands that control a running agent: `force-leave`, `info`, `join`, `leave` and
+//! `reload`.
 
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, help};
@@ -131,10 +132,11 @@ the others forget its services immediately.
 /// Source: Consul's output, as recorded in transcripts/cli/leave.txt.
 fn leave(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if !flags.words.is_empty() {
-        console.print(&help::command(console.program(), &LEAVE, &[]));
-        let found = flags.words.join(" ");
+        let subcommands = &[];
+        console.print(&help::command(console.program(), &LEAVE, subcommands));
+        let unexpected = flags.words.join(" ");
         return Err(Failure::text(format!(
-            "Error found unexpected args: [{found}]"
+            "Error found unexpected args: [{unexpected}]"
         )));
     }
     let client = console.client(flags)?;

@@ -82,40 +82,41 @@ fn description(server: &SurvivingServer) -> String {
     } else {
         "none".to_owned()
     };
-    let text = block(&[
-        (
-            "Server",
-            own_row.map_or_else(|| "unknown".to_owned(), |row| row.name.to_string()),
-        ),
+    let name = own_row.map_or_else(|| "unknown".to_owned(), |row| row.name.to_string());
+    let last_entry = format!("term {}, index {}", data.last_term, data.last_index);
+    let summary = block(&[
+        ("Server", name),
         ("Node ID", server.identity.node_id.to_string()),
-        (
-            "Last entry",
-            format!("term {}, index {}", data.last_term, data.last_index),
-        ),
+        ("Last entry", last_entry),
         ("Perhaps not committed", maybe_uncommitted),
         ("Snapshot", format!("up to index {}", data.snapshot_index)),
     ]);
-    let mut rows = vec![
-        ["Other servers", "Address", "Voter"]
-            .map(str::to_owned)
-            .to_vec(),
-    ];
-    rows.extend(data.others().into_iter().map(|other| {
+    format!("{summary}\n{}", table_of_others(server))
+}
+
+/// Lists the other servers of the cluster. One whose name is unknown appears under its Raft id.
+fn table_of_others(server: &SurvivingServer) -> String {
+    let header = ["Other servers", "Address", "Voter"];
+    let mut rows = vec![header.map(str::to_owned).to_vec()];
+    for other in server.data.others() {
         let name = other.server.as_ref().map(|row| row.name.to_string());
         let address = other.server.map(|row| row.address);
-        vec![
+        rows.push(vec![
             name.unwrap_or_else(|| format!("{:x}", other.raft_id)),
             address.unwrap_or_else(|| "unknown".to_owned()),
             other.is_voter.to_string(),
-        ]
-    }));
-    format!("{text}\n{}", table(&rows))
+        ]);
+    }
+    table(&rows)
 }
 
 fn names_of_others(server: &SurvivingServer) -> String {
-    let others = server.data.others().into_iter();
-    let names = others.filter_map(|other| Some(other.server?.name.to_string()));
-    let names: Vec<String> = names.collect();
+    let names: Vec<String> = server
+        .data
+        .others()
+        .into_iter()
+        .filter_map(|other| Some(other.server?.name.to_string()))
+        .collect();
     if names.is_empty() {
         "the other servers".to_owned()
     } else {

@@ -1,5 +1,8 @@
 //! `kv applied`: shows which nodes have applied the keys of a prefix. `kv push -wait` and `kv undo
 //! -wait` use this module to wait for those nodes.
+//!
+//! A node applies keys by syncing them to files or to a program, and reports the result to the
+//! leader. A listener is a client that only watches the keys, and is not waited for.
 
 use std::cmp::Reverse;
 use std::thread::sleep;
@@ -53,6 +56,7 @@ const NEW_NODE_TIME: Duration = Duration::from_secs(1);
 /// The most nodes shown in the progress table, which a terminal redraws while the command waits for
 /// nodes to apply new values.
 const LIVE_ROWS_MAX: usize = 10;
+/// How many characters of the hash of a node's synced content are shown.
 const HASH_CHARS: usize = 12;
 
 pub(super) fn timeout(flags: &Parsed) -> Result<Duration, Failure> {
@@ -64,13 +68,15 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let requests = Requests::new(console, flags)?;
     requests.require_history()?;
-    let applied = if flags.bool("wait") {
-        poll_until_settled(console, &requests, prefix, None, timeout(flags)?)?
+    let waits = flags.bool("wait");
+    let applied = if waits {
+        let specific_write = None;
+        poll_until_settled(console, &requests, prefix, specific_write, timeout(flags)?)?
     } else {
         read(&requests, prefix, Goal::Newest)?
     };
     output::show(console, as_json, &applied, describe);
-    verdict(&applied, flags.bool("wait"))
+    require_all_current(&applied, waits)
 }
 
 /// Formats a table of the nodes that apply the keys, a table of the clients that only watch the
@@ -140,6 +146,7 @@ pub(super) fn report_wait(
     let mut nodes = applied.nodes.clone();
     let mut line = summary(&nodes);
     let current = nodes.iter().filter(|node| node.state == NodeState::Current);
+    // `age_ms` is the time since a node's status last changed, so the slowest node has the lowest.
     if let Some(slowest) = current.min_by_key(|node| node.age_ms)
         && let Some(time) = began
             .elapsed()
@@ -150,7 +157,8 @@ pub(super) fn report_wait(
     }
     nodes.retain(|node| node.state != NodeState::Current);
     console.print(&format!("{}{line}\n", nodes_table(&nodes)));
-    verdict(applied, true)
+    let needs_node = true;
+    require_all_current(applied, needs_node)
 }
 
 /// Polls the servers until every node has applied the write `written`, has failed or is down, or
@@ -163,7 +171,7 @@ pub(super) fn poll_until_settled(
     timeout: Duration,
 ) -> Result<Applied, Failure> {
     let began = Instant::now();
-    let mut known = Vec::new();
+    let mut earlier_nodes = Vec::new();
 
     loop {
         let is_late = began.elapsed() >= timeout;
@@ -172,14 +180,15 @@ pub(super) fn poll_until_settled(
             Some(written) => requests.wait(requests.client.kv().applied(prefix, written)),
             None => read(requests, prefix, Goal::Newest),
         };
-        // A transient error is retried, because the servers may be electing a leader.
         let applied = match answer {
-            Err(failure) if is_late || !requests.last_error_is_transient() => return Err(failure),
-            applied => applied.ok(),
+            Ok(applied) => Some(applied),
+            // A transient error is retried, because the servers may be electing a leader.
+            Err(_) if !is_late && requests.last_error_is_transient() => None,
+            Err(failure) => return Err(failure),
         };
         if let Some(mut applied) = applied {
-            keep_vanished(&mut applied.nodes, known);
-            known = applied.nodes.clone();
+            keep_vanished(&mut applied.nodes, earlier_nodes);
+            earlier_nodes = applied.nodes.clone();
             let is_pending = applied
                 .nodes
                 .iter()
@@ -187,6 +196,7 @@ pub(super) fn poll_until_settled(
             let nodes_may_appear = applied.nodes.is_empty() && began.elapsed() < NEW_NODE_TIME;
             let is_settled = !is_pending && !nodes_may_appear;
             if is_late || is_settled {
+                // Erase the progress table.
                 console.live("");
                 return Ok(applied);
             }
@@ -196,26 +206,26 @@ pub(super) fn poll_until_settled(
     }
 }
 
-/// Adds back the nodes that an earlier poll returned (`known`), but that are missing from `nodes`.
+/// Adds back the nodes that an earlier poll returned, but that are missing from `nodes`.
 /// The servers stop listing a node when the process that syncs its keys exits. Without this,
 /// `-wait` could report success although that node never applied the new values.
-fn keep_vanished(nodes: &mut Vec<NodeProgress>, mut known: Vec<NodeProgress>) {
+fn keep_vanished(nodes: &mut Vec<NodeProgress>, mut earlier_nodes: Vec<NodeProgress>) {
     let listed: SortedSet<_> = nodes.iter().map(|node| &node.node).collect();
-    known.retain(|node| !listed.contains(&node.node));
-    for node in known
+    earlier_nodes.retain(|node| !listed.contains(&node.node));
+    for node in earlier_nodes
         .iter_mut()
         .filter(|node| node.state == NodeState::Behind)
     {
         node.state = NodeState::Silent;
         node.error = "it no longer reports".to_owned();
     }
-    nodes.append(&mut known);
+    nodes.append(&mut earlier_nodes);
 }
 
 /// Fails unless every node has applied the expected values of the keys. If `needs_node` is true, it
 /// also fails when there are no nodes, because a user who passes `-wait` wants proof that the
 /// values have arrived somewhere.
-fn verdict(applied: &Applied, needs_node: bool) -> Result<(), Failure> {
+fn require_all_current(applied: &Applied, needs_node: bool) -> Result<(), Failure> {
     if applied.incomplete {
         let hidden =
             "The token may not read all nodes that apply these keys, or not their prefixes";
@@ -225,12 +235,11 @@ fn verdict(applied: &Applied, needs_node: bool) -> Result<(), Failure> {
         });
     }
     let lacks_node = needs_node && applied.nodes.is_empty();
-    if lacks_node
-        || applied
-            .nodes
-            .iter()
-            .any(|node| node.state != NodeState::Current)
-    {
+    let are_all_current = applied
+        .nodes
+        .iter()
+        .all(|node| node.state == NodeState::Current);
+    if lacks_node || !are_all_current {
         return Err(Failure::code(EXIT_INCOMPLETE));
     }
     Ok(())
@@ -244,7 +253,7 @@ fn summary(nodes: &[NodeProgress]) -> String {
     match nodes.len() {
         0 => "No node applies these keys".to_owned(),
         1 => format!("{current} of 1 node has it"),
-        all => format!("{current} of {} have it", count(all, "node")),
+        total => format!("{current} of {} have it", count(total, "node")),
     }
 }
 
@@ -262,51 +271,43 @@ pub(super) fn live_table(nodes: &[NodeProgress]) -> String {
 }
 
 fn nodes_table(nodes: &[NodeProgress]) -> String {
-    let mut rows = vec![
-        ["Node", "State", "Index", "Hash", "Error"]
-            .map(str::to_owned)
-            .to_vec(),
-    ];
-    for NodeProgress {
-        node,
-        state,
-        error,
-        syncs,
-        ..
-    } in nodes
-    {
-        let indexes = syncs.iter().map(|sync| match &sync.applied {
-            Some(version) if version.pushes.is_empty() => version.index.to_string(),
-            Some(version) => format!("{}+push", version.index),
-            None => "-".to_owned(),
-        });
-        let hashes = syncs
-            .iter()
-            .map(|sync| sync.hash.chars().take(HASH_CHARS).collect::<String>());
-        let indexes = indexes.collect::<Vec<_>>().join(",");
-        let hashes = hashes.collect::<Vec<_>>().join(",");
-        let error = error.split_whitespace().collect::<Vec<_>>().join(" ");
-        rows.push(vec![
-            node.clone(),
-            state.name().to_owned(),
-            indexes,
-            hashes,
-            error,
-        ]);
-    }
     if nodes.is_empty() {
-        String::new()
-    } else {
-        table(&rows)
+        return String::new();
     }
+    let header = ["Node", "State", "Index", "Hash", "Error"];
+    let mut rows = vec![header.map(str::to_owned).to_vec()];
+    rows.extend(nodes.iter().map(node_row));
+    table(&rows)
+}
+
+/// Formats a node's row of the table. It has one index and one hash for each of the node's syncs.
+fn node_row(progress: &NodeProgress) -> Vec<String> {
+    let indexes = progress.syncs.iter().map(|sync| match &sync.applied {
+        Some(version) if version.pushes.is_empty() => version.index.to_string(),
+        // The node also has values from a staged rollout.
+        Some(version) => format!("{}+push", version.index),
+        None => "-".to_owned(),
+    });
+    let hashes = progress
+        .syncs
+        .iter()
+        .map(|sync| sync.hash.chars().take(HASH_CHARS).collect::<String>());
+    let error_words: Vec<_> = progress.error.split_whitespace().collect();
+    vec![
+        progress.node.clone(),
+        progress.state.name().to_owned(),
+        indexes.collect::<Vec<_>>().join(","),
+        hashes.collect::<Vec<_>>().join(","),
+        error_words.join(" "),
+    ]
 }
 
 pub(super) fn listeners_table(listeners: &[Listener]) -> String {
-    let mut rows = vec![
-        ["Listener", "Node", "Key", "By"]
-            .map(str::to_owned)
-            .to_vec(),
-    ];
+    if listeners.is_empty() {
+        return String::new();
+    }
+    let header = ["Listener", "Node", "Key", "By"];
+    let mut rows = vec![header.map(str::to_owned).to_vec()];
     for Listener {
         node,
         address,
@@ -323,9 +324,5 @@ pub(super) fn listeners_table(listeners: &[Listener]) -> String {
         let by = if *feed { "feed" } else { "blocking query" };
         rows.push(vec![address.clone(), node.clone(), key, by.to_owned()]);
     }
-    if listeners.is_empty() {
-        String::new()
-    } else {
-        table(&rows)
-    }
+    table(&rows)
 }

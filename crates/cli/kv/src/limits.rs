@@ -9,7 +9,7 @@ use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, o
 
 use super::history::loss;
 use super::requests::{
-    ALL, RECURSE, Requests, YES, confirm, count, failure, params, quoted, write_target,
+    ALL, Params, RECURSE, Requests, YES, confirm, count, failure, params, quoted, write_target,
 };
 use super::{datacenters, without_slash};
 
@@ -71,38 +71,44 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let path = (ROUTE, prefix);
     let mut query = params(flags, &["age", "bytes", "history"]);
     let as_json = wants_json(flags)?;
-    let writes = flags.bool("reset") || !query.is_empty();
-    if writes && !flags.words.is_empty() {
+    let resets = flags.bool("reset");
+    let changes_limits = resets || !query.is_empty();
+    let has_prefix = !flags.words.is_empty();
+    let turns_history_off = flags.text("history") == Some("0");
+    if changes_limits && has_prefix {
+        // Only the check matters here: it refuses an empty prefix, and a prefix with `-all`.
         write_target(flags)?;
     }
     // The parameter `all` is needed only to turn off the history of all keys. It is not sent
     // otherwise, because agents of an earlier version refuse it.
-    if flags.bool("all") && flags.text("history") == Some("0") {
+    if flags.bool("all") && turns_history_off {
         query.push(("all", String::new()));
     }
     let requests = Requests::new(console, flags)?;
-    if flags.bool("reset") && !query.is_empty() {
+    if resets && !query.is_empty() {
         return Err(failure("-reset takes no limits"));
     }
-    if writes && flags.words.is_empty() && !flags.bool("all") {
-        allow_missing_prefix(console, flags, &requests)?;
-    }
-    if writes {
-        let method = if flags.bool("reset") { "DELETE" } else { "PUT" };
+
+    if changes_limits {
+        if !has_prefix && !flags.bool("all") {
+            allow_missing_prefix(console, flags, &requests)?;
+        }
+        let method = if resets { "DELETE" } else { "PUT" };
         requests.send::<bool>(method, path, &query, &Value::Null)?;
     }
-    let all: Vec<HistoryLimits> = requests.get(path, &Vec::new())?;
-    output::show(console, as_json, &all, |all| limits_table(all));
-    if flags.text("history") == Some("0") {
+
+    let in_effect: Vec<HistoryLimits> = requests.get(path, &Params::new())?;
+    output::show(console, as_json, &in_effect, |limits| limits_table(limits));
+    if turns_history_off {
         datacenters::warn_of_unreached(console, &requests, prefix);
     }
     Ok(())
 }
 
-fn limits_table(all: &[HistoryLimits]) -> String {
+fn limits_table(in_effect: &[HistoryLimits]) -> String {
     let header = ["Prefix", "History", "Age", "Bytes", "Used"];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
-    for limits in all {
+    for limits in in_effect {
         let prefix = if limits.prefix.is_empty() {
             "(all)"
         } else {
@@ -128,11 +134,11 @@ fn allow_missing_prefix(
     flags: &Parsed,
     requests: &Requests,
 ) -> Result<(), Failure> {
-    let all: Vec<HistoryLimits> = requests.get((ROUTE, ""), &Vec::new())?;
-    let Some(old) = all.iter().find(|limits| limits.prefix.is_empty()) else {
+    let in_effect: Vec<HistoryLimits> = requests.get((ROUTE, ""), &Params::new())?;
+    let Some(old) = in_effect.iter().find(|limits| limits.prefix.is_empty()) else {
         return Ok(());
     };
-    if let Some(loss) = loss::of_new_limits(requests, flags, old, &all) {
+    if let Some(loss) = loss::of_new_limits(requests, flags, old, &in_effect) {
         return Err(failure(format!(
             "without a prefix, this sets the limits for ALL keys, and {loss}. Nothing was \
              changed. Give a prefix, or pass -all"
@@ -163,7 +169,9 @@ fn purge(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     )?;
     let requests = Requests::new(console, flags)?;
     let purged: Written = requests.send("PUT", ("/v1/kv-purge/", key), &query, &Value::Null)?;
-    if purged.keys == 0 && query.is_empty() && !key.ends_with('/') {
+    // The query has no other parameter than `recurse`.
+    let is_prefix = !query.is_empty() || key.ends_with('/');
+    if purged.keys == 0 && !is_prefix {
         console.line(&format!(
             "{key} has no old values. A prefix needs a trailing slash"
         ));

@@ -43,6 +43,9 @@ pub(crate) const ADDRESS_FLAG: Flag = Flag::map(
 /// several of these pauses prolong the write outage during the switch between Consul and Tribune.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(15);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
+/// The connect timeout for a server that the operator has declared to be switched off. It is short,
+/// because no answer is expected.
+const SWITCHED_OFF_CONNECT_TIME_MAX: Duration = Duration::from_millis(100);
 /// How long to wait at the end for stop commands that are still running. They are not killed.
 const COMMAND_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -73,9 +76,8 @@ pub(crate) fn alive_in_pool(report: &ModeReport) -> Servers {
 /// Tribune server has taken over.
 pub(crate) fn failed_in_pool(report: &ModeReport) -> Servers {
     let failed = report.consul_servers.iter().filter(|server| !server.alive);
-    let failed =
-        failed.filter_map(|server| Some((server.name.clone(), server.address.parse().ok()?)));
     failed
+        .filter_map(|server| Some((server.name.clone(), server.address.parse().ok()?)))
         .filter(|(_, address)| !is_tribune(report, *address))
         .collect_map()
 }
@@ -97,7 +99,7 @@ pub(crate) async fn probe(
     let probes = servers.iter().map(async |(name, address)| {
         let is_off = switched_off.contains(name);
         let time_max = if is_off {
-            CONNECT_TIME_MAX / 20
+            SWITCHED_OFF_CONNECT_TIME_MAX
         } else {
             CONNECT_TIME_MAX
         };
@@ -115,12 +117,21 @@ pub(crate) async fn probe(
 /// Requests that servers be stopped or started, either by running the operator's shell command or
 /// by printing an instruction for the operator.
 pub(crate) struct Requests {
+    /// The operator's shell command, if one was given.
     script: Option<String>,
+    /// The word for the action in messages, such as "stop".
     verb: &'static str,
     /// The servers whose stop or start has already been requested, so that it is requested only
     /// once. The value is the process of the operator's stop or start command, while that is
     /// running.
-    requested: SortedMap<String, Option<(Child, Processes)>>,
+    requested: SortedMap<String, Option<RunningCommand>>,
+}
+
+/// One run of the operator's stop or start command.
+struct RunningCommand {
+    shell: Child,
+    /// The shell together with all processes that it has started.
+    processes: Processes,
 }
 
 impl Requests {
@@ -162,9 +173,11 @@ impl Requests {
             .env("ADDRESS", ip);
         command.stdin(Stdio::null()).stdout(io::stderr());
         // Let the command use the terminal, if there is one, because ssh may ask for a password.
-        let child = Processes::spawn(&mut command, io::stdin().is_terminal());
-        let child = child.map_err(failed(format!("Cannot run the {verb} command")))?;
-        self.requested.insert(name.to_owned(), Some(child));
+        let spawned = Processes::spawn(&mut command, io::stdin().is_terminal());
+        let (shell, processes) =
+            spawned.map_err(failed(format!("Cannot run the {verb} command")))?;
+        let running = RunningCommand { shell, processes };
+        self.requested.insert(name.to_owned(), Some(running));
         Ok(())
     }
 
@@ -178,32 +191,35 @@ impl Requests {
         switched_off: &[String],
         is_done: impl Fn(&String, Liveness) -> bool,
     ) -> Result<Option<String>, Failure> {
-        let mut rest = probe(servers, switched_off).await;
-        rest.retain(|name, liveness| !is_done(name, *liveness));
-        for (name, address) in servers.iter().filter(|(name, _)| rest.contains_key(*name)) {
+        let mut pending = probe(servers, switched_off).await;
+        pending.retain(|name, liveness| !is_done(name, *liveness));
+        for (name, address) in servers
+            .iter()
+            .filter(|(name, _)| pending.contains_key(*name))
+        {
             self.ask(console, name, *address)?;
         }
         self.poll(console);
-        if rest.is_empty() {
+        if pending.is_empty() {
             return Ok(None);
         }
-        Ok(Some(listed(rest.keys())))
+        Ok(Some(listed(pending.keys())))
     }
 
     /// Forgets each server for which `is_done` is true, unless its stop or start command is still
     /// running. If a stopped server comes back, it can then be stopped again.
     pub fn forget_ended(&mut self, is_done: impl Fn(&str) -> bool) {
         self.requested
-            .retain(|name, child| child.is_some() || !is_done(name));
+            .retain(|name, running| running.is_some() || !is_done(name));
     }
 
     /// Reports the commands that have failed since the last call.
     pub fn poll(&mut self, console: &mut Console) {
         for (name, running) in &mut self.requested {
-            let Some((child, _)) = running else {
+            let Some(command) = running else {
                 continue;
             };
-            let Ok(Some(status)) = child.try_wait() else {
+            let Ok(Some(status)) = command.shell.try_wait() else {
                 continue;
             };
             *running = None;
@@ -220,8 +236,8 @@ impl Requests {
     /// Kills the operator's stop or start commands that are still running. Otherwise, one of them
     /// might stop a server after the operator has undone the migration.
     pub fn cancel(&mut self) {
-        for (_, processes) in std::mem::take(&mut self.requested).into_values().flatten() {
-            processes.send(Signal::KILL);
+        for command in std::mem::take(&mut self.requested).into_values().flatten() {
+            command.processes.send(Signal::KILL);
         }
     }
 
@@ -283,6 +299,8 @@ impl Routes {
         if let Some(address) = self.given.get(name) {
             addresses.push(address.clone());
         } else {
+            // The agent that the operator has named may be this server. If not, the server probably
+            // uses the same HTTP port on its own host.
             addresses.push(entry.to_owned());
             if let Some(guessed) = on_host(entry, raft) {
                 addresses.push(guessed);
@@ -292,8 +310,8 @@ impl Routes {
         let mut reason = String::new();
         for address in &addresses {
             match self.identify(address).await {
-                Ok((client, found)) if found == name => return Ok(client),
-                Ok((_, found)) => reason = format!("{address} is the agent {found}"),
+                Ok((client, node)) if node == name => return Ok(client),
+                Ok((_, node)) => reason = format!("{address} is the agent {node}"),
                 Err(error) => reason = format!("{address}: {error}"),
             }
         }
@@ -332,13 +350,10 @@ impl Routes {
 
 /// Builds an HTTP address from the scheme and port of `entry` and the IP address of `server`.
 pub(crate) fn on_host(entry: &str, server: SocketAddr) -> Option<String> {
-    let (scheme, rest) = entry.split_at(entry.find("://").map_or(0, |at| at + 3));
-    let port = rest
-        .trim_end_matches('/')
-        .rsplit_once(':')?
-        .1
-        .parse()
-        .ok()?;
+    let scheme_end = entry.find("://").map_or(0, |at| at + "://".len());
+    let (scheme, host_and_port) = entry.split_at(scheme_end);
+    let (_host, port) = host_and_port.trim_end_matches('/').rsplit_once(':')?;
+    let port: u16 = port.parse().ok()?;
     Some(format!("{scheme}{}", SocketAddr::new(server.ip(), port)))
 }
 

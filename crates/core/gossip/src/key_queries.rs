@@ -1,6 +1,10 @@
 //! Delivers requests about gossip keys to all members, and their answers back to the sender. The
 //! caller of the pool carries out each request, because it must save the keys before it answers.
 //!
+//! A request travels as a query: a message that gossip spreads to all members. Each member sends
+//! its answer straight to the member that asked, and copies of it through a few others (relays) in
+//! case that packet is lost.
+//!
 //! Invariant: a member that sends or accepts unencrypted messages never reveals a key, and never
 //! encrypts a request that an outsider may have sent.
 
@@ -47,14 +51,15 @@ pub(crate) fn ask(state: &mut State, id: u32, request: KeyRequest, relay_factor:
 /// forwarded to other members.
 pub(crate) fn on_query(state: &mut State, query: &QueryMessage<'_>) -> bool {
     let Some(request) = KeyRequest::of(query) else {
+        // Queries that are not about keys are always forwarded.
         return true;
     };
-    let may_forward = may_pass_on(&state.envelope.keyring, request.action);
+    let may_forward = is_safe_to_forward(&state.envelope.keyring, request.action);
     state.effects.push(Effect::KeyRequest(query.asker, request));
     may_forward
 }
 
-fn may_pass_on(keyring: &Keyring, action: KeyAction) -> bool {
+fn is_safe_to_forward(keyring: &Keyring, action: KeyAction) -> bool {
     if keyring.keys.is_empty() {
         // Without encryption, an outsider may have forged the request. A request to list the keys
         // is still safe to forward, because it contains no key. This member also forwards it in
@@ -67,12 +72,14 @@ fn may_pass_on(keyring: &Keyring, action: KeyAction) -> bool {
 /// Sends the answer to a key request to its sender, both directly and through random relays.
 pub(crate) fn answer(state: &mut State, asker: QueryOrigin, answer: KeyAnswer) {
     let from = state.local.name.clone();
-    if asker.address == Some(state.local.address) {
-        return state.effects.push(Effect::KeyAnswer {
+    let is_own_request = asker.address == Some(state.local.address);
+    if is_own_request {
+        state.effects.push(Effect::KeyAnswer {
             id: asker.id,
             from,
             answer,
         });
+        return;
     }
     let Some(to) = asker.address else {
         return;
@@ -83,16 +90,23 @@ pub(crate) fn answer(state: &mut State, asker: QueryOrigin, answer: KeyAnswer) {
     let bytes = answer.encode(&asker, &from);
     dissemination::send(state, to, &[Message::User(&bytes)]);
 
-    let living = state.nodes.iter().filter(|(_, node)| !node.is_gone());
-    let mut relays: Vec<SocketAddr> = living.map(|(_, node)| node.description.address).collect();
-    relays.retain(|relay| *relay != to);
-    relays.order_by_cached_key(|_| state.rng.next_u32());
-    relays.truncate(asker.relay_factor.min(RELAY_FACTOR_MAX).into());
-    for relay in relays {
+    for relay in choose_relays(state, to, asker.relay_factor) {
         dissemination::send(state, relay, &[Message::User(&relayed(to, &bytes))]);
     }
 }
 
+/// Picks up to `relay_factor` live members at random, other than `destination`.
+fn choose_relays(state: &mut State, destination: SocketAddr, relay_factor: u8) -> Vec<SocketAddr> {
+    let living = state.nodes.iter().filter(|(_, node)| !node.is_gone());
+    let mut relays: Vec<SocketAddr> = living.map(|(_, node)| node.description.address).collect();
+    relays.retain(|relay| *relay != destination);
+    // Sorting by random keys shuffles the list.
+    relays.order_by_cached_key(|_| state.rng.next_u32());
+    relays.truncate(relay_factor.min(RELAY_FACTOR_MAX).into());
+    relays
+}
+
+/// Passes another member's answer to a key request on to the caller of the pool.
 pub(crate) fn on_response(state: &mut State, response: &QueryResponse<'_>) {
     if let Ok(answer) = KeyAnswer::decode(response.payload) {
         let id = response.id;

@@ -2,8 +2,8 @@
 //! probe could miss a failed node for a long time. So the probes go through a list of all nodes,
 //! which is shuffled after each round. Every second probe may go to a suspected node instead.
 //!
-//! Invariants: `order` contains each name in `known` exactly once, and `gone` contains the names of
-//! exactly those nodes that have failed or left.
+//! Invariants: `order` contains each name in `by_name` exactly once, and `gone` contains the names
+//! of exactly those nodes that have failed or left.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -24,16 +24,19 @@ use crate::wire::stream::State;
 
 #[derive(Debug, Default)]
 pub(crate) struct Nodes {
-    known: SortedMap<NodeName, Node>,
+    by_name: SortedMap<NodeName, Node>,
     /// For each node that has failed or left, the time at which it did so.
     gone: SortedMap<NodeName, Duration>,
+    /// The order in which the nodes are probed and gossiped to.
     order: Vec<NodeName>,
+    /// The position in `order` of the node to probe next.
     next_probe: usize,
     /// The nodes that are probed out of turn, because their liveness is in question.
     urgent: VecDeque<NodeName>,
     /// True if the previous probe went to a node from the `urgent` queue.
     was_urgent: bool,
-    next_gossip: usize,
+    /// The position in `order` of the node that was last considered for gossip.
+    gossip_position: usize,
 }
 
 /// What this node knows about another node.
@@ -63,6 +66,7 @@ impl Node {
         matches!(self.state, State::Dead | State::Left)
     }
 
+    /// Builds the message that announces this node as alive.
     pub fn describe(&self) -> Alive<'_> {
         let NodeDescription {
             name,
@@ -82,24 +86,24 @@ impl Node {
 
 impl Nodes {
     pub fn len(&self) -> usize {
-        self.known.len()
+        self.by_name.len()
     }
 
     pub fn get(&self, name: &str) -> Option<&Node> {
-        self.known.get(name)
+        self.by_name.get(name)
     }
 
     pub fn get_mut(&mut self, name: &str) -> Option<&mut Node> {
-        self.known.get_mut(name)
+        self.by_name.get_mut(name)
     }
 
     /// Returns the number of other nodes that are alive or suspected.
     pub fn present_count(&self) -> usize {
-        self.known.len() - self.gone.len()
+        self.by_name.len() - self.gone.len()
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&NodeName, &Node)> {
-        self.known.iter()
+        self.by_name.iter()
     }
 
     /// Returns all nodes in probe order, starting with the node that is probed next. The starting
@@ -107,11 +111,11 @@ impl Nodes {
     pub fn in_order(&self) -> impl Iterator<Item = (&NodeName, &Node)> {
         let (probed, waiting) = self.order.split_at(self.next_probe.min(self.order.len()));
         let names = waiting.iter().chain(probed);
-        names.filter_map(|name| self.known.get_key_value(name))
+        names.filter_map(|name| self.by_name.get_key_value(name))
     }
 
     pub fn set_state(&mut self, name: &str, state: State, now: Duration) {
-        let Some(node) = self.known.get_mut(name) else {
+        let Some(node) = self.by_name.get_mut(name) else {
             return;
         };
         node.state = state;
@@ -132,7 +136,7 @@ impl Nodes {
         };
         let incarnation = alive.incarnation;
         let state = State::Alive;
-        if let Some(node) = self.known.get_mut(alive.node) {
+        if let Some(node) = self.by_name.get_mut(alive.node) {
             if *node.description != description {
                 node.description = share(description);
             }
@@ -156,7 +160,7 @@ impl Nodes {
             suspicion: None,
             name_claim: None,
         };
-        self.known.insert(name.clone(), node);
+        self.by_name.insert(name.clone(), node);
         name
     }
 
@@ -171,7 +175,7 @@ impl Nodes {
         };
         self.was_urgent = urgent.is_some();
         let name = urgent.or_else(|| self.next_in_order(rng))?;
-        self.known.get(&name).map(|node| (name, node))
+        self.by_name.get(&name).map(|node| (name, node))
     }
 
     fn next_urgent(&mut self) -> Option<NodeName> {
@@ -186,12 +190,12 @@ impl Nodes {
     /// Returns the next node in the probe order that has not failed or left. The order is shuffled
     /// after each round.
     fn next_in_order(&mut self, rng: &mut ChaCha12Rng) -> Option<NodeName> {
-        for _ in 0..=2 * self.order.len() {
+        // This is enough for the rest of this round, one shuffle, and the whole next round.
+        let attempts_max = 2 * self.order.len() + 1;
+        for _ in 0..attempts_max {
             let Some(name) = self.order.get(self.next_probe).cloned() else {
                 self.next_probe = 0;
-                for end in (1..self.order.len()).rev() {
-                    self.order.swap(end, random_below(rng, end + 1));
-                }
+                self.shuffle_order(rng);
                 continue;
             };
             self.next_probe += 1;
@@ -202,8 +206,16 @@ impl Nodes {
         None
     }
 
+    /// Shuffles the probe order with the Fisher-Yates algorithm.
+    fn shuffle_order(&mut self, rng: &mut ChaCha12Rng) {
+        for end in (1..self.order.len()).rev() {
+            self.order.swap(end, random_below(rng, end + 1));
+        }
+    }
+
+    /// True if the node is alive or suspected.
     fn is_present(&self, name: &str) -> bool {
-        self.known.get(name).is_some_and(|node| !node.is_gone())
+        self.by_name.get(name).is_some_and(|node| !node.is_gone())
     }
 
     /// Queues a node to be probed out of turn, unless the queue of urgent probes is full.
@@ -220,9 +232,10 @@ impl Nodes {
         let forgotten: Vec<_> = forgotten.map(|(name, _)| name).collect();
         if !forgotten.is_empty() {
             for name in &forgotten {
-                self.known.remove(name);
+                self.by_name.remove(name);
             }
-            let is_known = |name: &NodeName| self.known.contains_key(name);
+            let is_known = |name: &NodeName| self.by_name.contains_key(name);
+            // Move `next_probe` back by the number of names that are removed before it.
             let probed = self.order.iter().take(self.next_probe);
             self.next_probe = probed.filter(|name| is_known(name)).count();
             self.order.retain(is_known);
@@ -239,11 +252,11 @@ impl Nodes {
     ) -> Vec<(NodeName, SocketAddr)> {
         let mut chosen = Vec::new();
         for _ in 0..self.order.len() {
-            self.next_gossip = (self.next_gossip + 1) % self.order.len();
+            self.gossip_position = (self.gossip_position + 1) % self.order.len();
             let node = self
                 .order
-                .get(self.next_gossip)
-                .and_then(|name| self.known.get(name));
+                .get(self.gossip_position)
+                .and_then(|name| self.by_name.get(name));
             if let Some(node) = node
                 && is_wanted(node)
             {
@@ -265,14 +278,15 @@ impl Nodes {
         is_wanted: impl Fn(&NodeName, &Node) -> bool,
     ) -> Vec<(NodeName, SocketAddr)> {
         let mut sample: Vec<(NodeName, SocketAddr)> = Vec::new();
-        for _ in 0..3 * self.order.len() {
+        let draws_max = 3 * self.order.len();
+        for _ in 0..draws_max {
             if sample.len() == count {
                 break;
             }
             let Some(name) = self.order.get(random_below(rng, self.order.len())) else {
                 break;
             };
-            let Some(node) = self.known.get(name) else {
+            let Some(node) = self.by_name.get(name) else {
                 continue;
             };
             if is_wanted(name, node) && sample.iter().all(|(other, _)| other != name) {
@@ -287,18 +301,23 @@ impl Nodes {
 impl Nodes {
     /// Copies all nodes that another node knows, except for this node itself.
     pub fn copy(&mut self, other: &Nodes, own_name: &str, rng: &mut ChaCha12Rng) {
-        let known = other.known.iter().filter(|(name, _)| ***name != *own_name);
-        self.known = known
+        let others = other
+            .by_name
+            .iter()
+            .filter(|(name, _)| ***name != *own_name);
+        self.by_name = others
             .map(|(name, node)| (name.clone(), node.clone()))
             .collect();
         // Reserve space for a few new nodes. Otherwise the first one would double the allocation.
-        self.order = Vec::with_capacity(self.known.len() + 256);
-        self.order.extend(self.known.keys().cloned());
+        self.order = Vec::with_capacity(self.by_name.len() + 256);
+        self.order.extend(self.by_name.keys().cloned());
         self.next_probe = self.order.len();
-        self.next_gossip = random_below(rng, self.order.len());
+        self.gossip_position = random_below(rng, self.order.len());
     }
 }
 
+/// Wraps a description in an `Arc`. Tests replace this with a function that shares equal
+/// descriptions between pools, to save memory.
 #[cfg(not(test))]
 fn share(description: NodeDescription) -> Arc<NodeDescription> {
     Arc::new(description)

@@ -1,4 +1,9 @@
-//! The data of a pool. The logic that changes each part is in the module for that part.
+//! The data that this node holds about a gossip pool: the agents that watch each other for
+//! failures. The logic that changes each part is in the module for that part.
+//!
+//! A probe is one attempt to reach another node. If the node does not acknowledge it, helper nodes
+//! try as well, and each sends a nack if it gets no answer either. An exchange is one request and
+//! its reply over TCP.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -26,6 +31,7 @@ pub(crate) struct State {
     pub timing: Timing,
     pub tag_rules: TagRules,
     pub allowed_networks: AllowedNetworks,
+    /// Adds the label and the encryption to messages, and removes them again.
     pub envelope: Envelope,
     pub rng: ChaCha12Rng,
     pub local: Local,
@@ -37,6 +43,7 @@ pub(crate) struct State {
     pub probes: Probes,
     pub exchanges: Exchanges,
     pub timers: Timers,
+    /// What the caller of the pool must do after the current step, such as sending packets.
     pub effects: Vec<Effect>,
 }
 
@@ -46,6 +53,7 @@ pub(crate) struct Local {
     pub name: NodeName,
     pub address: SocketAddr,
     pub tags: Tags,
+    /// A number that this node raises to refute a claim that it is suspected or dead.
     pub incarnation: u32,
     /// Lifeguard's local health score, where 0 is healthy. The score rises when probes fail and
     /// when other nodes suspect this node, because both are signs that this node is slow.
@@ -54,6 +62,7 @@ pub(crate) struct Local {
     /// The address of another live node that holds this node's name. The pool ignores this node for
     /// as long as that node is alive.
     pub name_holder: Option<SocketAddr>,
+    /// Set while this node pretends to have failed.
     pub absence: Option<FeignedFailure>,
 }
 
@@ -142,6 +151,7 @@ impl Local {
         }
     }
 
+    /// Builds the message that announces this node as alive.
     pub fn describe(&self) -> Alive<'_> {
         Alive {
             incarnation: self.incarnation,
@@ -167,8 +177,10 @@ pub(crate) struct FeignedFailure {
 /// How far this node has progressed in leaving the pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
+    /// This node has not begun to leave.
     Member,
-    /// This node is broadcasting its leave intent.
+    /// This node is broadcasting that it intends to leave. The id is `None` if the broadcast was
+    /// never queued.
     SendingIntent(Option<BroadcastId>),
     /// This node is broadcasting a dead message with itself as both subject and sender. In
     /// memberlist's protocol, that means that the node has left.
@@ -189,6 +201,7 @@ impl Stage {
     }
 }
 
+/// The running attempts to reach other nodes, and the network coordinates that they measure.
 #[derive(Debug, Default)]
 pub(crate) struct Probes {
     last_sequence: u32,
@@ -205,6 +218,7 @@ impl Probes {
     }
 }
 
+/// This node's own attempt to reach `node`, to find out whether it is alive.
 #[derive(Debug)]
 pub(crate) struct Probe {
     pub sequence: u32,
@@ -250,8 +264,11 @@ pub(crate) struct Join {
 /// The reason why this node has opened a TCP exchange.
 #[derive(Debug)]
 pub(crate) enum Purpose {
+    /// The exchange joins the pool through the node at this address.
     Join(JoinId, SocketAddr),
+    /// The two nodes send each other their full state (push/pull), to repair differences.
     Compare,
+    /// The exchange is the fallback ping over TCP to a node that has not answered over UDP.
     Probe,
     /// The exchange pings one of the two addresses that claim the same node name.
     CheckConflict(Conflict, SocketAddr),
@@ -267,5 +284,5 @@ pub(crate) struct Conflict {
 }
 
 /// The protocol versions that this node advertises for memberlist and serf. They are the same as
-/// those of Consul's agents.
+/// those of Consul's agents. Each protocol has three: the minimum, the maximum and the current one.
 pub(crate) const VERSIONS: Versions = [1, 5, 2, 2, 5, 4];

@@ -67,7 +67,9 @@ pub(crate) struct DiskWatch {
 impl DiskWatch {
     /// Records the current state of the disk. Call this at each tick.
     pub fn update(&mut self, now: Duration, found: DiskHealth) {
-        if found >= self.health || now >= self.found_at + BETTER_AFTER {
+        let is_same_or_worse = found >= self.health;
+        let has_been_better_long_enough = now >= self.found_at + BETTER_AFTER;
+        if is_same_or_worse || has_been_better_long_enough {
             self.health = found;
             self.found_at = now;
         }

@@ -12,6 +12,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+/// Selects the first 64 bits of an IPv6 address, which identify its network.
+const IPV6_NETWORK_MASK: u128 = u128::MAX << 64;
+
 /// A limit on how many things, such as connections or streams, all clients together can have open.
 /// Each open thing occupies one slot.
 #[derive(Debug)]
@@ -19,7 +22,7 @@ pub struct ClientSlots {
     slots_max: usize,
     /// How long a slot is protected from eviction after it was taken. The protection does not apply
     /// if the slot's client holds at least two slots more than the client that needs room.
-    time_min: Duration,
+    protection_time: Duration,
     occupants: Mutex<Occupants>,
 }
 
@@ -28,13 +31,13 @@ struct Occupants {
     /// The occupied slots, each with the client that holds it. The keys count up as slots are
     /// taken, so the oldest slot has the lowest key.
     by_number: foldhash::HashMap<u64, Occupant>,
-    next: u64,
+    next_number: u64,
 }
 
 #[derive(Debug)]
 struct Occupant {
     client: IpAddr,
-    since: Instant,
+    taken_at: Instant,
     ended: CancellationToken,
 }
 
@@ -46,6 +49,7 @@ pub struct ClientSlot {
     /// cancelled from the start if there was no room.
     pub ended: CancellationToken,
     slots: Arc<ClientSlots>,
+    /// The key of this slot in `Occupants::by_number`.
     number: u64,
 }
 
@@ -53,7 +57,7 @@ impl ClientSlots {
     pub fn new(slots_max: usize, time_min: Duration) -> Arc<ClientSlots> {
         Arc::new(ClientSlots {
             slots_max,
-            time_min,
+            protection_time: time_min,
             occupants: Mutex::default(),
         })
     }
@@ -64,17 +68,17 @@ impl ClientSlots {
     pub fn take(self: &Arc<Self>, client: IpAddr, ended: CancellationToken) -> ClientSlot {
         let client = counted_address(client);
         let mut occupants = self.lock();
-        let number = occupants.next;
-        occupants.next += 1;
+        let number = occupants.next_number;
+        occupants.next_number += 1;
         let mut has_slot = occupants.by_number.len() < self.slots_max;
         if !has_slot {
-            has_slot = occupants.evict(client, self.time_min);
+            has_slot = occupants.evict(client, self.protection_time);
         }
 
         if has_slot {
             let occupant = Occupant {
                 client,
-                since: Instant::now(),
+                taken_at: Instant::now(),
                 ended: ended.clone(),
             };
             occupants.by_number.insert(number, occupant);
@@ -101,7 +105,7 @@ pub fn counted_address(client: IpAddr) -> IpAddr {
     match client.to_canonical() {
         IpAddr::V4(v4) if v4.is_loopback() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V4(v4) => v4.into(),
-        IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64).into(),
+        IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() & IPV6_NETWORK_MASK).into(),
     }
 }
 
@@ -109,9 +113,9 @@ impl Occupants {
     /// Tries to make room for `client`. It finds the clients with the most open connections or
     /// requests, and cancels the oldest that any of them has.
     ///
-    /// Returns false, and cancels nothing, if that one is younger than `time_min` and its client
-    /// has at most one more open than `client`.
-    fn evict(&mut self, client: IpAddr, time_min: Duration) -> bool {
+    /// Returns false, and cancels nothing, if that one is younger than `protection_time` and its
+    /// client has at most one more open than `client`.
+    fn evict(&mut self, client: IpAddr, protection_time: Duration) -> bool {
         let mut counts: HashMap<IpAddr, usize> = HashMap::new();
         for occupant in self.by_number.values() {
             *counts.entry(occupant.client).or_default() += 1;
@@ -129,7 +133,7 @@ impl Occupants {
         };
 
         let is_evenly_shared = highest_count <= client_count + 1;
-        if is_evenly_shared && oldest.since.elapsed() < time_min {
+        if is_evenly_shared && oldest.taken_at.elapsed() < protection_time {
             return false;
         }
         oldest.ended.cancel();

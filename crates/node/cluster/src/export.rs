@@ -1,4 +1,8 @@
-//! Streams the rows of one state for a backup. A view is immutable, so writes continue meanwhile.
+//! Streams the rows of the state for a backup. They come from an immutable snapshot (a view), so
+//! writes continue meanwhile.
+//!
+//! A thread encodes the rows into parts, and a task forwards those to the reader. The channels
+//! between them hold one part each, so a slow reader slows the thread down.
 //!
 //! Invariant: only a few parts are in memory, however large the state and slow the reader is.
 
@@ -46,47 +50,54 @@ impl Export {
         has_secrets: bool,
         permit: OwnedSemaphorePermit,
     ) -> Result<Export, ClusterError> {
-        let (encoder, mut encoded) = mpsc::channel(1);
+        let (encoded_sender, mut encoded_receiver) = mpsc::channel(1);
         let (size_sender, size_receiver) = oneshot::channel();
         let index = view.index().0;
         let started = background::spawn("export", move || {
             let _permit = permit;
             let _ = size_sender.send(view.backup_bytes(has_secrets));
-            let rows = view
-                .backup_rows()
-                .filter(|row| has_secrets || !row.is_secret());
-            let mut rows = rows.peekable();
-            while rows.peek().is_some() {
-                let mut part = Vec::with_capacity(PART_BYTES + PART_BYTES / 8);
-                while part.len() < PART_BYTES
-                    && let Some(row) = rows.next()
-                {
-                    row.put(&mut part);
-                }
-                if encoder.blocking_send(Bytes::from(part)).is_err() {
-                    return;
-                }
-            }
+            encode_parts(&view, has_secrets, &encoded_sender);
         });
         started.map_err(|_| ClusterError::Overloaded)?;
         let bytes = size_receiver.await.map_err(|_| ClusterError::Stopping)?;
 
-        // A task passes the encoded chunks on to the backup's reader, and gives up if the reader
+        // A task passes the encoded parts on to the backup's reader, and gives up if the reader
         // stalls for `EXPORT_PAUSE_MAX`. The encoding thread cannot apply this timeout itself,
         // because it may outlive the runtime that drives the timers.
-        let (sender, mut parts) = mpsc::channel(1);
+        let (part_sender, mut part_receiver) = mpsc::channel(1);
         spawn(boxed(async move {
-            while let Some(part) = encoded.recv().await {
-                let sent = sender.send_timeout(Ok(part), EXPORT_PAUSE_MAX).await;
+            while let Some(part) = encoded_receiver.recv().await {
+                let sent = part_sender.send_timeout(Ok(part), EXPORT_PAUSE_MAX).await;
                 if sent.is_err() {
                     return;
                 }
             }
         }));
-        let parts = stream::poll_fn(move |context| parts.poll_recv(context)).boxed();
+        let parts = stream::poll_fn(move |context| part_receiver.poll_recv(context)).boxed();
         Ok(Export {
             head: ExportHead { index, term, bytes },
             parts,
         })
+    }
+}
+
+/// Encodes the rows of `view` and sends them in parts, blocking while the channel is full. Rows
+/// with secrets are left out unless `has_secrets` is true. Stops early if the receiver is dropped.
+fn encode_parts(view: &View, has_secrets: bool, sender: &mpsc::Sender<Bytes>) {
+    let mut rows = view
+        .backup_rows()
+        .filter(|row| has_secrets || !row.is_secret())
+        .peekable();
+    while rows.peek().is_some() {
+        // Leave some spare capacity, because the last row overshoots the size of a part.
+        let mut part = Vec::with_capacity(PART_BYTES + PART_BYTES / 8);
+        while part.len() < PART_BYTES
+            && let Some(row) = rows.next()
+        {
+            row.put(&mut part);
+        }
+        if sender.blocking_send(Bytes::from(part)).is_err() {
+            return;
+        }
     }
 }

@@ -1,4 +1,8 @@
-//! The task that drives the pool: it waits for the next input, steps, and carries out the effects.
+//! The task that connects the gossip protocol to the network and to the rest of the agent.
+//!
+//! `Pool` is a state machine without I/O. This task waits for a packet, a request or a timer, and
+//! passes it to `Pool::step` as an `Input`. The step returns a list of `Effect`s, such as packets
+//! to send, which this task carries out.
 
 use std::collections::HashMap;
 use std::io;
@@ -57,7 +61,9 @@ pub(super) struct StreamRequest {
 pub(super) struct Published {
     pub members: watch::Sender<Members>,
     pub events: broadcast::Sender<UserEvent>,
+    /// The address of another live node that uses this agent's name, if there is one.
     pub name_holder: watch::Sender<Option<SocketAddr>>,
+    /// True once this agent has received the full list of members from another one.
     pub knows_pool: watch::Sender<bool>,
 }
 
@@ -75,7 +81,9 @@ pub(super) struct Driver {
     event_answer: Option<oneshot::Sender<u64>>,
     /// The TCP exchanges that this agent has opened. Each task returns an `Input::Reply`.
     exchanges: TaskSet<Input>,
+    /// Where to report the result of each join that is in progress.
     joins: SortedMap<JoinId, oneshot::Sender<JoinResult>>,
+    /// The callers that are waiting until this agent has left the pool.
     leaving: Vec<oneshot::Sender<()>>,
     has_left: bool,
     keys: KeyQueries,
@@ -121,9 +129,10 @@ impl Driver {
         mut requests: mpsc::Receiver<Request>,
         mut keyring: watch::Receiver<Keyring>,
     ) {
-        let (sender, mut stream_requests) = mpsc::channel(streams::CONNECTIONS_MAX);
-        let mut server = JoinSet::new();
-        server.spawn(boxed(streams::serve(listener, sender)));
+        let (stream_sender, mut stream_requests) = mpsc::channel(streams::CONNECTIONS_MAX);
+        // The set holds this one task, and aborts it when this function returns.
+        let mut tcp_server = JoinSet::new();
+        tcp_server.spawn(boxed(streams::serve(listener, stream_sender)));
         let mut buffer = vec![0; PACKET_BYTES_MAX];
         while !self.has_left {
             let deadline = self.started_at + self.pool.next_deadline();
@@ -144,13 +153,13 @@ impl Driver {
                     // The error usually reports on an earlier packet, such as "port unreachable".
                     Err(error) => debug!(%error, "cannot receive a gossip packet"),
                 },
-                Some(done) = self.exchanges.join_next(), if !self.exchanges.is_empty() => {
-                    if let Ok(input) = done {
+                Some(finished) = self.exchanges.join_next(), if !self.exchanges.is_empty() => {
+                    if let Ok(input) = finished {
                         self.step(input);
                     }
                 }
-                Some(request) = stream_requests.recv() => self.answer(request),
-                Some(request) = requests.recv() => self.accept(request),
+                Some(request) = stream_requests.recv() => self.answer_stream(request),
+                Some(request) = requests.recv() => self.handle_request(request),
                 () = sleep_until(deadline) => self.step(Input::Tick),
             }
         }
@@ -160,7 +169,7 @@ impl Driver {
         }
     }
 
-    fn accept(&mut self, request: Request) {
+    fn handle_request(&mut self, request: Request) {
         match request {
             Request::Join(addresses, answer) => {
                 let highest = self.joins.keys().last().map_or(0, |id| id.0);
@@ -177,6 +186,7 @@ impl Driver {
                 self.step(input);
             }
             Request::AskKeys(request, relay_factor, answers) => {
+                // The id of a key request is a random number of 31 bits.
                 let id = u32::from_be_bytes(tribune_base::entropy::random_bytes()) >> 1;
                 self.keys.sent.retain(|_, answers| !answers.is_closed());
                 self.keys.sent.insert(id, answers);
@@ -211,13 +221,15 @@ impl Driver {
         coordinates
     }
 
+    /// Passes an input to the pool, and carries out the resulting effects.
     fn step(&mut self, input: Input) {
         for effect in self.pool.step(self.started_at.elapsed(), input) {
             self.perform(effect);
         }
     }
 
-    fn answer(&mut self, request: StreamRequest) {
+    /// Passes another agent's TCP request to the pool, and sends the pool's reply back.
+    fn answer_stream(&mut self, request: StreamRequest) {
         let StreamRequest {
             from,
             bytes,
@@ -310,7 +322,7 @@ impl Driver {
                     let _ = answer.send(time);
                 }
             }
-            // This effect only follows an `Input::Request`, and `Driver::answer` handles it there.
+            // This effect only follows an `Input::Request`, and `answer_stream` handles it there.
             Effect::Answer(_) => {}
         }
     }

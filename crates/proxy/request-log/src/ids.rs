@@ -9,6 +9,7 @@ use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
 use tribune_base::entropy::random_bytes;
 
 pub(crate) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+const REQUEST_ID_BYTES_MAX: usize = 128;
 
 /// Returns a random number. The generator is cryptographic, because clients see these numbers and
 /// must not be able to predict the next one.
@@ -20,7 +21,9 @@ pub(crate) fn random() -> u64 {
 }
 
 pub(crate) fn random_u128() -> u128 {
-    u128::from(random()) << 64 | u128::from(random())
+    let high = u128::from(random());
+    let low = u128::from(random());
+    (high << 64) | low
 }
 
 /// Makes sure that the request has exactly one `X-Request-Id`, and returns it. A valid id from a
@@ -36,7 +39,7 @@ pub(crate) fn set_request_id(headers: &mut HeaderMap, is_trusted: bool) -> Optio
     }
     if is_trusted
         && let Some(sent) = only_value(headers, &X_REQUEST_ID)
-        && is_request_id(sent.as_bytes())
+        && is_valid_request_id(sent.as_bytes())
     {
         return Some(sent.clone());
     }
@@ -58,17 +61,19 @@ pub(crate) fn only_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Optio
 /// Writes the lowest bits of `number` into `digits` in hexadecimal, the most significant first.
 pub(crate) fn write_hex<'a>(digits: impl DoubleEndedIterator<Item = &'a mut u8>, mut number: u128) {
     for digit in digits.rev() {
-        let [lowest, ..] = number.to_le_bytes();
+        let [lowest_byte, ..] = number.to_le_bytes();
+        let lowest_four_bits = lowest_byte & 0xf;
         *digit = b"0123456789abcdef"
-            .get(usize::from(lowest & 15))
+            .get(usize::from(lowest_four_bits))
             .copied()
             .unwrap_or_default();
         number >>= 4;
     }
 }
 
+/// True if `name` is `x-request-id` with other punctuation in place of a dash.
 fn is_other_spelling(name: &str) -> bool {
-    let plain = |byte: u8| {
+    let punctuation_to_dash = |byte: u8| {
         if byte.is_ascii_alphanumeric() {
             byte
         } else {
@@ -76,25 +81,28 @@ fn is_other_spelling(name: &str) -> bool {
         }
     };
     let usual = "x-request-id";
-    name.len() == usual.len() && name != usual && name.bytes().map(plain).eq(usual.bytes())
+    name.len() == usual.len()
+        && name != usual
+        && name.bytes().map(punctuation_to_dash).eq(usual.bytes())
 }
 
-fn is_request_id(id: &[u8]) -> bool {
+fn is_valid_request_id(id: &[u8]) -> bool {
     let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.:=+/@".contains(byte);
     (1..=REQUEST_ID_BYTES_MAX).contains(&id.len()) && id.iter().all(is_allowed)
 }
 
 /// Generates a random (version 4) UUID as text. Source: RFC 9562, section 5.4.
 fn new_uuid() -> [u8; 36] {
-    let fixed_bits: u128 = 0xf << 76 | 0b11 << 62;
-    let version_and_variant: u128 = 4 << 76 | 0b10 << 62;
+    // All bits are random, except for four that hold the version and two that hold the variant.
+    const VERSION_SHIFT: u32 = 76;
+    const VARIANT_SHIFT: u32 = 62;
+    let fixed_bits: u128 = (0b1111 << VERSION_SHIFT) | (0b11 << VARIANT_SHIFT);
+    let version_and_variant: u128 = (4 << VERSION_SHIFT) | (0b10 << VARIANT_SHIFT);
     let number = (random_u128() & !fixed_bits) | version_and_variant;
     let mut text = *b"00000000-0000-0000-0000-000000000000";
     write_hex(text.iter_mut().filter(|digit| **digit != b'-'), number);
     text
 }
-
-const REQUEST_ID_BYTES_MAX: usize = 128;
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,9 @@
 //! Counts calls, and decides when a report about them is due. A call that succeeds takes no lock.
 //!
+//! Calls update atomic counters: `Counters` for received calls, and `SentCounters` for sent ones.
+//! `Incoming` and `Outgoing` read those counters and build the reports, which go to the leader by
+//! way of the proxy's agent. `Pace` makes the reports more frequent while calls are failing.
+//!
 //! Invariant: while there are no calls, the only reports are a reminder about each known caller
 //! once a minute.
 
@@ -29,6 +33,7 @@ const AFTER_FAILURE_S: u64 = 60;
 
 /// The calls that one listener gets from one source for one destination.
 pub(crate) struct Counters {
+    /// The calls that were allowed. The others are counted in `denied`.
     requests: AtomicU64,
     errors: AtomicU64,
     denied: AtomicU64,
@@ -40,6 +45,7 @@ pub(crate) struct Counters {
     cause: LastCause,
 }
 
+/// The totals of a `Counters` at one moment.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub requests: u64,
@@ -81,7 +87,7 @@ impl Counters {
     }
 
     pub fn note_cause(&self, cause: FailureCause) {
-        self.cause.replace(Some(cause));
+        self.cause.set(cause);
     }
 
     pub fn add_latency(&self, time: Duration) {
@@ -111,6 +117,7 @@ impl Counters {
 #[derive(Default)]
 pub(crate) struct Incoming {
     pub counters: Arc<Counters>,
+    /// The totals at the time of the last report.
     reported: Counts,
     pace: Pace,
 }
@@ -119,13 +126,13 @@ impl Incoming {
     /// Returns the calls since the last report, if a report is due in this second. The first call,
     /// the first error and the first denial are reported at once.
     pub fn report(&mut self, second: u64, source: &str) -> Option<ReceivedCalls> {
-        let now = self.counters.read();
+        let totals = self.counters.read();
         let before = self.reported;
         let calls = Calls {
-            requests: now.requests - before.requests,
-            errors: now.errors - before.errors,
-            denied: now.denied - before.denied,
-            was_allowed: now.requests > 0,
+            requests: totals.requests - before.requests,
+            errors: totals.errors - before.errors,
+            denied: totals.denied - before.denied,
+            was_allowed: totals.requests > 0,
         };
         // If no call was allowed since the last report, treat denied calls as errors, so that they
         // are reported just as quickly.
@@ -134,12 +141,11 @@ impl Incoming {
             calls: calls.requests + denied,
             errors: calls.errors + denied,
         };
-        let is_first = |count: fn(Counts) -> u64| count(before) == 0 && count(now) > 0;
-        let has_first_event = is_first(|counts| counts.requests)
-            || is_first(|counts| counts.errors)
-            || is_first(|counts| counts.denied);
-        let is_period_due = second.is_multiple_of(PERIOD_S) && now != before;
-        let is_reminder_due = second.is_multiple_of(REMINDER_S) && now != Counts::default();
+        let has_first_event = (before.requests == 0 && totals.requests > 0)
+            || (before.errors == 0 && totals.errors > 0)
+            || (before.denied == 0 && totals.denied > 0);
+        let is_period_due = second.is_multiple_of(PERIOD_S) && totals != before;
+        let is_reminder_due = second.is_multiple_of(REMINDER_S) && totals != Counts::default();
         let is_due = has_first_event
             || self.pace.is_urgent(second, tally)
             || is_period_due
@@ -148,14 +154,14 @@ impl Incoming {
             return None;
         }
 
-        self.reported = now;
+        self.reported = totals;
         self.pace.note_report(second, tally);
         Some(ReceivedCalls {
             source: source.to_owned(),
             calls,
             late_errors: self.counters.late_errors.swap(0, Relaxed),
             latencies: self.counters.take_latencies(),
-            cause: self.counters.cause.replace(None),
+            cause: self.counters.cause.take(),
         })
     }
 }
@@ -165,7 +171,9 @@ impl Incoming {
 pub(crate) struct SentCounters {
     answered: AtomicU64,
     error_responses: AtomicU64,
+    /// The calls that never arrived at the target.
     unreached: AtomicU64,
+    /// The calls that were sent, but got no complete response.
     unanswered: AtomicU64,
     cause: LastCause,
 }
@@ -179,13 +187,14 @@ impl SentCounters {
         self.error_responses.fetch_add(1, Relaxed);
     }
 
+    /// Counts a TCP connection that the destination's proxy closed before sending a byte.
     pub fn add_rejection(&self) {
-        self.cause.replace(Some(FailureCause::Broken));
+        self.cause.set(FailureCause::Broken);
         self.add_error_response();
     }
 
     pub fn add_failure(&self, cause: FailureCause) {
-        self.cause.replace(Some(cause));
+        self.cause.set(cause);
         let was_sent = matches!(cause, FailureCause::Timeout | FailureCause::Broken);
         let counter = if was_sent {
             &self.unanswered
@@ -213,7 +222,7 @@ impl SentCounters {
             error_responses,
             unreached,
             unanswered,
-            cause: self.cause.replace(None),
+            cause: self.cause.take(),
             ..SentCalls::default()
         }
     }
@@ -235,18 +244,18 @@ impl Outgoing {
     /// `destination` field of the result is empty, and the caller must fill it in.
     pub fn report(&mut self, second: u64) -> Option<SentCalls> {
         let tally = self.counters.read();
-        let is_period = second.is_multiple_of(PERIOD_S) && tally.calls > 0;
-        if !is_period && !self.pace.is_urgent(second, tally) {
+        let is_period_due = second.is_multiple_of(PERIOD_S) && tally.calls > 0;
+        if !is_period_due && !self.pace.is_urgent(second, tally) {
             return None;
         }
         let sent = self.counters.take();
         let errors = sent.error_responses + sent.unreached + sent.unanswered;
-        let tally = Tally {
+        let taken = Tally {
             calls: sent.calls,
             errors,
         };
-        self.pace.note_report(second, tally);
-        if tally.errors > 0 {
+        self.pace.note_report(second, taken);
+        if errors > 0 {
             self.quiet_from = second + AFTER_FAILURE_S;
         }
         (second < self.quiet_from).then_some(sent)
@@ -255,7 +264,8 @@ impl Outgoing {
     /// Returns true once the proxy has stopped using this destination, and has reported all failed
     /// calls to it.
     pub fn has_ended(&self) -> bool {
-        Arc::strong_count(&self.counters) == 1 && self.counters.read().errors == 0
+        let is_unused = Arc::strong_count(&self.counters) == 1;
+        is_unused && self.counters.read().errors == 0
     }
 }
 
@@ -267,7 +277,7 @@ struct Tally {
 }
 
 impl Tally {
-    fn is_bad(self) -> bool {
+    fn is_failing(self) -> bool {
         self.errors > 0 && self.errors * 100 >= self.calls * URGENT_ERRORS_PERCENT_MIN
     }
 }
@@ -279,7 +289,8 @@ struct Pace {
     /// The earliest second in which call counts may again be reported ahead of the regular
     /// schedule.
     next_second: u64,
-    was_bad: bool,
+    /// True if the last report had at least `URGENT_ERRORS_PERCENT_MIN` percent of errors.
+    was_failing: bool,
 }
 
 impl Pace {
@@ -287,25 +298,27 @@ impl Pace {
         if second < self.next_second {
             return false;
         }
-        let may_have_recovered = self.was_bad && tally.calls > 0;
-        tally.is_bad() || may_have_recovered
+        let may_have_recovered = self.was_failing && tally.calls > 0;
+        tally.is_failing() || may_have_recovered
     }
 
     fn note_report(&mut self, second: u64, tally: Tally) {
         self.next_second = second + URGENT_PERIOD_S;
-        self.was_bad = tally.is_bad();
+        self.was_failing = tally.is_failing();
     }
 }
 
+/// Why the most recent call failed, if any call has failed since the last report.
 #[derive(Default)]
 struct LastCause(Mutex<Option<FailureCause>>);
 
 impl LastCause {
-    fn replace(&self, cause: Option<FailureCause>) -> Option<FailureCause> {
-        std::mem::replace(
-            &mut self.0.lock().unwrap_or_else(PoisonError::into_inner),
-            cause,
-        )
+    fn set(&self, cause: FailureCause) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(cause);
+    }
+
+    fn take(&self) -> Option<FailureCause> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 

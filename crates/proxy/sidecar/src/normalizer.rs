@@ -12,18 +12,23 @@ use tribune_balancer::matcher::path;
 use tribune_balancer::proxy::{Refusal, Reply, is_spelling_of, set_path};
 use tribune_mesh_model::entry::{EscapedSlashesAction, MeshHttp, UnderscoresAction};
 
+/// The header in which the proxy tells the application which service is calling.
 const CLIENT_CERTIFICATE: &str = "x-forwarded-client-cert";
 
 pub(crate) struct Normalizer {
-    names_caller: bool,
+    /// True if the proxy sets the header that identifies the calling service.
+    identifies_caller: bool,
     merges_slashes: bool,
+    /// What happens to a path that contains `%2F` or `%5C`.
     escaped_slashes: Treatment,
+    /// What happens to a header whose name contains an underscore.
     underscores: Treatment,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Treatment {
     Keep,
+    /// The sidecar unescapes the slashes or drops the header, and forwards the request.
     Clean,
     /// The sidecar redirects the client to the normalized path.
     Redirect,
@@ -35,7 +40,7 @@ impl Normalizer {
         use EscapedSlashesAction::{UnescapeAndForward, UnescapeAndRedirect};
         let settings = http.normalization();
         Normalizer {
-            names_caller: !http.sanitizes_client_cert,
+            identifies_caller: !http.sanitizes_client_cert,
             merges_slashes: settings.merge_slashes,
             escaped_slashes: match settings.escaped_slashes.known() {
                 Some(EscapedSlashesAction::Reject) => Treatment::Reject,
@@ -70,7 +75,7 @@ impl Normalizer {
         }
 
         remove_identity(&mut head.headers);
-        if self.names_caller {
+        if self.identifies_caller {
             head.headers.insert(
                 const { HeaderName::from_static(CLIENT_CERTIFICATE) },
                 caller.clone(),
@@ -78,12 +83,12 @@ impl Normalizer {
         }
 
         if self.escaped_slashes != Treatment::Keep
-            && let Some(path) = path::with_slashes(head.uri.path())
+            && let Some(unescaped) = path::with_slashes(head.uri.path())
         {
             if self.escaped_slashes == Treatment::Reject {
                 return refused("escaped slashes");
             }
-            set_path(head, path::normalized(&path).into_owned())?;
+            set_path(head, path::normalized(&unescaped).into_owned())?;
             if self.escaped_slashes == Treatment::Redirect {
                 self.normalize_path(head)?;
                 return redirect_to(head).map(Some);
@@ -95,8 +100,11 @@ impl Normalizer {
         Ok(None)
     }
 
+    /// Decodes unnecessary escapes in the path, and resolves `.` and `..`. Also merges repeated
+    /// slashes if the settings ask for that.
     pub fn normalize_path(&self, head: &mut Parts) -> Result<(), Refusal> {
         match path::normalized(head.uri.path()) {
+            // The path is already in its normal form.
             Cow::Borrowed(_) => Ok(()),
             Cow::Owned(path) if self.merges_slashes => set_path(head, path::merged(&path)),
             Cow::Owned(path) => set_path(head, path),

@@ -8,6 +8,7 @@ use tribune_http_api::api::balancers::Observer;
 use tribune_routes::explain::{Question, QuestionError};
 use tribune_routes::report::{Health, RoutesQuery, RoutesReport, UrlReport};
 
+/// Observes a load balancer without routes, so it has no routes to list or to explain.
 pub(super) struct PlainObserver(pub tribune_balancer::proxy::Observer);
 
 impl Observer for PlainObserver {
@@ -32,6 +33,8 @@ impl Observer for PlainObserver {
     }
 }
 
+/// Observes a front door: a load balancer that takes its routes from settings and from the tags of
+/// services.
 pub(super) struct FrontDoorObserver(pub tribune_front_door::Observer);
 
 impl Observer for FrontDoorObserver {

@@ -16,9 +16,11 @@ pub enum Head {
     Unsigned(u64),
     Signed(i64),
     Float(f64),
-    /// A string or bytes.
+    /// A string or binary data of this many bytes.
     Bytes(usize),
+    /// An array with this many items.
     Array(usize),
+    /// A map with this many key-value pairs.
     Map(usize),
 }
 
@@ -88,10 +90,11 @@ impl Head {
     }
 }
 
+/// Decodes a big-endian length of `N` bytes.
 fn length<const N: usize>(bytes: [u8; N]) -> usize {
     bytes
         .into_iter()
-        .fold(0, |sum, byte| sum << 8 | usize::from(byte))
+        .fold(0, |number, byte| (number << 8) | usize::from(byte))
 }
 
 /// Converts to `f64` by way of decimal digits, so that 33.33 does not become 33.33000183105469.

@@ -1,4 +1,6 @@
-//! Consul's dialect of MessagePack: strings and bytes are one type, and a map key may be any value.
+//! Reads and writes Consul's dialect of MessagePack, in which strings and bytes are one type, and a
+//! map key may be any value.
+//!
 //! Values are converted to JSON, so that the decoder of the HTTP API can read them.
 
 use std::io::{self, Read};
@@ -11,6 +13,8 @@ use tribune_state::backup::ROW_BYTES_MAX;
 use super::head::{Head, HeadInput};
 use crate::error::invalid;
 
+/// The depth of a value that is not inside an array or a map.
+const TOP_LEVEL: usize = 0;
 /// The limit on nesting, which is deeper than any real proxy configuration.
 const DEPTH_MAX: usize = 64;
 /// The most values in one record. A value of one byte can take hundreds of bytes of memory as JSON.
@@ -21,14 +25,15 @@ pub(crate) struct Decoder<'a> {
     input: &'a mut dyn Read,
     /// The number of bytes read so far.
     pub bytes: usize,
-    values: usize,
+    /// The number of values read so far.
+    value_count: usize,
     /// The names of the fields that hold a time.
     pub times: &'static [&'static str],
 }
 
 /// A complete scalar or string, or the start of an array or map with the number of its elements.
 enum Start {
-    Plain(Value),
+    Scalar(Value),
     Bytes(Vec<u8>),
     Array(usize),
     Map(usize),
@@ -39,80 +44,83 @@ impl<'a> Decoder<'a> {
         Decoder {
             input,
             bytes: 0,
-            values: 0,
+            value_count: 0,
             times: &[],
         }
     }
 
     pub fn value(&mut self) -> io::Result<Value> {
-        self.nested(0)
+        self.value_at_depth(TOP_LEVEL)
     }
 
     /// Reads a string that need not be valid UTF-8. Nil counts as an empty string.
     pub fn bytes(&mut self) -> io::Result<Vec<u8>> {
-        match self.head()? {
+        match self.read_start()? {
             Start::Bytes(bytes) => Ok(bytes),
-            Start::Plain(Value::Null) => Ok(Vec::new()),
+            Start::Scalar(Value::Null) => Ok(Vec::new()),
             _ => Err(invalid("a value has the wrong type: it must be a string")),
         }
     }
 
     /// Reads the start of a map, and returns the number of key-value pairs that follow.
     pub fn map(&mut self) -> io::Result<usize> {
-        match self.head()? {
+        match self.read_start()? {
             Start::Map(pairs) => Ok(pairs),
             _ => Err(invalid("a value has the wrong type: it must be a map")),
         }
     }
 
-    fn nested(&mut self, depth: usize) -> io::Result<Value> {
+    fn value_at_depth(&mut self, depth: usize) -> io::Result<Value> {
         if depth > DEPTH_MAX {
             return Err(invalid(format!(
                 "values are nested deeper than {DEPTH_MAX} levels"
             )));
         }
-        let head = self.head()?;
-        self.rest(head, depth)
+        let start = self.read_start()?;
+        self.finish_value(start, depth)
     }
 
     /// Reads a value that is either encoded directly, or encoded and then wrapped in a string.
     pub fn embedded(&mut self) -> io::Result<Value> {
-        match self.head()? {
-            Start::Bytes(bytes) => Decoder {
-                times: self.times,
-                ..Decoder::new(&mut &*bytes)
+        match self.read_start()? {
+            Start::Bytes(bytes) => {
+                let mut content = bytes.as_slice();
+                let mut inner = Decoder::new(&mut content);
+                inner.times = self.times;
+                inner.value()
             }
-            .value(),
-            head => self.rest(head, 0),
+            start => self.finish_value(start, TOP_LEVEL),
         }
     }
 
+    /// Reads the value of the map key `name`, and converts it to text if it is a timestamp.
     fn field(&mut self, name: &str, depth: usize) -> io::Result<Value> {
         if !self.times.contains(&name) || depth > DEPTH_MAX {
-            return self.nested(depth);
+            return self.value_at_depth(depth);
         }
         // A metadata key may have the same name as a timestamp field. A real timestamp is
         // recognised by its first byte, which is the version of Go's binary time format.
-        match self.head()? {
+        match self.read_start()? {
             Start::Bytes(bytes) if matches!(*bytes, [1 | 2, ..]) => {
                 Ok(time(&bytes)?.to_string().into())
             }
-            head => self.rest(head, depth),
+            start => self.finish_value(start, depth),
         }
     }
 
-    fn rest(&mut self, head: Start, depth: usize) -> io::Result<Value> {
-        match head {
-            Start::Plain(value) => Ok(value),
+    /// Reads the remainder of the value that begins with `start`.
+    fn finish_value(&mut self, start: Start, depth: usize) -> io::Result<Value> {
+        match start {
+            Start::Scalar(value) => Ok(value),
             Start::Bytes(bytes) => Ok(String::from_utf8_lossy(&bytes).into()),
-            Start::Array(items) => (0..items).map(|_| self.nested(depth + 1)).collect(),
+            Start::Array(items) => (0..items).map(|_| self.value_at_depth(depth + 1)).collect(),
             Start::Map(pairs) => {
                 let mut map = Map::new();
-                for number in 0..pairs {
+                for position in 0..pairs {
                     // Keys that are not strings occur only in records that Tribune discards.
-                    let key = match self.nested(depth + 1)? {
+                    let key = match self.value_at_depth(depth + 1)? {
                         Value::String(key) => key,
-                        _ => number.to_string(),
+                        _ => position.to_string(),
                     };
                     let value = self.field(&key, depth + 1)?;
                     map.insert(key, value);
@@ -124,9 +132,9 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn head(&mut self) -> io::Result<Start> {
-        self.values += 1;
-        if self.values > VALUES_MAX {
+    fn read_start(&mut self) -> io::Result<Start> {
+        self.value_count += 1;
+        if self.value_count > VALUES_MAX {
             return Err(invalid(format!("it has more than {VALUES_MAX} values")));
         }
         let scalar = match Head::read(self)?.with_whole_float_as_integer() {
@@ -135,14 +143,14 @@ impl<'a> Decoder<'a> {
             Head::Unsigned(number) => number.into(),
             Head::Signed(number) => number.into(),
             Head::Float(number) => number.into(),
-            Head::Bytes(length) => return self.text(length),
+            Head::Bytes(length) => return self.read_string(length),
             Head::Array(items) => return Ok(Start::Array(items)),
             Head::Map(pairs) => return Ok(Start::Map(pairs)),
         };
-        Ok(Start::Plain(scalar))
+        Ok(Start::Scalar(scalar))
     }
 
-    fn text(&mut self, length: usize) -> io::Result<Start> {
+    fn read_string(&mut self, length: usize) -> io::Result<Start> {
         if self.bytes.saturating_add(length) > ROW_BYTES_MAX {
             let limit = format!("the record size limit is {ROW_BYTES_MAX}");
             return Err(invalid(format!(
@@ -181,15 +189,20 @@ impl HeadInput for Decoder<'_> {
     }
 }
 
+/// Appends `value` to `out` as MessagePack.
 pub(crate) fn put(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {
     match value {
         Value::Null => encode::write_nil(out)?,
         Value::Bool(value) => encode::write_bool(out, *value)?,
-        Value::Number(number) => match (number.as_u64(), number.as_i64()) {
-            (Some(number), _) => _ = encode::write_uint(out, number)?,
-            (_, Some(number)) => _ = encode::write_sint(out, number)?,
-            _ => encode::write_f64(out, number.as_f64().unwrap_or_default())?,
-        },
+        Value::Number(number) => {
+            if let Some(unsigned) = number.as_u64() {
+                encode::write_uint(out, unsigned)?;
+            } else if let Some(signed) = number.as_i64() {
+                encode::write_sint(out, signed)?;
+            } else {
+                encode::write_f64(out, number.as_f64().unwrap_or_default())?;
+            }
+        }
         Value::String(text) => put_bytes(out, text.as_bytes())?,
         Value::Array(items) => {
             encode::write_array_len(out, items.len().try_into().map_err(invalid)?)?;
@@ -223,6 +236,7 @@ pub(super) fn time(bytes: &[u8]) -> io::Result<GoTime> {
     Ok(time.unix_ms().map(GoTime::from_unix_ms).unwrap_or_default())
 }
 
+/// Parses `text` as a timestamp, and appends it to `out` in Go's binary format.
 pub(super) fn put_time(out: &mut Vec<u8>, text: &str) -> io::Result<()> {
     let unix_ms = text.parse::<GoTime>().map_err(invalid)?.unix_ms();
     let time = unix_ms.map(GoTime::from_unix_ms).unwrap_or_default();

@@ -1,6 +1,9 @@
 //! Reads the records of a Consul archive. An unknown record type is an error, since skipping it
 //! could lose data.
 //!
+//! The records are in the archive's file `state.bin`, after a header. Each consists of one byte for
+//! its type (the code) and its content in MessagePack.
+//!
 //! Invariant: no error quotes a value from a record that is left out, as such records hold secrets.
 
 use std::io::{self, BufRead};
@@ -21,6 +24,8 @@ use crate::{Contents, Row};
 /// Record types with this code or a higher one belong to Consul Enterprise.
 const ENTERPRISE: u8 = 64;
 
+/// Reads `state.bin` from `state`, and passes each row to `visit`. Counts in `contents` what was
+/// taken and what was left out.
 pub(crate) fn read(
     state: &mut dyn BufRead,
     contents: &mut Contents,
@@ -30,21 +35,18 @@ pub(crate) fn read(
     header.map_err(|error| invalid(format!("the header of state.bin: {error}")))?;
 
     let mut number = 0_u64;
+    // Some rows of the service mesh can be built only after all records have been read.
     let mut mesh = super::mesh::MeshRecords::default();
+    // Makes each row spell the ids that it refers to as the earlier rows did.
     let mut spellings = Spellings::default();
     while let &[code, ..] = state.fill_buf()? {
         state.consume(1);
         number += 1;
-        let Some((_, name, left_out)) = RECORD_TYPES.iter().find(|known| known.0 == code) else {
-            let source = if code < ENTERPRISE {
-                "a later Consul"
-            } else {
-                "Consul Enterprise"
-            };
-            return Err(invalid(format!(
-                "record {number} of state.bin has the unknown type {code}: the snapshot is \
-                 damaged, or from {source}"
-            )));
+        let record_type = RECORD_TYPES
+            .iter()
+            .find(|(known_code, ..)| *known_code == code);
+        let Some((_, name, left_out)) = record_type else {
+            return Err(unknown_type(number, code));
         };
         let failed = |error| invalid(format!("record {number} of state.bin ({name}): {error}"));
         let mut decoder = Decoder::new(state);
@@ -52,7 +54,7 @@ pub(crate) fn read(
             CONFIG_ENTRY | INTENTION | CA_ROOT | CA_KEY | CA_CONFIG => {
                 mesh.read(code, &mut decoder, contents)
             }
-            _ => record(code, &mut decoder, contents),
+            _ => read_record(code, &mut decoder, contents),
         };
         for mut row in rows.map_err(failed)? {
             spellings.align(&mut row);
@@ -60,7 +62,8 @@ pub(crate) fn read(
             contents.count_taken(&row);
             visit(row)?;
         }
-        contents.count_record(name, decoder.bytes as u64 + 1);
+        let bytes_with_code = decoder.bytes as u64 + 1;
+        contents.count_record(name, bytes_with_code);
         if let Some((label, reason)) = left_out {
             contents.count_left_out(label, reason);
         }
@@ -74,11 +77,28 @@ pub(crate) fn read(
     Ok(())
 }
 
-fn record(code: u8, decoder: &mut Decoder<'_>, contents: &mut Contents) -> io::Result<Vec<Row>> {
-    if let Some(kind) = AclKind::ALL
+fn unknown_type(number: u64, code: u8) -> io::Error {
+    let source = if code < ENTERPRISE {
+        "a later Consul"
+    } else {
+        "Consul Enterprise"
+    };
+    invalid(format!(
+        "record {number} of state.bin has the unknown type {code}: the snapshot is damaged, or \
+         from {source}"
+    ))
+}
+
+/// Reads the content of a record of the type `code`, and converts it to any number of rows.
+fn read_record(
+    code: u8,
+    decoder: &mut Decoder<'_>,
+    contents: &mut Contents,
+) -> io::Result<Vec<Row>> {
+    let acl_kind = AclKind::ALL
         .into_iter()
-        .find(|kind| acl::code(*kind) == code)
-    {
+        .find(|kind| acl::code(*kind) == code);
+    if let Some(kind) = acl_kind {
         let Some(row) = acl::read(kind, decoder)? else {
             contents.count_left_out("legacy ACL tokens", NO_LEGACY);
             return Ok(Vec::new());
@@ -86,6 +106,7 @@ fn record(code: u8, decoder: &mut Decoder<'_>, contents: &mut Contents) -> io::R
         return Ok(vec![row]);
     }
     Ok(match code {
+        // Of the indexes that Consul saves, only that of the ACL bootstrap is restored.
         INDEX => {
             let record = decoder.value()?;
             let is_bootstrap = record.get("Key").is_some_and(|key| key == acl::BOOTSTRAP);
@@ -97,7 +118,8 @@ fn record(code: u8, decoder: &mut Decoder<'_>, contents: &mut Contents) -> io::R
         REGISTER => {
             let record = expect_map(decoder.value()?)?;
             let peer = record.get("PeerName").and_then(Value::as_str);
-            if peer.is_none_or(str::is_empty) {
+            let is_local = peer.is_none_or(str::is_empty);
+            if is_local {
                 return rows::register(record);
             }
             contents.count_left_out("nodes, services and checks of peers", NO_PEERING);

@@ -31,11 +31,13 @@ impl Signer {
             .map_err(|_| call.failed(CallError::InvalidEndpoint))?;
         let host = url.authority().map_or("", |authority| authority.as_str());
         let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
+        // Permanent keys have no session token. `with_header` leaves out an empty header.
         let session_token = self.keys.session_token.as_deref().unwrap_or_default();
         let mut call = call
             .with_header("host", host)
             .with_header("x-amz-date", &time)
             .with_header("x-amz-security-token", session_token);
+        // The signature needs the headers sorted by name.
         call.headers.order();
 
         let date = now.strftime("%Y%m%d").to_string();
@@ -52,6 +54,7 @@ impl Signer {
             self.keys.id,
             header_names(&call)
         );
+        // The keys are marked as secrets, so that no error message quotes them.
         Ok(call
             .with_header("authorization", &authorization)
             .with_secret(&self.keys.id)

@@ -1,5 +1,11 @@
 //! The rows of deprecated key names. A value under a deprecated name causes a warning, and is used
 //! if the new name has no value.
+//!
+//! Each row has the form `"key" Type "default" marks : "documentation";`, with these marks:
+//! - `now(key)` gives the new name, and `flag(name)` the command-line flag that sets the key.
+//! - `implies(key)` names a boolean key that setting this one turns on.
+//! - `idle(reason)` marks a security setting that the agent can safely ignore.
+//! - `reload` means that a reload applies a new value, and `used` that code reads the key by name.
 
 use super::row::{KeyType, Row, keys};
 

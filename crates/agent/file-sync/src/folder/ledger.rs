@@ -1,9 +1,12 @@
 //! The hidden file in which a `sync` block records its keys, so that it never deletes a file that
 //! it did not write, and notices when a cluster has lost the keys.
 //!
-//! For a directory, the file contains the prefix, the names, and a line of JSON that earlier
-//! versions skip. For a template it is a single comment line, since a program may read every file
-//! next to its own.
+//! A block writes either one file per key to a directory, or one file from a template:
+//! - For a directory, the ledger has the quoted prefix on its first line, and then one file name
+//!   per line. The last line is `/` followed by JSON. Earlier versions skip it, as it is no valid
+//!   name.
+//! - For a template, the ledger is a single line: `#` followed by the JSON. It looks like a
+//!   comment, since a program may read every file next to its own.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +18,7 @@ use tribune_ordering::CollectOrdered as _;
 use super::permissions::FileAccess;
 use super::{Changes, Folder, FolderError, RESERVED, check_names};
 
+/// The longest part of a ledger's first line that an error message quotes.
 const PREFIX_BYTES_SHOWN: usize = 200;
 /// The maximum number of files whose mode and owner are remembered, so that a deleted file gets
 /// them back if it is created again. This equals the number of keys that one bulk KV write (a push)
@@ -26,6 +30,7 @@ const PRIVATE_MAX: usize = tribune_api::push::PUSH_KEYS_MAX;
 pub(crate) struct Ledger {
     prefix: String,
     pub keys: HeldKeys,
+    /// The mode and owner of the files that are not readable by everyone, by file name.
     private: BTreeMap<String, FileAccess>,
 }
 
@@ -42,29 +47,31 @@ impl Ledger {
     /// other than `prefix`.
     pub fn read(folder: &mut Folder, prefix: &str) -> Result<Ledger, FolderError> {
         let name = Ledger::name(folder);
-        let is_template = !folder.tag.is_empty();
+        let is_template = is_for_template(folder);
         let text = folder.tree.text(&name)?.unwrap_or_default();
         let json_marker = if is_template { '#' } else { '/' };
         let json = text.lines().find_map(|line| line.strip_prefix(json_marker));
-        let found = json
+        let stored = json
             .and_then(|json| serde_json::from_slice::<Ledger>(json.as_bytes()).ok())
             .filter(|ledger| ledger.prefix == prefix);
         let mut ledger = Ledger {
             prefix: prefix.to_owned(),
-            ..found.unwrap_or_default()
+            ..stored.unwrap_or_default()
         };
-        if !is_template && let Some((first, names)) = text.split_once('\n') {
-            if first != format!("{prefix:?}") {
+        if !is_template && let Some((quoted_prefix, names)) = text.split_once('\n') {
+            if quoted_prefix != format!("{prefix:?}") {
                 let path = folder.tree.path.display();
-                let first = first.get(..PREFIX_BYTES_SHOWN).unwrap_or(first);
+                let other_prefix = quoted_prefix
+                    .get(..PREFIX_BYTES_SHOWN)
+                    .unwrap_or(quoted_prefix);
                 return Err(FolderError(format!(
-                    "{path} holds the files of the prefix {first}: use another directory, or \
-                     delete {name}"
+                    "{path} holds the files of the prefix {other_prefix}: use another directory, \
+                     or delete {name}"
                 )));
             }
-            let is_plain =
-                |name: &String| check_names(&[(name.clone(), Bytes::new())].into()).is_ok();
-            ledger.keys.names = names.lines().map(str::to_owned).filter(is_plain).collect();
+            // The filter also skips the line of JSON.
+            let valid_names = names.lines().filter(|name| is_valid_file_name(name));
+            ledger.keys.names = valid_names.map(str::to_owned).collect();
         }
         folder.private.clone_from(&ledger.private);
         Ok(ledger)
@@ -77,41 +84,54 @@ impl Ledger {
             return;
         }
 
+        self.remember_private_files(folder, &keys, changes);
+        self.keys = keys;
+        let text = self.into_text(folder);
+        changes.written.insert(Ledger::name(folder), text.into());
+    }
+
+    /// Records the mode and owner of files that are not readable by everyone, so that a file gets
+    /// them back if it is deleted and created again.
+    fn remember_private_files(&mut self, folder: &Folder, keys: &HeldKeys, changes: &Changes) {
         let mut names: Vec<&String> = changes.deleted.iter().collect();
-        // The ledger remembers the permissions of the files in `names`, to restore them if a file
-        // is deleted and created again. If no mode is configured, include the files that this
-        // update keeps, since somebody else may delete them later.
+        // If no mode is configured, include the files that this update keeps, since somebody else
+        // may delete them later.
         if folder.permissions.mode.is_none() {
             names.extend(changes.written.keys());
-            if folder.tag.is_empty() {
+            if !is_for_template(folder) {
                 names.extend(&keys.names);
             }
         }
-        let found = names
+        let on_disk = names
             .into_iter()
             .filter_map(|name| Some((name.clone(), file_access(folder, name)?)))
             .collect_map();
-        let earlier = self
-            .private
+        let private_on_disk = on_disk
+            .iter()
+            .filter(|(_, access)| access.is_private())
+            .map(|(name, access)| (name.clone(), *access));
+        let only_remembered = std::mem::take(&mut self.private)
             .into_iter()
-            .filter(|(name, _)| !found.contains_key(name));
-        let private = found.iter().filter(|(_, access)| access.is_private());
-        let private = private.map(|(name, access)| (name.clone(), *access));
-        self.private = private.chain(earlier).take(PRIVATE_MAX).collect_map();
-        self.keys = keys;
+            .filter(|(name, _)| !on_disk.contains_key(name));
+        self.private = private_on_disk
+            .chain(only_remembered)
+            .take(PRIVATE_MAX)
+            .collect_map();
+    }
 
-        let start = if folder.tag.is_empty() {
+    /// Formats the content of the ledger's file.
+    fn into_text(mut self, folder: &Folder) -> String {
+        let before_json = if is_for_template(folder) {
+            "# ".to_owned()
+        } else {
             // The names are written one per line, and are therefore left out of the JSON.
             let names: String = std::mem::take(&mut self.keys.names)
                 .into_iter()
                 .map(|name| name + "\n")
                 .collect();
             format!("{:?}\n{names}/", self.prefix)
-        } else {
-            "# ".to_owned()
         };
-        let text = format!("{start}{}\n", serde_json::json!(self));
-        changes.written.insert(Ledger::name(folder), text.into());
+        format!("{before_json}{}\n", serde_json::json!(self))
     }
 
     fn is_up_to_date(&self, keys: &HeldKeys, changes: &Changes) -> bool {
@@ -123,6 +143,17 @@ impl Ledger {
         }
         keys.origin == self.keys.origin && changes.is_empty()
     }
+}
+
+/// True if the `sync` block renders a template to one file, instead of filling the directory.
+fn is_for_template(folder: &Folder) -> bool {
+    !folder.tag.is_empty()
+}
+
+/// True if `name` is a plain relative path inside a directory.
+fn is_valid_file_name(name: &str) -> bool {
+    let one_empty_file = [(name.to_owned(), Bytes::new())];
+    check_names(&one_empty_file.into()).is_ok()
 }
 
 fn file_access(folder: &Folder, name: &str) -> Option<FileAccess> {

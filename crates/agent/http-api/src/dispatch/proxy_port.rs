@@ -1,6 +1,6 @@
 //! Serves HTTP/1.1 on a gRPC port, for a proxy that replaces Envoy and can reach no other port.
 //!
-//! Invariant: this exposes no more of the API than xDS does.
+//! Invariant: this exposes no more of the API than xDS, Envoy's configuration protocol, does.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,14 +17,20 @@ use tribune_http_server::{HangUp, Reply, Server, ServerLimits, Service};
 
 use crate::ApiHandle;
 
+/// The only endpoints that are served: a proxy receives its configuration from the first, and sends
+/// its reports to the second.
 const PATHS: [&str; 2] = ["/v1/agent/connect/updates", "/v1/agent/connect/report"];
+/// The only query parameters that a request may have.
+const PARAMS: [&str; 3] = ["id", "format", "running"];
 
+/// The HTTP server for the HTTP/1.1 connections that arrive on a gRPC port.
 pub struct ProxyPort(Arc<Server<ProxyRoutes>>);
 
 impl ProxyPort {
     pub fn new(handle: Arc<ApiHandle>, limits: ServerLimits) -> ProxyPort {
         let shutdown = handle.api().lifecycle.ending.clone();
-        ProxyPort(Server::new(ProxyRoutes(handle).into(), limits, shutdown))
+        let routes = ProxyRoutes { handle };
+        ProxyPort(Server::new(routes.into(), limits, shutdown))
     }
 
     /// Serves a connection whose first bytes, `start`, have already been read.
@@ -33,7 +39,10 @@ impl ProxyPort {
     }
 }
 
-struct ProxyRoutes(Arc<ApiHandle>);
+/// Passes the requests of a proxy to the HTTP API, and answers all others with 404.
+struct ProxyRoutes {
+    handle: Arc<ApiHandle>,
+}
 
 impl Service for ProxyRoutes {
     /// Returns 0, which means no limit, because the gRPC port limits its connections itself.
@@ -47,11 +56,9 @@ impl Service for ProxyRoutes {
         request: Request<Incoming>,
     ) -> Result<Response<ReplyBody>, HangUp> {
         let params = Params::parse(request.uri().query().unwrap_or_default());
-        let has_only_proxy_params = params
-            .names()
-            .all(|name| ["id", "format", "running"].contains(&name));
+        let has_only_proxy_params = params.names().all(|name| PARAMS.contains(&name));
         if PATHS.contains(&request.uri().path()) && has_only_proxy_params {
-            return self.0.api().serve(transfer, request).await;
+            return self.handle.api().serve(transfer, request).await;
         }
         let message = "this is the agent's gRPC port: the API is at ports.http or ports.https\n";
         Ok(Reply::text(StatusCode::NOT_FOUND, message).into_response())

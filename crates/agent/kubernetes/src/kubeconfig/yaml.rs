@@ -1,5 +1,9 @@
 //! Reads the YAML of a kubeconfig. Outside of an extension, every scalar is a string or null, so a
 //! token or a name that looks like a number keeps its spelling.
+//!
+//! An extension is the value of an `extension` field. It holds settings for a credential plugin,
+//! and keeps its numbers and booleans. The result is a JSON tree, in which each YAML alias
+//! (`*name`) is replaced by a copy of the node with that anchor (`&name`).
 
 use std::collections::HashMap;
 
@@ -16,6 +20,8 @@ const DEPTH_MAX: usize = 32;
 /// The limit for the data that all anchors and aliases together may copy, measured as JSON. For
 /// comparison, a certificate is about 2 kB.
 const COPIED_BYTES_MAX: usize = 4 << 20;
+/// The anchor id that the parser gives to a node without an anchor.
+const NO_ANCHOR: usize = 0;
 /// The spellings of `true` in YAML 1.1, which is the version that kubectl reads.
 const TRUE_SPELLINGS: [&str; 11] = [
     "true", "True", "TRUE", "yes", "Yes", "YES", "y", "Y", "on", "On", "ON",
@@ -43,14 +49,19 @@ fn drop_empty_fields(node: &mut Value) {
                 return true;
             }
             drop_empty_fields(value);
-            match value {
-                Value::String(text) => !text.is_empty(),
-                Value::Array(items) => !items.is_empty(),
-                Value::Object(fields) => !fields.is_empty(),
-                _ => !value.is_null(),
-            }
+            !is_empty(value)
         }),
         _ => {}
+    }
+}
+
+fn is_empty(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields.is_empty(),
+        Value::Bool(_) | Value::Number(_) => false,
     }
 }
 
@@ -80,10 +91,12 @@ struct Collection {
 }
 
 impl Collection {
+    /// True if the next node is a key of this map.
     fn awaits_key(&self) -> bool {
         self.is_map && self.nodes.len().is_multiple_of(2)
     }
 
+    /// True if the next node is the value of this map's `extension` field.
     fn awaits_extension(&self) -> bool {
         self.is_map && !self.awaits_key() && self.nodes.last().is_some_and(|key| key == "extension")
     }
@@ -105,9 +118,9 @@ struct Anchors {
 }
 
 impl Anchors {
-    /// Stores a node under its anchor. The parser uses the id 0 for a node without an anchor.
+    /// Stores a node under its anchor, if it has one.
     fn remember(&mut self, id: usize, node: &Value) -> Result<(), ConfigError> {
-        if id != 0 {
+        if id != NO_ANCHOR {
             self.count_copy(node)?;
             self.nodes.insert(id, node.clone());
         }
@@ -138,11 +151,13 @@ impl Anchors {
 
 /// Parses the first YAML document into a JSON tree, which the decoder can read.
 fn parse(text: &str) -> Result<Value, ConfigError> {
+    // The lists and maps around the current position, the innermost one last.
     let mut open: Vec<Collection> = Vec::new();
     let mut anchors = Anchors::default();
-    for step in Parser::new(text, Options::default()) {
-        let (event, _) = step.map_err(syntax_error)?;
+    for parsed in Parser::new(text, Options::default()) {
+        let (event, _) = parsed.map_err(syntax_error)?;
         let is_map = matches!(event, Event::MappingStart { .. });
+        // An event either completes a node, or continues the loop.
         let (node, anchor_id) = match event {
             Event::Scalar {
                 value,
@@ -176,7 +191,7 @@ fn parse(text: &str) -> Result<Value, ConfigError> {
                 let anchor_id = collection.anchor_id;
                 (collection.into_node(), anchor_id)
             }
-            Event::Alias { anchor_id, .. } => (anchors.resolve(anchor_id, open.len())?, 0),
+            Event::Alias { anchor_id, .. } => (anchors.resolve(anchor_id, open.len())?, NO_ANCHOR),
             _ => continue,
         };
         anchors.remember(anchor_id, &node)?;
@@ -216,6 +231,8 @@ fn boolean(text: &str) -> Option<bool> {
     }
 }
 
+/// Builds a map from alternating keys and values.
+///
 /// As in kubectl, a later key replaces an earlier one, even if it comes from a merge with `<<`.
 fn mapping(keys_and_values: Vec<Value>) -> Value {
     let mut nodes = keys_and_values.into_iter();

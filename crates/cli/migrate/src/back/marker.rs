@@ -1,6 +1,7 @@
-//! Marks Consul's servers as those that got Tribune's data, until the way back is complete.
+//! Marks Consul's servers as those that got Tribune's data, until `migrate back` (the return from
+//! Tribune to Consul) is complete. The journal is the file that records that command's progress.
 //!
-//! Their Raft ids do not show that, since a `node_id` in their configuration survives a wipe.
+//! Their Raft ids do not show that they got the data, since a configured `node_id` survives a wipe.
 //! Neither does their Raft index, which empty servers soon reach. The marker is a prepared query
 //! whose name contains the journal's random id. We rejected a KV key, because it would wake
 //! watches, and a tool that synchronizes keys might delete it.
@@ -13,6 +14,7 @@ use tribune_state::catalog::SERVER_SERVICE;
 use crate::consul::{self, ANSWER_TIME_MAX};
 
 const PATH: &str = "/v1/query";
+/// The permission that an error names if Consul refuses to create the prepared query.
 const PERMISSION: &str = "query:write for the prefix tribune-migrate-back-";
 
 #[derive(Serialize)]
@@ -39,19 +41,19 @@ struct StoredQuery {
 /// Creates the prepared query that marks Consul's servers as having received Tribune's data.
 /// Restoring another snapshot into them removes the query.
 pub(super) async fn create(consul: &Client, journal_id: &str) -> Result<(), Failure> {
-    let cannot = "Cannot create a prepared query that marks Consul's servers";
-    let service = QueriedService {
-        service: SERVER_SERVICE,
-    };
-    let query = serde_json::to_value(NewQuery {
+    let problem = "Cannot create a prepared query that marks Consul's servers";
+    let query = NewQuery {
         name: name(journal_id),
-        service,
-    });
-    let query = query.map_err(failed(cannot))?;
-    let created = raw::send(consul, "POST", PATH, "", &query).await;
+        service: QueriedService {
+            service: SERVER_SERVICE,
+        },
+    };
+    let body = serde_json::to_value(query).map_err(failed(problem))?;
+    let path_suffix = "";
+    let created = raw::send(consul, "POST", PATH, path_suffix, &body).await;
     created
         .map(drop)
-        .map_err(consul::failed_without(cannot, PERMISSION))
+        .map_err(consul::failed_without(problem, PERMISSION))
 }
 
 /// Tests that the token may create and delete a prepared query, as `migrate back` later does to
@@ -88,8 +90,9 @@ pub(super) async fn remove(consul: &Client, journal_id: &str) -> Result<bool, Fa
 /// consistent, because a new leader may not have applied the query's creation yet.
 async fn find(consul: &Client, journal_id: &str) -> Result<Option<StoredQuery>, Failure> {
     let body = consul.get(PATH).consistent().timeout(ANSWER_TIME_MAX).await;
-    let queries = body.and_then(|body| consul::decode::<Option<Vec<StoredQuery>>>(PATH, &body));
-    let queries = queries.map_err(failed("Cannot list Consul's prepared queries"))?;
+    // Consul may send `null` in place of an empty list.
+    let decoded = body.and_then(|body| consul::decode::<Option<Vec<StoredQuery>>>(PATH, &body));
+    let queries = decoded.map_err(failed("Cannot list Consul's prepared queries"))?;
     Ok(queries
         .unwrap_or_default()
         .into_iter()

@@ -17,8 +17,10 @@ pub(crate) struct CheckTable {
     /// Indexes the checks by their service. Checks of the node are under the empty service id.
     by_service: SortedSet<(ServiceId, CheckId)>,
     pub aliases: Aliases,
+    /// The mesh proxies that make checks reachable through a port of their own.
     pub exposes: Exposes,
-    generations: u64,
+    /// The number that `next_generation` has returned last.
+    last_generation: u64,
 }
 
 /// Alias checks, which follow the checks of a service.
@@ -54,8 +56,8 @@ impl CheckTable {
     /// Returns a new generation, which lets probe results be matched to one registration of a
     /// check.
     pub fn next_generation(&mut self) -> u64 {
-        self.generations += 1;
-        self.generations
+        self.last_generation += 1;
+        self.last_generation
     }
 
     /// Adds a check. Its id must be free.
@@ -91,6 +93,7 @@ pub(crate) fn checks_of(
     index: &SortedSet<(ServiceId, CheckId)>,
     service: &ServiceId,
 ) -> Vec<CheckId> {
+    // The empty check id sorts first, so the pairs of `service` begin here.
     let first = (service.clone(), CheckId::default());
     let of_service = index
         .iter_from(Included(&first))

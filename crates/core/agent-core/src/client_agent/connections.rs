@@ -2,6 +2,9 @@
 //!
 //! One server gets all requests. It is chosen at random, so that the agents of a cluster spread
 //! over all servers, and again from time to time, so that a server that comes back gets its share.
+//!
+//! A connection is first `dialled`, and becomes `current` once the server accepts it. The previous
+//! one is then `replaced`, and stays open until its outstanding requests have been answered.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -58,11 +61,12 @@ pub(super) struct Connections {
     /// When the next server is dialled.
     dial_at: Duration,
     /// The current backoff: how long to wait before dialling again if every server has failed.
-    retry: Duration,
+    backoff: Duration,
     /// True if the current server seems unhealthy, so that another one is tried as well.
     is_suspected: bool,
     /// Since when the current server has had no leader.
     leaderless_since: Option<Duration>,
+    /// How long the current server may have no leader before the agent tries another one.
     leaderless_max: Duration,
     rng: ChaCha8Rng,
     /// True for the servers of another datacenter.
@@ -88,7 +92,7 @@ impl Connections {
             dial_time: DIAL_FIRST,
             replaced: SortedMap::new(),
             dial_at: Duration::ZERO,
-            retry: RETRY_FIRST,
+            backoff: RETRY_FIRST,
             is_suspected: false,
             leaderless_since: None,
             leaderless_max: LEADERLESS_FIRST,
@@ -120,8 +124,9 @@ impl Connections {
             .replaced
             .iter()
             .map(|(connection, address)| (*connection, *address));
-        let all = replaced.chain(self.current).chain(self.dialled);
-        all.filter(|(_, address)| servers.contains(address))
+        let connections = replaced.chain(self.current).chain(self.dialled);
+        connections
+            .filter(|(_, address)| servers.contains(address))
             .map(|(connection, _)| connection)
             .collect()
     }
@@ -129,8 +134,8 @@ impl Connections {
     /// True if every server has failed. False while no server is known, because discovery may still
     /// find one.
     pub fn is_unreachable(&self) -> bool {
-        let is_known = !self.servers.is_empty();
-        is_known && self.current.is_none() && self.servers.is_subset(&self.failed)
+        let knows_servers = !self.servers.is_empty();
+        knows_servers && self.current.is_none() && self.servers.is_subset(&self.failed)
     }
 
     /// True if the current server seems unhealthy or has no leader, so another one may do better.
@@ -182,11 +187,11 @@ impl Connections {
     }
 
     pub fn set_servers(&mut self, now: Duration, servers: BTreeSet<SocketAddr>) {
-        let has_new = !servers.is_subset(&self.servers);
+        let has_new_server = !servers.is_subset(&self.servers);
         self.servers = servers;
         match self.current_server() {
             Some(current) if !self.servers.contains(&current) => self.suspect(now),
-            None if has_new => self.dial_at = now,
+            None if has_new_server => self.dial_at = now,
             _ => {}
         }
     }
@@ -203,7 +208,7 @@ impl Connections {
             untried
         };
         let address = self.choose(&choices)?;
-        if self.current.is_some_and(|(_, current)| current == address) {
+        if self.current_server() == Some(address) {
             self.dial_at = self.stay_until(now);
             return None;
         }
@@ -226,15 +231,13 @@ impl Connections {
         now: Duration,
         connection: ConnectionId,
     ) -> Option<Option<ConnectionId>> {
-        let dialled = self
-            .dialled
-            .take_if(|(dialled, _)| *dialled == connection)?;
-        let earlier = self.current.replace(dialled);
-        if let Some((earlier, address)) = earlier {
-            self.replaced.insert(earlier, address);
+        let dialled = self.dialled.take_if(|(id, _)| *id == connection)?;
+        let previous = self.current.replace(dialled);
+        if let Some((id, address)) = previous {
+            self.replaced.insert(id, address);
         }
         self.failed.clear();
-        self.retry = RETRY_FIRST;
+        self.backoff = RETRY_FIRST;
         self.dial_time = DIAL_FIRST;
         self.is_suspected = false;
         if self.leaderless_since.is_some() {
@@ -242,12 +245,13 @@ impl Connections {
             self.leaderless_max = (self.leaderless_max * 2).min(LEADERLESS_LONGEST);
         }
         self.dial_at = self.stay_until(now);
-        Some(earlier.map(|(earlier, _)| earlier))
+        Some(previous.map(|(id, _)| id))
     }
 
+    /// Records that a connection has closed or could not be opened, and schedules the next attempt.
     pub fn closed(&mut self, now: Duration, connection: ConnectionId) -> ClosedConnection {
         self.replaced.remove(&connection);
-        let is_this = |entry: &mut (ConnectionId, SocketAddr)| entry.0 == connection;
+        let is_this = |(id, _): &mut (ConnectionId, SocketAddr)| *id == connection;
         if let Some((_, address)) = self.current.take_if(is_this) {
             // Connections to another datacenter are relayed by a local server. The relay may have
             // closed this one, so the remote server is not marked as failed.
@@ -259,29 +263,39 @@ impl Connections {
             return ClosedConnection::Current;
         }
         if let Some((_, address)) = self.dialled.take_if(is_this) {
-            self.failed.insert(address);
-            let has_untried = !self.servers.is_subset(&self.failed);
-            let should_try_another = self.is_suspected && has_untried;
-            self.dial_at = if self.current.is_some() && !should_try_another {
-                self.failed.clear();
-                self.stay_until(now)
-            } else if self.is_unreachable() {
-                let wait = self.retry;
-                self.retry = (wait * 2).min(RETRY_LONGEST);
-                self.dial_time = (self.dial_time * 2).min(DIAL_LONGEST);
-                now + wait - random(&mut self.rng, wait / 2)
-            } else {
-                now
-            };
+            self.note_failed_dial(now, address);
         }
         ClosedConnection::Other
     }
 
+    /// Records that the server at `address` did not accept a connection, and decides when to dial
+    /// again.
+    fn note_failed_dial(&mut self, now: Duration, address: SocketAddr) {
+        self.failed.insert(address);
+        let is_connected = self.current.is_some();
+        let has_untried = !self.servers.is_subset(&self.failed);
+        let should_try_another = self.is_suspected && has_untried;
+        if is_connected && !should_try_another {
+            self.failed.clear();
+            self.dial_at = self.stay_until(now);
+        } else if self.is_unreachable() {
+            let wait = self.backoff;
+            self.backoff = (wait * 2).min(RETRY_LONGEST);
+            self.dial_time = (self.dial_time * 2).min(DIAL_LONGEST);
+            let jitter = random(&mut self.rng, wait / 2);
+            self.dial_at = now + wait - jitter;
+        } else {
+            self.dial_at = now;
+        }
+    }
+
+    /// Picks one of `choices` at random.
     fn choose(&mut self, choices: &[SocketAddr]) -> Option<SocketAddr> {
         let number = usize::try_from(self.rng.next_u32()).unwrap_or(0);
         choices.get(number.checked_rem(choices.len())?).copied()
     }
 
+    /// Returns a random time until which the agent stays with its current server.
     fn stay_until(&mut self, now: Duration) -> Duration {
         now + STAY_MIN + random(&mut self.rng, STAY_MIN)
     }

@@ -45,6 +45,9 @@ pub enum BootError {
 /// The size of the chunks of a snapshot file.
 const SNAPSHOT_CHUNK_BYTES: usize = 64 << 10;
 
+/// The vote that Raft stores while this server has not voted in the current term.
+const NO_VOTE: u64 = 0;
+
 /// Creates a replica from the recovered log.
 ///
 /// # Errors
@@ -58,7 +61,7 @@ pub fn boot(
 ) -> Result<Replica, BootError> {
     let voted_for = recovered.hard_state.vote;
     let voted_for_unknown_server =
-        voted_for != 0 && voted_for != config.id && !config.voters.contains(&voted_for);
+        voted_for != NO_VOTE && voted_for != config.id && !config.voters.contains(&voted_for);
     let has_snapshot = recovered.snapshot.is_some();
     let restored = match recovered.snapshot {
         Some((meta, reader)) => {
@@ -77,6 +80,7 @@ pub fn boot(
     };
     let hard_state = recovered.hard_state;
     let mut entries = recovered.entries;
+    // Convert the entries that an earlier version has written in an older format.
     let snapshot_format = has_snapshot.then_some(restored.format);
     upgrade(snapshot_format, &mut entries)?;
     Ok(Replica::new(config, now, restored, hard_state, entries)?)
@@ -86,10 +90,11 @@ pub fn boot(
 pub fn writer(recovered: &RecoveredLog) -> Option<u64> {
     match &recovered.snapshot {
         Some((meta, _)) => {
-            let (_, members) = Members::decode(&meta.extra)?;
+            let (_format, members) = Members::decode(&meta.extra)?;
             members.only()
         }
-        None if recovered.hard_state.vote == 0 => None,
+        None if recovered.hard_state.vote == NO_VOTE => None,
+        // The only member of a cluster always votes for itself.
         None => Some(recovered.hard_state.vote),
     }
 }
@@ -107,21 +112,18 @@ pub fn write_snapshot(
     order: &SnapshotOrder,
 ) -> Result<(Input, Option<SnapshotError>), SnapshotError> {
     let index = order.index;
-    let extra = order.members.encode();
     let meta = SnapshotMeta {
         index,
         term: order.term,
-        extra,
+        extra: order.members.encode(),
     };
     match snapshot_file::write(disk, &meta, chunks(&order.view)) {
         Ok(bytes) => Ok((Input::SnapshotSaved { index, bytes }, None)),
         Err(error) if error.is_fatal() => Err(error),
-        Err(error) => Ok((
-            Input::SnapshotFailed {
-                is_disk_full: error.is_disk_full(),
-            },
-            Some(error),
-        )),
+        Err(error) => {
+            let is_disk_full = error.is_disk_full();
+            Ok((Input::SnapshotFailed { is_disk_full }, Some(error)))
+        }
     }
 }
 

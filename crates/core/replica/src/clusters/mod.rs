@@ -2,6 +2,8 @@
 //!
 //! A pool may contain servers of several clusters, for example if one was started by mistake. An
 //! agent without a cluster adopts the one that most other agents belong to, and then keeps it.
+//!
+//! The `cluster` gossip tag is either `none`, or `<uuid> [<recoveries>] [dev] [new]`.
 
 mod claim;
 mod client_agent;
@@ -57,8 +59,11 @@ pub struct ClusterId {
     pub is_temporary: bool,
 }
 
+/// The whole gossip tag of a server that has no cluster yet.
 const EMPTY: &str = "none";
+/// The word in the gossip tag that marks a cluster which has only just started.
 const NEW: &str = "new";
+/// The word in the gossip tag that marks a cluster which exists only in memory.
 const TEMPORARY: &str = "dev";
 
 impl fmt::Display for ClusterId {
@@ -68,10 +73,9 @@ impl fmt::Display for ClusterId {
             write!(out, " {}", self.recoveries)?;
         }
         if self.is_temporary {
-            write!(out, " {TEMPORARY}")
-        } else {
-            Ok(())
+            write!(out, " {TEMPORARY}")?;
         }
+        Ok(())
     }
 }
 
@@ -89,7 +93,7 @@ impl FromStr for ClusterId {
             .next()
             .and_then(|id| Uuid::try_parse(id).ok())
             .filter(|id| !id.is_nil());
-        let mut found = ClusterId {
+        let mut cluster = ClusterId {
             id: id.ok_or(InvalidClusterId)?,
             recoveries: 0,
             is_temporary: false,
@@ -97,12 +101,12 @@ impl FromStr for ClusterId {
         // Unknown words are ignored, because later versions may add some.
         for word in words {
             if word == TEMPORARY {
-                found.is_temporary = true;
+                cluster.is_temporary = true;
             } else if let Ok(recoveries) = word.parse() {
-                found.recoveries = recoveries;
+                cluster.recoveries = recoveries;
             }
         }
-        Ok(found)
+        Ok(cluster)
     }
 }
 
@@ -167,11 +171,16 @@ fn will_join(members: &Members, cluster: ClusterId, other: ClusterId) -> bool {
         [] => true,
         // A lone server discards its newly started, empty cluster to join a permanent one. This
         // does not happen if either cluster exists only in memory.
-        [ClusterTag::New(only)] if !only.is_temporary => live_server_tags(members, other)
-            .iter()
-            .any(|tag| matches!(tag, ClusterTag::Of(established) if !established.is_temporary)),
+        [ClusterTag::New(only)] if !only.is_temporary => is_permanent(members, other),
         _ => false,
     }
+}
+
+/// True if a live server announces that `cluster` is neither new nor only in memory.
+fn is_permanent(members: &Members, cluster: ClusterId) -> bool {
+    live_server_tags(members, cluster)
+        .iter()
+        .any(|tag| matches!(tag, ClusterTag::Of(established) if !established.is_temporary))
 }
 
 /// Returns the parsed `cluster` gossip tag of each live server that belongs to `cluster`.

@@ -1,4 +1,9 @@
-//! Holds the reports of what nodes have applied, and leads each rollout through its steps.
+//! The leader's part in distributing changes of keys to the nodes that sync them to files.
+//!
+//! Each node reports which versions of the keys it has applied. A rollout is a change that reaches
+//! the nodes in steps, and its witnesses are the nodes that have received the new values. A step
+//! passes once its nodes have applied the values, a hold time has gone by without harm, and every
+//! witness has reported again.
 //!
 //! Agents repeat their reports, and the state has the step of each rollout. So a new leader needs
 //! nothing from the old one: it only restarts the timers of the current step.
@@ -13,7 +18,7 @@ use tribune_sorted::SortedMap;
 use tribune_state::acl::RowFilter;
 use tribune_state::codec::encoded_bytes;
 use tribune_state::push::{
-    HeldReport, NodeProgress, NodeReport, NodeState, PushCommand, Rollout, SyncStatus,
+    Follower, HeldReport, NodeProgress, NodeReport, NodeState, PushCommand, Rollout, SyncStatus,
     TargetVersion, lost_node, lost_service, progress,
 };
 use tribune_state::{Command, Index, Key, NodeName, Permissions, View};
@@ -47,10 +52,11 @@ pub struct Pushes {
     /// Each node's latest report of which versions of keys it has applied, by the node's name in
     /// lower case.
     reports: SortedMap<NodeName, StoredReport>,
+    /// The total size of `reports`.
     bytes: usize,
     /// The nodes that have started or stopped syncing a key prefix, where the change still has to
     /// be written to the log.
-    changed: BTreeSet<NodeName>,
+    changed_nodes: BTreeSet<NodeName>,
     /// The timers of each running rollout (a change of keys that reaches the nodes in stages), by
     /// the rollout's id and the number of its current stage.
     steps: SortedMap<(Index, usize), StepTimes>,
@@ -77,6 +83,14 @@ struct StepTimes {
     decided_at: Option<Duration>,
 }
 
+/// The leader's decision about the current stage of a staged rollout of key changes.
+enum Verdict {
+    /// The rollout goes on to its next stage.
+    Pass,
+    /// The rollout is aborted for this reason.
+    Stop(String),
+}
+
 impl Pushes {
     /// Stores a node's report of which versions of keys it has applied.
     ///
@@ -85,21 +99,9 @@ impl Pushes {
     /// needs proof that the node is alive.
     pub fn keep(&mut self, now: Duration, view: &View, report: &NodeReport) -> bool {
         let node = report.node.folded();
-        let mut kept = report.clone();
         let earlier = self.reports.remove(&node);
         self.bytes -= earlier.as_ref().map_or(0, |earlier| earlier.bytes);
-        if self.bytes > REPORTS_BYTES_MAX / 2 {
-            kept.listeners.clear();
-        }
-        if self.bytes > REPORTS_BYTES_MAX / 4 * 3 {
-            // Memory is nearly used up. Drop the details of each sync and keep only its key prefix,
-            // so that the leader still knows which keys the node syncs.
-            let bare = |sync: &SyncStatus| SyncStatus {
-                prefix: sync.prefix.clone(),
-                ..Default::default()
-            };
-            kept.syncs = kept.syncs.iter().map(bare).collect();
-        }
+        let kept = self.shortened(report);
         let bytes = size_of::<StoredReport>() + encoded_bytes(&kept);
         if bytes > REPORT_BYTES_MAX || self.bytes + bytes > REPORTS_BYTES_MAX {
             return false;
@@ -118,15 +120,33 @@ impl Pushes {
         self.bytes += bytes;
         self.reports.insert(node.clone(), stored);
 
-        let is_known = view.pushes().follows(&node).eq(&prefixes(report));
-        let is_witness = view
+        let state_has_prefixes = view.pushes().follows(&node).eq(&prefixes(report));
+        let must_prove_alive = view
             .pushes()
             .running()
-            .any(|rollout| is_quick(rollout) && rollout.witnesses.contains_key(&node));
-        if !is_known && view.catalog().node(&node).is_some() {
-            self.changed.insert(node);
+            .any(|rollout| has_quick_reports(rollout) && rollout.witnesses.contains_key(&node));
+        if !state_has_prefixes && view.catalog().node(&node).is_some() {
+            self.changed_nodes.insert(node);
         }
-        is_known && !is_witness
+        state_has_prefixes && !must_prove_alive
+    }
+
+    /// Copies a node's report. The more memory the stored reports use, the more is left out.
+    fn shortened(&self, report: &NodeReport) -> NodeReport {
+        let mut kept = report.clone();
+        if self.bytes > REPORTS_BYTES_MAX / 2 {
+            kept.listeners.clear();
+        }
+        if self.bytes > REPORTS_BYTES_MAX / 4 * 3 {
+            // Memory is nearly used up. Drop the details of each sync and keep only its key prefix,
+            // so that the leader still knows which keys the node syncs.
+            let prefix_only = |sync: &SyncStatus| SyncStatus {
+                prefix: sync.prefix.clone(),
+                ..SyncStatus::default()
+            };
+            kept.syncs = kept.syncs.iter().map(prefix_only).collect();
+        }
+        kept
     }
 
     /// Returns one page of the nodes' reports on how they sync or watch the keys under `prefix`.
@@ -138,19 +158,20 @@ impl Pushes {
         prefix: &Key,
         after: &NodeName,
     ) -> (Vec<HeldReport>, Option<NodeName>) {
-        let mut found = Vec::new();
+        let mut page = Vec::new();
         let mut bytes = 0;
         for (node, stored) in self.reports.iter_from(Excluded(after)) {
-            let mut shown = stored.at(now);
-            if shown.keep(prefix, &RowFilter::new(&Permissions::All)) {
-                bytes += encoded_bytes(&shown);
-                found.push(shown);
+            let mut report = stored.with_age(now);
+            // `keep` cuts the report down to the parts that concern `prefix`.
+            if report.keep(prefix, &RowFilter::new(&Permissions::All)) {
+                bytes += encoded_bytes(&report);
+                page.push(report);
             }
             if bytes > PAGE_BYTES {
-                return (found, Some(node.clone()));
+                return (page, Some(node.clone()));
             }
         }
-        (found, None)
+        (page, None)
     }
 
     /// Returns the reports of the nodes that failed to apply keys to a file or a program. Each
@@ -176,7 +197,7 @@ impl Pushes {
             };
             let failure = HeldReport {
                 report: report.into(),
-                ..stored.at(now)
+                ..stored.with_age(now)
             };
             bytes += encoded_bytes(&failure);
             if bytes > REPORT_BYTES_MAX {
@@ -191,7 +212,8 @@ impl Pushes {
     /// due. These record which key prefixes each node syncs, and advance or stop staged rollouts of
     /// key changes.
     pub fn tick(&mut self, now: Duration, view: &View) -> Vec<Command> {
-        let is_idle = self.reports.is_empty() && self.changed.is_empty() && self.steps.is_empty();
+        let is_idle =
+            self.reports.is_empty() && self.changed_nodes.is_empty() && self.steps.is_empty();
         if is_idle && view.pushes().running().next().is_none() {
             return Vec::new();
         }
@@ -205,29 +227,28 @@ impl Pushes {
         if let Some(command) = self.follow_command() {
             commands.push(command);
         }
+        // `steps` is built anew, which drops the timers of stages that have ended.
         let mut steps = SortedMap::new();
         for rollout in view.pushes().running() {
-            let step = (rollout.id, rollout.begun.len());
-            let new = StepTimes {
+            let step_number = rollout.begun.len();
+            let step = (rollout.id, step_number);
+            let just_begun = StepTimes {
                 began_at: now,
                 reported_at: None,
                 decided_at: None,
             };
-            let mut times = self.steps.get(&step).copied().unwrap_or(new);
-            if times.decided_at.is_none_or(|at| now >= at + REPEAT_AFTER)
-                && let Some(verdict) = self.judge(now, view, rollout, &mut times)
-            {
+            let mut times = self.steps.get(&step).copied().unwrap_or(just_begun);
+            let may_propose = times.decided_at.is_none_or(|at| now >= at + REPEAT_AFTER);
+            if may_propose && let Some(verdict) = self.judge(now, view, rollout, &mut times) {
                 times.decided_at = Some(now);
-                let id = rollout.id;
-                let prefix = rollout.prefix.clone();
                 commands.push(match verdict {
-                    Ok(()) => PushCommand::Pass {
-                        id,
-                        step: step.1 as u64,
+                    Verdict::Pass => PushCommand::Pass {
+                        id: rollout.id,
+                        step: step_number as u64,
                     },
-                    Err(reason) => PushCommand::Stop {
-                        prefix,
-                        id: Some(id),
+                    Verdict::Stop(reason) => PushCommand::Stop {
+                        prefix: rollout.prefix.clone(),
+                        id: Some(rollout.id),
                         why: reason,
                     },
                 });
@@ -244,7 +265,7 @@ impl Pushes {
         let mut nodes = Vec::new();
         let mut bytes = 0;
         while bytes < PAGE_BYTES
-            && let Some(node) = self.changed.pop_first()
+            && let Some(node) = self.changed_nodes.pop_first()
         {
             let Some(stored) = self.reports.get(&node) else {
                 continue;
@@ -258,63 +279,34 @@ impl Pushes {
         Some(PushCommand::Follow(nodes))
     }
 
-    /// Decides whether a staged rollout of key changes may go on to its next stage. Returns `Ok` if
-    /// it may, `Err` with the reason if the rollout must stop, and `None` while it is too early to
-    /// tell.
+    /// Decides whether a staged rollout of key changes may go on to its next stage. Returns `None`
+    /// while it is too early to tell.
     fn judge(
         &self,
         now: Duration,
         view: &View,
         rollout: &Rollout,
         times: &mut StepTimes,
-    ) -> Option<Result<(), String>> {
+    ) -> Option<Verdict> {
         if let Some(reason) = rollout
             .conflict(view.kv())
             .or_else(|| lost_node(rollout, view.catalog()))
         {
-            return Some(Err(reason));
+            return Some(Verdict::Stop(reason));
         }
 
         // Every node in the current stage of the rollout must apply the new key values before the
         // timeout.
-        let goal = rollout
-            .written()
-            .map_or(TargetVersion::Rollout(rollout.id), TargetVersion::Index);
         let followers = rollout.followers(view.catalog(), view.pushes());
-        let progress_of_nodes = followers.iter().map(|follower| {
-            let held = self
-                .reports
-                .get(&follower.node.folded())
-                .map(|stored| stored.at(now));
-            progress(follower, held.as_ref(), goal)
-        });
-        let worst = progress_of_nodes
-            .max_by_key(|node| node.state)
-            .filter(|node| node.state > NodeState::Current);
         let timeout = Duration::from_millis(rollout.plan.timeout_ms);
         let hold = Duration::from_millis(rollout.plan.hold_ms);
-        let is_late = now >= times.reported_at.map_or(times.began_at, |at| at + hold) + timeout;
-        match worst {
-            Some(NodeProgress {
-                node,
-                state: NodeState::Failed | NodeState::Down,
-                error,
-                ..
-            }) => {
-                return Some(Err(format!("{node}: {error}")));
-            }
-            Some(NodeProgress { node, error, .. }) if is_late => {
-                let detail = if error.is_empty() {
-                    error
-                } else {
-                    format!(": {error}")
-                };
-                return Some(Err(format!(
-                    "{node} has not applied it in {timeout:?}{detail}"
-                )));
-            }
-            Some(_) => return None,
-            None => {}
+        let timeout_start = match times.reported_at {
+            Some(reported_at) => reported_at + hold,
+            None => times.began_at,
+        };
+        let is_late = now >= timeout_start + timeout;
+        if let Some(worst) = self.worst_lagging_node(now, rollout, &followers) {
+            return stop_reason(&worst, is_late, timeout).map(Verdict::Stop);
         }
 
         // Once all nodes have applied the new values, wait for the `hold` time to see whether they
@@ -329,16 +321,16 @@ impl Pushes {
             .new_critical(view.catalog(), &followers)
             .or_else(lost)
         {
-            return Some(Err(reason));
+            return Some(Verdict::Stop(reason));
         }
 
         // Gossip needs several seconds to notice a dead node. So every node that received the new
         // values must prove that it is alive, by reporting after `hold_end`.
         let mut witnesses = rollout.witnesses.keys();
         let Some(silent) = witnesses.find(|node| !self.has_reported_since(node, hold_end)) else {
-            return Some(Ok(()));
+            return Some(Verdict::Pass);
         };
-        let report_wait = if is_quick(rollout) {
+        let report_wait = if has_quick_reports(rollout) {
             REPEAT_AFTER
         } else {
             2 * REPORT_INTERVAL
@@ -346,7 +338,32 @@ impl Pushes {
         if now < hold_end + timeout.max(report_wait) {
             return None;
         }
-        Some(Err(format!("{silent}: it has not reported since the hold")))
+        let reason = format!("{silent}: it has not reported since the hold");
+        Some(Verdict::Stop(reason))
+    }
+
+    /// Of the `followers` that lack the new key values of `rollout`, returns the progress of the
+    /// one in the worst state. Returns `None` if all of them have applied the values.
+    fn worst_lagging_node(
+        &self,
+        now: Duration,
+        rollout: &Rollout,
+        followers: &[Follower],
+    ) -> Option<NodeProgress> {
+        let goal = match rollout.written() {
+            Some(index) => TargetVersion::Index(index),
+            None => TargetVersion::Rollout(rollout.id),
+        };
+        let progress_of_nodes = followers.iter().map(|follower| {
+            let report = self
+                .reports
+                .get(&follower.node.folded())
+                .map(|stored| stored.with_age(now));
+            progress(follower, report.as_ref(), goal)
+        });
+        progress_of_nodes
+            .max_by_key(|node| node.state)
+            .filter(|node| node.state > NodeState::Current)
     }
 
     fn has_reported_since(&self, node: &NodeName, since: Duration) -> bool {
@@ -359,13 +376,29 @@ impl Pushes {
 impl StoredReport {
     /// Returns the node's stored sync status, together with the time since that status last
     /// changed.
-    fn at(&self, now: Duration) -> HeldReport {
+    fn with_age(&self, now: Duration) -> HeldReport {
         let age_ms = now.saturating_sub(self.changed_at).as_millis();
         HeldReport {
             report: self.report.clone(),
             age_ms: age_ms.try_into().unwrap_or(u64::MAX),
         }
     }
+}
+
+/// Explains why a rollout must stop because of a node that has not applied the new key values.
+/// Returns `None` if the node may still apply them before the `timeout`.
+fn stop_reason(lagging: &NodeProgress, is_late: bool, timeout: Duration) -> Option<String> {
+    let NodeProgress { node, error, .. } = lagging;
+    if matches!(lagging.state, NodeState::Failed | NodeState::Down) {
+        return Some(format!("{node}: {error}"));
+    }
+    if !is_late {
+        return None;
+    }
+    let separator = if error.is_empty() { "" } else { ": " };
+    Some(format!(
+        "{node} has not applied it in {timeout:?}{separator}{error}"
+    ))
 }
 
 fn prefixes(report: &NodeReport) -> BTreeSet<Key> {
@@ -376,7 +409,8 @@ fn prefixes(report: &NodeReport) -> BTreeSet<Key> {
         .collect_set()
 }
 
-fn is_quick(rollout: &Rollout) -> bool {
+/// True if so few nodes have received the new key values that they report twice a second.
+fn has_quick_reports(rollout: &Rollout) -> bool {
     rollout.witnesses.len() <= QUICK_NODES_MAX
 }
 

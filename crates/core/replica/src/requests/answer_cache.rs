@@ -1,6 +1,9 @@
 //! A cache of answers. A repeated read of unchanged data neither computes nor encodes its answer
 //! again.
 //!
+//! Answers are stored by query and permissions. A cached answer is used if its index is still the
+//! one that the query would get. For a list of keys, the rows are compared too.
+//!
 //! Invariant: the cache returns an answer only if the current state would give the same one. This
 //! is true as long as the index of the answer does not change. A property test of the state and the
 //! simulator check that.
@@ -12,6 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tribune_state::acl::PermissionsId;
 use tribune_state::cache::Cache;
 use tribune_state::catalog::{CatalogBody, Instance, InstanceStatus};
+use tribune_state::codec::encoded_bytes;
 use tribune_state::feed::Row;
 use tribune_state::kv::{KvBody, KvQuery, KvRow};
 use tribune_state::{Answer, Body, Index, Key, Permissions, Query, View};
@@ -43,6 +47,7 @@ pub struct CountedAnswer {
     answer: Answer,
     /// The cache's size counter, or `None` if the answer is not cached.
     cache: Option<Arc<CacheSize>>,
+    /// How much this answer has added to the cache's size counter.
     bytes: AtomicUsize,
 }
 
@@ -59,16 +64,15 @@ impl CacheSize {
 }
 
 impl CountedAnswer {
-    fn new(answer: Answer, cache: Option<Arc<CacheSize>>, own_bytes: usize) -> CountedAnswer {
+    /// Adds the size of `answer` to `cache`. `overhead_bytes` is the memory that the cached answer
+    /// needs besides its rows.
+    fn new(answer: Answer, cache: Arc<CacheSize>, overhead_bytes: usize) -> CountedAnswer {
         let counted = CountedAnswer {
             answer,
-            cache,
+            cache: Some(cache),
             bytes: AtomicUsize::new(0),
         };
-        if counted.cache.is_some() {
-            let rows_bytes = rows_bytes(&counted.answer.body);
-            counted.add_bytes(own_bytes + rows_bytes);
-        }
+        counted.add_bytes(overhead_bytes + rows_bytes(&counted.answer.body));
         counted
     }
 
@@ -88,7 +92,11 @@ impl CountedAnswer {
 /// Wraps an answer that is not cached, and therefore does not count towards the size of any cache.
 impl From<Answer> for CountedAnswer {
     fn from(answer: Answer) -> CountedAnswer {
-        CountedAnswer::new(answer, None, 0)
+        CountedAnswer {
+            answer,
+            cache: None,
+            bytes: AtomicUsize::new(0),
+        }
     }
 }
 
@@ -151,8 +159,11 @@ impl<S: From<CountedAnswer> + AsRef<CountedAnswer>> AnswerCache<S> {
     }
 
     fn insert(&mut self, key: (Query, PermissionsId), answer: Arc<S>) {
-        self.answers.insert(key, answer, 1);
+        // `answers` limits only the number of answers, so all have the same weight there.
+        let weight = 1;
+        self.answers.insert(key, answer, weight);
         if self.bytes() > ANSWERS_BYTES_MAX {
+            // Drop the answers that have not been used recently.
             self.answers.age();
         }
     }
@@ -165,19 +176,18 @@ pub(super) fn answer<S: ServerAccess>(
     query: &Query,
     permissions: &Permissions,
 ) -> Arc<S::Shared> {
+    // The answer, if it had to be computed to learn its index.
     let mut computed = None;
-    let index = match query {
+    // The index that a cached answer must have, or `None` if this answer is not to be cached.
+    let cacheable_index = match query {
         // Finding the rows of a list is cheap, so it is done for every read. If the rows turn out
         // to be the same, the cached answer saves encoding them again.
         Query::Kv(KvQuery::List(prefix)) => {
             let answer = view.answer(query, permissions);
             let has_cacheable_size =
                 (LIST_BYTES_MIN..=LIST_BYTES_MAX).contains(&rows_bytes(&answer.body));
-            let is_cacheable = if has_cacheable_size {
-                server.with_answers(|cache| cache.is_repeated(prefix, answer.index))
-            } else {
-                false
-            };
+            let is_cacheable = has_cacheable_size
+                && server.with_answers(|cache| cache.is_repeated(prefix, answer.index));
             let index = is_cacheable.then_some(answer.index);
             computed = Some(answer);
             index
@@ -186,7 +196,7 @@ pub(super) fn answer<S: ServerAccess>(
         Query::Catalog(query) if query.near.is_some() => None,
         query => view.indexes(query).map(|indexes| indexes.answer),
     };
-    let Some(index) = index else {
+    let Some(index) = cacheable_index else {
         let answer = computed.unwrap_or_else(|| view.answer(query, permissions));
         // Free the query's compiled filter, which can be large. Otherwise it would stay in memory
         // for as long as a blocking query waits.
@@ -195,14 +205,15 @@ pub(super) fn answer<S: ServerAccess>(
     };
 
     let key = (query.clone(), permissions.id());
-    let (found, size) = server.with_answers(|cache| (cache.find(&key, index), cache.size.clone()));
-    let is_same = |cached: &Arc<S::Shared>| {
-        let body = &cached.as_ref().as_ref().answer().body;
+    let (found, cache_size) =
+        server.with_answers(|cache| (cache.find(&key, index), cache.size.clone()));
+    let matches_computed = |cached: &Arc<S::Shared>| {
+        let counted: &CountedAnswer = cached.as_ref().as_ref();
         computed
             .as_ref()
-            .is_none_or(|computed| has_same_rows(body, &computed.body))
+            .is_none_or(|computed| has_same_rows(&counted.answer.body, &computed.body))
     };
-    if let Some(cached) = found.filter(is_same) {
+    if let Some(cached) = found.filter(matches_computed) {
         // Free the query's compiled filter, which can be large. The cache may hold a clone of the
         // query that shares the filter, and would keep it in memory.
         query.unload();
@@ -212,8 +223,8 @@ pub(super) fn answer<S: ServerAccess>(
     // The cache is not locked while the answer is computed, since that can take a long time.
     let answer = computed.unwrap_or_else(|| view.answer(query, permissions));
     query.unload();
-    let own_bytes = size_of::<S::Shared>() + query_bytes(&key);
-    let answer = CountedAnswer::new(answer, Some(size), own_bytes);
+    let overhead_bytes = size_of::<S::Shared>() + query_bytes(&key);
+    let answer = CountedAnswer::new(answer, cache_size, overhead_bytes);
     let answer = Arc::new(S::Shared::from(answer));
     server.with_answers(|cache| cache.insert(key, answer.clone()));
     answer
@@ -236,6 +247,7 @@ pub(super) fn query_bytes(query: &(Query, impl Hash)) -> usize {
     size_of_val(query) + counter.0
 }
 
+/// True if both answers are lists of keys, and share the very same rows in memory.
 fn has_same_rows(one: &Body, other: &Body) -> bool {
     let (Body::Kv(KvBody::Rows(one)), Body::Kv(KvBody::Rows(other))) = (one, other) else {
         return false;
@@ -251,22 +263,27 @@ fn has_same_rows(one: &Body, other: &Body) -> bool {
 ///
 /// KV rows count in full, because writes often replace them, and then only the answer holds them.
 pub fn rows_bytes(body: &Body) -> usize {
-    let body = match body {
-        Body::Catalog(body) => body,
+    match body {
+        Body::Catalog(body) => ROW_BYTES * (1 + catalog_row_count(body)),
         Body::Kv(KvBody::Rows(rows)) => {
             let row_bytes = |row: &Arc<KvRow>| ROW_BYTES + row.key().len() + row.value().len();
-            return rows.iter().map(row_bytes).sum();
+            rows.iter().map(row_bytes).sum()
         }
-        Body::Feed(batch) => return batch.rows().map(Row::bytes).sum(),
-        Body::History(rows) => return tribune_state::codec::encoded_bytes(rows),
-        Body::Push(rows) => return tribune_state::codec::encoded_bytes(rows),
-        Body::Prepared(rows) => return tribune_state::codec::encoded_bytes(rows),
-        Body::Acl(rows) => return tribune_state::codec::encoded_bytes(rows),
-        Body::Entries(rows) => return tribune_state::codec::encoded_bytes(rows),
-        Body::Copies(rows) => return tribune_state::codec::encoded_bytes(rows),
-        _ => return ROW_BYTES,
-    };
-    let rows = match body {
+        Body::Feed(batch) => batch.rows().map(Row::bytes).sum(),
+        Body::History(rows) => encoded_bytes(rows),
+        Body::Push(rows) => encoded_bytes(rows),
+        Body::Prepared(rows) => encoded_bytes(rows),
+        Body::Acl(rows) => encoded_bytes(rows),
+        Body::Entries(rows) => encoded_bytes(rows),
+        Body::Copies(rows) => encoded_bytes(rows),
+        _ => ROW_BYTES,
+    }
+}
+
+/// The approximate size of a catalog answer, in units of `ROW_BYTES`. An item that is larger than a
+/// pointer to a row counts as several rows.
+fn catalog_row_count(body: &CatalogBody) -> usize {
+    match body {
         CatalogBody::TooCostly | CatalogBody::Address(_) => 0,
         CatalogBody::InstanceStatuses(found) => {
             found.len() * size_of::<InstanceStatus>().div_ceil(ROW_BYTES)
@@ -286,8 +303,7 @@ pub fn rows_bytes(body: &Body) -> usize {
             .iter()
             .map(|info| 2 + info.services.len() + info.checks.len())
             .sum(),
-    };
-    ROW_BYTES * (1 + rows)
+    }
 }
 
 /// The estimated size of a row in an answer: a pointer, its slot in a list, and spare capacity.

@@ -1,12 +1,18 @@
 //! The times that calls took, as a small histogram. Histograms can be added together.
 //!
 //! Each doubling of the time has four buckets, so a quantile is off by an eighth at most.
+//!
+//! The times from 0 to 7 µs have one bucket each. After that, the width of a bucket doubles every
+//! four buckets: 8 to 11 are 2 µs wide and cover 8..16 µs, 12 to 15 cover 16..32 µs, and so on.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A sparse histogram: the number of calls in each non-empty bucket, the fastest bucket first.
+/// How many buckets share the times between one power of two and the next.
+const BUCKETS_PER_DOUBLING: u32 = 4;
+
+/// A sparse histogram: a `(bucket, calls)` pair for each non-empty bucket, the fastest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Latencies(Vec<(u8, u32)>);
@@ -15,22 +21,25 @@ impl Latencies {
     /// The number of buckets. The last bucket ends at 71 minutes, and also counts all longer times.
     pub const BUCKETS: u8 = 124;
 
+    /// Returns the number of the bucket that counts a call of this duration.
     #[inline]
     pub fn bucket_of(time: Duration) -> u8 {
         let us = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
-        let doublings = us.max(4).ilog2() - 2;
-        u8::try_from(doublings * 4 + (us >> doublings)).unwrap_or(Self::BUCKETS - 1)
+        // The bucket is 2^`doublings` µs wide.
+        let doublings = (us / BUCKETS_PER_DOUBLING).max(1).ilog2();
+        let time_in_widths = us >> doublings;
+        u8::try_from(doublings * BUCKETS_PER_DOUBLING + time_in_widths).unwrap_or(Self::BUCKETS - 1)
     }
 
     pub fn add(&mut self, bucket: u8, calls: u32) {
         let bucket = bucket.min(Self::BUCKETS - 1);
-        match self.0.iter_mut().find(|(known, _)| *known == bucket) {
+        match self.0.iter_mut().find(|(stored, _)| *stored == bucket) {
             Some((_, sum)) => *sum = sum.saturating_add(calls),
             None if calls == 0 => {}
             None => {
                 // The leader holds many thousands of histograms, so spare capacity would add up.
                 self.0.reserve_exact(1);
-                let position = self.0.partition_point(|(known, _)| *known < bucket);
+                let position = self.0.partition_point(|(stored, _)| *stored < bucket);
                 self.0.insert(position, (bucket, calls));
             }
         }
@@ -57,10 +66,10 @@ impl Latencies {
     pub fn percentile_us(&self, percent: u64) -> Option<u32> {
         let total: u64 = self.0.iter().map(|(_, calls)| u64::from(*calls)).sum();
         let rank = (total * percent).div_ceil(100);
-        let mut seen = 0;
+        let mut calls_so_far = 0;
         for &(bucket, calls) in &self.0 {
-            seen += u64::from(calls);
-            if seen >= rank {
+            calls_so_far += u64::from(calls);
+            if calls_so_far >= rank {
                 return Some(middle_us(bucket));
             }
         }
@@ -71,9 +80,10 @@ impl Latencies {
 /// Returns the latency in the middle of a bucket, in microseconds.
 fn middle_us(bucket: u8) -> u32 {
     let bucket = u32::from(bucket.min(Latencies::BUCKETS - 1));
-    let doublings = (bucket / 4).saturating_sub(1);
-    let start = (bucket - doublings * 4) << doublings;
-    start + (1 << doublings) / 2
+    let doublings = (bucket / BUCKETS_PER_DOUBLING).saturating_sub(1);
+    let width_us: u32 = 1 << doublings;
+    let start_in_widths = bucket - doublings * BUCKETS_PER_DOUBLING;
+    start_in_widths * width_us + width_us / 2
 }
 
 #[cfg(test)]

@@ -1,8 +1,12 @@
-//! Versions of rows, and the sets of versions that a datacenter has seen.
+//! Tracks which writes a datacenter has seen, so that replication can tell which row is newer.
 //!
 //! An epoch is a stretch of one cluster's log in which no write was lost. An election, a restore or
 //! a recovery ends it and begins another, and each datacenter writes in epochs of its own. So an
 //! epoch and an index identify one write in all datacenters.
+//!
+//! An era is all epochs between two restores or recoveries. To save space, the old epochs of an era
+//! are merged ("folded") under one id. An epoch id has the era in its low 32 bits.
+//!
 //! Source: Preguiça et al., "Dotted Version Vectors" (2010).
 
 use serde::{Deserialize, Serialize};
@@ -49,13 +53,15 @@ impl Era {
     /// Returns the id that the oldest stretches of the log (epochs) share once they have been
     /// merged to save space. Each period between two restores or recoveries has one merged id.
     pub(super) fn folded_epoch(self) -> u64 {
-        !ERA_MASK | self.0
+        let high_bits_all_ones = !ERA_MASK;
+        high_bits_all_ones | self.0
     }
 
     /// Builds the id for a new leader's stretch of the log (its epoch). The highest bit is zero, so
     /// the id never equals the result of `folded_epoch`.
     pub(super) fn leader_epoch(self, random: u64) -> u64 {
-        ((random >> 1) & !ERA_MASK) | self.0
+        let without_highest_bit = random >> 1;
+        (without_highest_bit & !ERA_MASK) | self.0
     }
 }
 
@@ -64,6 +70,7 @@ pub struct RowVersion {
     /// The write that created the row. It distinguishes a token from an earlier one with the same
     /// id that was deleted.
     pub created: EpochIndex,
+    /// The most recent write to the row.
     pub changed: EpochIndex,
     /// Zero, until a replicating datacenter rejects an incoming write and keeps its own row. It
     /// then stores a random number here, which later changes of the row inherit.
@@ -92,17 +99,21 @@ impl VersionVector {
             // by a shared one. So compare its index with every stretch from the same period between
             // restores or recoveries.
             return self
-                .ends()
-                .any(|end| end.era() == write.era() && end.index >= write.index);
+                .last_writes()
+                .any(|last| last.era() == write.era() && last.index >= write.index);
         }
         // Having seen this index under a different leader does not prove that we have seen the
         // write. That leader may have lost the write and reused its index.
-        let reaches_write = |epoch| self.0.get(&epoch) >= Some(&write.index);
-        reaches_write(write.epoch) || reaches_write(folded_epoch)
+        self.reaches(write.epoch, write.index) || self.reaches(folded_epoch, write.index)
+    }
+
+    /// True if the vector has an entry for `epoch`, and that entry is at least `index`.
+    fn reaches(&self, epoch: u64, index: Index) -> bool {
+        self.0.get(&epoch).is_some_and(|last| *last >= index)
     }
 
     /// Returns the entries of the vector: the last write seen in each stretch of a Raft log.
-    fn ends(&self) -> impl Iterator<Item = EpochIndex> {
+    fn last_writes(&self) -> impl Iterator<Item = EpochIndex> {
         self.0.iter().map(|(epoch, index)| EpochIndex {
             epoch: *epoch,
             index: *index,
@@ -110,10 +121,10 @@ impl VersionVector {
     }
 
     fn forget_folded_epochs(&mut self) {
-        let before = self.0.clone();
+        let before = self.clone();
         self.0.retain(|epoch, index| {
             let folded_epoch = Era::of(*epoch).folded_epoch();
-            let is_beyond_folded = before.get(&folded_epoch) < Some(&*index);
+            let is_beyond_folded = !before.reaches(folded_epoch, *index);
             *epoch == folded_epoch || is_beyond_folded
         });
     }
@@ -134,16 +145,17 @@ impl Lineage {
     pub fn knows(&self, id: &RowId, write: EpochIndex) -> bool {
         self.0
             .iter()
-            .any(|(scope, known)| scope.has(id) && known.has(write))
+            .any(|(scope, vector)| scope.has(id) && vector.has(write))
     }
 
     /// Finds the writes that `self` includes and `other` lacks, and returns the ids of the
     /// stretches of the log (epochs) that contain them. It does not matter for which kind of data a
     /// write is recorded.
     pub fn epochs_beyond<'a>(&'a self, other: &'a Lineage) -> impl Iterator<Item = u64> {
-        let ends = self.0.values().flat_map(VersionVector::ends);
-        ends.filter(|end| !other.0.values().any(|known| known.has(*end)))
-            .map(|end| end.epoch)
+        let last_writes = self.0.values().flat_map(VersionVector::last_writes);
+        last_writes
+            .filter(|write| !other.0.values().any(|vector| vector.has(*write)))
+            .map(|write| write.epoch)
     }
 
     /// True if `self` and `other` both include writes from one cluster, with no restore or recovery
@@ -167,32 +179,34 @@ impl Lineage {
         };
         let tokens = self.0.get(&CopyScope::Access);
         policies
-            .ends()
-            .any(|end| tokens.is_none_or(|tokens| !tokens.has(end)))
+            .last_writes()
+            .any(|write| tokens.is_none_or(|tokens| !tokens.has(write)))
     }
 
     /// Returns the version vectors that apply to the rows in `wanted`, and leaves out the rest.
     #[must_use]
     pub fn within(&self, wanted: &CopyScope) -> Lineage {
         let mut part = Lineage::default();
-        for (scope, known) in &self.0 {
+        for (scope, vector) in &self.0 {
             if let Some(shared) = scope.shared_with(wanted) {
-                part.learn(shared, known);
+                part.learn(shared, vector);
             }
         }
         part
     }
 
+    /// Adds all writes that `other` includes.
     pub fn merge(&mut self, other: &Lineage) {
-        for (scope, known) in &other.0 {
-            self.learn(scope.clone(), known);
+        for (scope, vector) in &other.0 {
+            self.learn(scope.clone(), vector);
         }
     }
 
+    /// Adds the writes in `more` to the version vector for the data in `scope`.
     pub(super) fn learn(&mut self, scope: CopyScope, more: &VersionVector) {
         for (epoch, index) in &more.0 {
-            let known = self.0.entry(scope.clone()).or_default();
-            let last_index = known.0.entry(*epoch).or_default();
+            let vector = self.0.entry(scope.clone()).or_default();
+            let last_index = vector.0.entry(*epoch).or_default();
             *last_index = (*last_index).max(*index);
         }
     }
@@ -201,8 +215,8 @@ impl Lineage {
     /// merged under one id, and an epoch's own entry is redundant once the entry for the merged id
     /// has reached the same index.
     pub(super) fn forget_folded_epochs(&mut self) {
-        for known in self.0.values_mut() {
-            known.forget_folded_epochs();
+        for vector in self.0.values_mut() {
+            vector.forget_folded_epochs();
         }
     }
 
@@ -217,7 +231,7 @@ impl Lineage {
     fn eras(&self) -> SortedSet<Era> {
         self.0
             .values()
-            .flat_map(VersionVector::ends)
+            .flat_map(VersionVector::last_writes)
             .map(EpochIndex::era)
             .collect()
     }

@@ -8,6 +8,7 @@ use std::{env, io};
 
 use rustix::fs::{Access, access};
 
+/// Where this program's file was when it was first looked up.
 static AT_START: LazyLock<Option<Location>> = LazyLock::new(|| {
     let path = env::current_exe().ok().or_else(find_by_name)?;
     Location::of(&path)
@@ -16,6 +17,7 @@ static AT_START: LazyLock<Option<Location>> = LazyLock::new(|| {
 /// Records where this program's file is. Call this first in `main`, before a symbolic link or the
 /// working directory can change.
 pub fn remember() {
+    // `linux_forms` is set on Linux, where the kernel knows the file, so the lookup can wait.
     if cfg!(not(linux_forms)) {
         LazyLock::force(&AT_START);
     }
@@ -33,8 +35,8 @@ pub fn path() -> io::Result<PathBuf> {
     path.ok_or_else(|| io::Error::other("the file of this program cannot be found"))
 }
 
-/// A path that starts the running version, even after an upgrade has replaced its file. The
-/// portable form is [`path`].
+/// A path that starts the running version, even after an upgrade has replaced its file. Only
+/// Linux has such a path. Elsewhere, this returns the same as [`path`].
 ///
 /// # Errors
 /// Fails if the program's file cannot be found.

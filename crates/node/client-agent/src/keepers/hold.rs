@@ -1,4 +1,9 @@
-//! The work of a keeper: it keeps views of its share of the services, and hands them out.
+//! The work of a keeper: a client agent that stores services for other agents to use while no
+//! server is reachable.
+//!
+//! The services are divided among the live keepers. `hold` keeps a local copy (a view) of each
+//! service that is assigned to this agent, and `serve` hands those copies to the agents that ask.
+//! Both need the credentials that the servers issue for this purpose (`Keepers::pass`).
 
 use std::io;
 use std::sync::Arc;
@@ -38,7 +43,10 @@ const ASKERS_MAX: usize = 1024;
 /// The time limit for answering one agent's request. The requesting agent gives up after this time
 /// anyway.
 const ASKER_TIME_MAX: Duration = Duration::from_secs(1);
+/// The pause after a failure to accept a connection, for example for lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
+/// This agent in its role of storing services for other agents.
 #[derive(Clone)]
 pub(crate) struct Keeper {
     pub store: Arc<CacheStore>,
@@ -50,16 +58,20 @@ impl Keeper {
         &self.store.link.dialer.greeting.node
     }
 
+    fn has_credentials(&self) -> bool {
+        self.keepers.pass.load().is_some()
+    }
+
     /// Keeps an up-to-date copy of the services that this agent must store for other agents to use
     /// during a server outage. The services are divided among all live agents that have this role.
     pub async fn hold(&self, agent: &dyn Cluster, tokens: &watch::Receiver<AgentTokens>) {
-        let mut index = Index(0);
+        let mut names_index = Index(0);
         let mut held = SortedSet::<FeedTopic>::new();
         loop {
             let agent_tokens = tokens.borrow().clone();
             let caller = agent_tokens.agent.or(&agent_tokens.default);
             let wait = Some(Wait {
-                index,
+                index: names_index,
                 max: NAMES_WAIT,
             });
             let read = Read {
@@ -71,25 +83,25 @@ impl Keeper {
             // Change the set of stored services only while there is a leader. Without one, this
             // agent could drop services that it has, and be unable to fetch the newly assigned
             // ones.
-            let may_hold = self.keepers.pass.load().is_some() && agent.contact().known_leader;
+            let may_hold = self.has_credentials() && agent.contact().known_leader;
             if may_hold && let Ok(names) = names {
-                index = names.shared().answer().index;
+                names_index = names.shared().answer().index;
                 let living = self.keepers.living.load_full();
                 let is_assigned = |name: &&ServiceName| {
                     holders(name, living.keys().map(String::as_str)).contains(&self.name())
                 };
-                let share = names
+                let assigned = names
                     .keys()
                     .filter(is_assigned)
                     .map(|name| FeedTopic::Service(name.folded()));
-                let before = std::mem::replace(&mut held, share.collect());
+                let held_before = std::mem::replace(&mut held, assigned.collect());
                 self.store.step(|state, context| {
                     let views = &mut state.cache.views;
                     let now = context.now;
                     for topic in held.iter() {
                         views.want(now, topic.clone(), &caller);
                     }
-                    for topic in before.iter().filter(|topic| !held.contains(*topic)) {
+                    for topic in held_before.iter().filter(|topic| !held.contains(*topic)) {
                         views.revoke(Some(topic), &caller);
                     }
                 });
@@ -132,6 +144,7 @@ impl Keeper {
         };
         let mut askers = JoinSet::new();
         loop {
+            // Remove the finished tasks, so that only running ones count towards the limit.
             while askers.try_join_next().is_some() {}
             if askers.len() >= ASKERS_MAX {
                 askers.join_next().await;
@@ -140,7 +153,7 @@ impl Keeper {
                 Ok(accepted) => accepted,
                 Err(error) if is_client_gone(&error) => continue,
                 Err(_) => {
-                    sleep(NAMES_PAUSE).await;
+                    sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
             };
@@ -153,6 +166,8 @@ impl Keeper {
         }
     }
 
+    /// Reads the name of a service from another agent, and replies with the stored list of its
+    /// instances, which a server has signed. The reply is `None` if this agent has no such list.
     async fn answer(self, socket: TcpStream) -> io::Result<()> {
         let pass = self
             .keepers
@@ -162,15 +177,15 @@ impl Keeper {
         let mut stream = pass.accept(socket).await?;
         let service: ServiceName = credentials::read(&mut stream, SHORT_BYTES_MAX).await?;
         let living = self.keepers.living.load_full();
-        let names = living.keys().map(String::as_str);
-        let sealed = self
+        let keeper_names = living.keys().map(String::as_str);
+        let signed_list = self
             .store
             .lock()
             .cache
             .views
-            .hand_out(&service, self.name(), names)
+            .hand_out(&service, self.name(), keeper_names)
             .cloned();
-        let bytes = agent_message::encode(&sealed);
+        let bytes = agent_message::encode(&signed_list);
         let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
         stream.write_u32_le(length).await?;
         stream.write_all(&bytes).await?;

@@ -1,5 +1,9 @@
 //! Reports and changes the mode of the cluster for an operator.
 //!
+//! The mode matters during a migration from or to Consul. A serving cluster accepts writes. One on
+//! standby accepts none except restores. A withdrawn one also hides its servers from Consul's
+//! agents, by changing their gossip tags.
+//!
 //! Invariant: the cluster does not start serving while one of Consul's servers may still run.
 
 use std::io::{self, ErrorKind};
@@ -74,6 +78,7 @@ enum NeedsData {
     No,
 }
 
+/// Applies `change`, if there is one, and reports the cluster's mode.
 pub(super) async fn call(
     server: &Server,
     change: Option<ModeChange>,
@@ -82,6 +87,7 @@ pub(super) async fn call(
     answer(server, change, NeedsData::Yes, caller).await
 }
 
+/// Applies `change`, even if the cluster would then start serving without having received data.
 pub(super) async fn force(
     server: &Server,
     change: ModeChange,
@@ -122,10 +128,10 @@ fn answer(
 
 /// Returns once the state of this server has everything that was committed before the call.
 async fn catch_up(server: &Server) -> Result<(), ClusterError> {
-    let info = <dyn Cluster>::read(server, query::system(), Read::of(&Caller::Server)).await?;
+    let system = <dyn Cluster>::read(server, query::system(), Read::of(&Caller::Server)).await?;
     // A server that is far behind forwards reads to the leader. A successful read therefore does
     // not prove that this server has caught up, so compare the log positions.
-    if server.view().at() < info.shared().answer().at {
+    if server.view().at() < system.shared().answer().at {
         Err(ClusterError::NoLeader)
     } else {
         Ok(())
@@ -140,6 +146,8 @@ pub async fn await_current(server: &Server) {
     }
 }
 
+/// Changes the cluster's mode. The outer error means that the cluster has failed, for example for
+/// lack of a leader. The inner one explains to the operator why the change is refused.
 async fn carry_out(
     server: &Server,
     change: &ModeChange,
@@ -182,8 +190,10 @@ async fn carry_out(
     if mode != Mode::Standby
         && let Some(pool) = pool
     {
-        await_tags(pool, mode == Mode::Serving).await;
-        if mode == Mode::Serving && outcome == Outcome::Flag(true) {
+        let serves = mode == Mode::Serving;
+        await_tags(pool, serves).await;
+        let has_mode_changed = outcome == Outcome::Flag(true);
+        if serves && has_mode_changed {
             pool.send_event(NEW_LEADER_EVENT.to_owned(), pool.name().as_bytes().to_vec())
                 .await;
         }
@@ -228,13 +238,16 @@ fn stopped_servers<'a>(
     census: &'a PoolCensus,
     tribune_servers: &[ModeServer],
 ) -> Result<Vec<&'a ConsulServer>, ModeRefusal> {
-    let all = census.consul_servers.iter();
+    let consul_servers = census.consul_servers.iter();
     if change.mode != api::Mode::Serving {
-        return Ok(all
-            .filter(|server| is_named(change, &server.name))
+        return Ok(consul_servers
+            .filter(|server| is_declared_stopped(change, &server.name))
             .collect());
     }
-    if let Some(name) = census.living_servers().find(|name| !is_named(change, name)) {
+    if let Some(name) = census
+        .living_servers()
+        .find(|name| !is_declared_stopped(change, name))
+    {
         return Err(ModeRefusal::NotNamed(name.to_owned()));
     }
     let not_serving = tribune_servers
@@ -245,14 +258,15 @@ fn stopped_servers<'a>(
     {
         return Err(ModeRefusal::NotServing(server.name.clone()));
     }
-    Ok(all.collect())
+    Ok(consul_servers.collect())
 }
 
-fn is_named(change: &ModeChange, name: &str) -> bool {
+/// True if the operator has listed the Consul server `name` as stopped.
+fn is_declared_stopped(change: &ModeChange, name: &str) -> bool {
     change
         .stopped
         .iter()
-        .any(|named| named.eq_ignore_ascii_case(name))
+        .any(|declared| declared.eq_ignore_ascii_case(name))
 }
 
 /// Fails if a Consul server may still be running. It counts as stopped if a Tribune server has
@@ -291,7 +305,7 @@ async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
 /// partition that hides a cluster that still accepts writes, so the operator must list the server
 /// as stopped.
 fn require_stopped(name: &str, error: ErrorKind, change: &ModeChange) -> Result<(), ModeRefusal> {
-    if error == ErrorKind::ConnectionRefused || is_named(change, name) {
+    if error == ErrorKind::ConnectionRefused || is_declared_stopped(change, name) {
         Ok(())
     } else {
         Err(ModeRefusal::Unreachable(name.to_owned()))
@@ -331,7 +345,7 @@ fn report(server: &Server) -> ModeReport {
         consul_quorum: census.consul_quorum,
     };
     let view = server.view();
-    let current: Vec<_> = view
+    let raft_members: Vec<_> = view
         .current_servers()
         .map(|row| row.name.as_str())
         .collect();
@@ -346,7 +360,7 @@ fn report(server: &Server) -> ModeReport {
         has_leader: server.contact().known_leader,
         restored_backup_index: row.and_then(|row| row.restored_backup).map(|index| index.0),
         servers: match &server.profile.calls.lan {
-            Some(pool) => reported_servers(&pool.watch().borrow(), pool.name(), &current),
+            Some(pool) => reported_servers(&pool.watch().borrow(), pool.name(), &raft_members),
             None => Vec::new(),
         },
         consul_servers: census
@@ -370,6 +384,7 @@ fn reported_consul_server(server: &ConsulServer) -> api::ConsulServer {
     }
 }
 
+/// Returns which of Consul's and Tribune's agents are in the gossip pool.
 fn census(server: &Server) -> PoolCensus {
     match &server.profile.calls.lan {
         Some(pool) => PoolCensus::of(&pool.watch().borrow(), &server.profile.datacenter),
@@ -377,17 +392,17 @@ fn census(server: &Server) -> PoolCensus {
     }
 }
 
-/// Lists Tribune's servers for the response of `operator/mode`. `current` contains the names of the
-/// Raft members.
+/// Lists Tribune's servers for the response of `operator/mode`. `raft_members` contains the names
+/// of the servers that take part in Raft.
 ///
 /// A failed server is left out if this cluster has removed it, or if it never joined any cluster.
 /// Otherwise `tribune migrate` would mistake it for a server of a second Tribune cluster, as it
 /// does with any listed server that is not a Raft member.
-fn reported_servers(members: &Members, own_name: &str, current: &[&str]) -> Vec<ModeServer> {
+fn reported_servers(members: &Members, own_name: &str, raft_members: &[&str]) -> Vec<ModeServer> {
     let mut reported = servers(members);
     reported.retain(|server| {
         server.alive
-            || current
+            || raft_members
                 .iter()
                 .any(|name| name.eq_ignore_ascii_case(&server.name))
             || may_be_in_other_cluster(members, &server.name, own_name)

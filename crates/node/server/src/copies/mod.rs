@@ -1,6 +1,9 @@
 //! Carries out the decisions of the `federation` crate: copying rows from other datacenters,
 //! routing writes to the datacenter that owns them, and moving the primary. See ADR 34.
 //!
+//! A copy is the rows that this datacenter replicates from another one, its source. A scope names
+//! one kind of such rows, such as the ACL objects.
+//!
 //! A secondary datacenter decides every request with its own copies, so it keeps working while the
 //! primary is unreachable.
 
@@ -80,6 +83,7 @@ impl From<&str> for CallError {
     }
 }
 
+/// Returns this server's in-memory data about replication between datacenters.
 pub fn state(server: &Server) -> &CopiesState {
     &server.profile.calls.copies
 }
@@ -181,21 +185,23 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
     let context = current.context();
     let token = current.context().token();
     for scope in context.owned_scopes() {
-        let after = context
+        // The position in the primary's log up to which this datacenter has replicated `scope`.
+        let cursor = context
             .view
             .copies()
             .streams()
             .get(&scope)
             .and_then(|stream| stream.cursor);
-        let is_current = match after {
+        let is_scope_current = match cursor {
             Some(_) => {
                 let query = CopyQuery {
                     scope,
-                    after,
+                    after: cursor,
                     detail: CopyDetail::Position,
                 };
+                let no_wait = None;
                 let answer =
-                    follow::changes(server, context.primary(), query, &token, None).await?;
+                    follow::changes(server, context.primary(), query, &token, no_wait).await?;
                 answer.is_some_and(|answer| !answer.has_news)
             }
             // ACL replication has not completed its first pass yet. That counts as current, because
@@ -205,7 +211,7 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
                 .status(&scope)
                 .is_some_and(|status| status.behind_since.is_none()),
         };
-        if !is_current {
+        if !is_scope_current {
             return Ok(false);
         }
     }
@@ -234,7 +240,9 @@ fn store<'a>(
                 note: note.clone(),
                 ..Write::of_server()
             };
-            let message = match server.write_here(command, write, None).await {
+            // Only a client's write has an origin, the id by which its retries are recognised.
+            let origin = None;
+            let message = match server.write_here(command, write, origin).await {
                 Ok(Outcome::Flag(false)) => return Ok(false),
                 Ok(Outcome::Refused(refusal)) => {
                     format!("this datacenter refuses the copies: {refusal}")
@@ -250,7 +258,7 @@ fn store<'a>(
 
 /// Converts an error from a read of the source datacenter into an explanation for the operator.
 pub(super) fn source_error(error: ClusterError) -> CopyError {
-    CopyError::Request(match error {
+    let message = match error {
         ClusterError::Denied(Denial::Disabled) => {
             "the source datacenter has access control off".to_owned()
         }
@@ -262,5 +270,6 @@ pub(super) fn source_error(error: ClusterError) -> CopyError {
             "the source datacenter does not answer, or has no leader".to_owned()
         }
         error => format!("cannot read from the source datacenter: {error}"),
-    })
+    };
+    CopyError::Request(message)
 }

@@ -1,5 +1,9 @@
 //! Sends spans to the collector, one batch at a time, on a thread of its own.
 //!
+//! The thread works in rounds, and each round empties the queue of spans. If the collector is
+//! unavailable, the batch is retried in a later round. Spans that are given up are counted in
+//! `Losses`, and logged as one warning from time to time.
+//!
 //! Source: OTLP specification 1.5, "OTLP/HTTP".
 
 use std::sync::{Arc, Mutex};
@@ -22,6 +26,7 @@ use crate::{SetupError, lock};
 
 pub(super) struct Exporter {
     settings: TraceSettings,
+    /// The `service.name` of the spans, unless the settings contain one.
     default_name: Arc<Mutex<String>>,
     /// The spans that are being sent to the collector. Between attempts to send, the batch is empty
     /// unless it awaits a retry.
@@ -43,20 +48,20 @@ impl Exporter {
         default_name: Arc<Mutex<String>>,
         queue: Arc<Queue>,
     ) -> Result<Worker, SetupError> {
+        // Fail now if a TLS file is unusable. Each request loads the files again.
         Credentials::load(&settings.collector.tls)?;
-        let batch = Batch::default();
-        let losses = Losses::default();
         let mut exporter = Exporter {
             settings,
             default_name,
-            batch,
+            batch: Batch::default(),
             failures: 0,
-            losses,
+            losses: Losses::default(),
         };
         let round = Box::new(move |priority| exporter.run_round(&queue, priority));
         Worker::start("spans", GATHER_TIME, round).map_err(SetupError::Thread)
     }
 
+    /// Sends all queued spans, warns of lost ones, and tells the thread when to run again.
     fn run_round(&mut self, queue: &Queue, priority: WakePriority) -> NextRound {
         let backoff = match self.export_all(queue) {
             Ok(()) => None,
@@ -84,19 +89,21 @@ impl Exporter {
     }
 
     fn export_all(&mut self, queue: &Queue) -> Result<(), Outage> {
-        self.export()?;
+        // A batch that is left over from a failed attempt goes first.
+        self.export_batch()?;
         for shard in queue.shards() {
             shard.take(&mut self.batch);
             self.losses.add(
                 self.batch.dropped,
                 "it takes spans more slowly than they come",
             );
-            self.export()?;
+            self.export_batch()?;
         }
         Ok(())
     }
 
-    fn export(&mut self) -> Result<(), Outage> {
+    /// Sends the current batch and marks it as empty, unless the failure is worth a retry.
+    fn export_batch(&mut self) -> Result<(), Outage> {
         if self.batch.count == 0 {
             return Ok(());
         }
@@ -106,6 +113,7 @@ impl Exporter {
         })?;
         let reason = format!("its response has the status {}", response.status());
         match response.status().as_u16() {
+            // The collector has accepted the request, but may have rejected some of its spans.
             200..300 => {
                 let body = ExportResponse::decode(response.into_body()).unwrap_or_default();
                 let rejection = body.partial_success.unwrap_or_default();
@@ -115,6 +123,7 @@ impl Exporter {
                     &format!("it rejects them: {:.200}", rejection.error_message),
                 );
             }
+            // OTLP allows a retry only after these statuses.
             429 | 502..=504 => {
                 return Err(Outage {
                     reason,
@@ -166,21 +175,25 @@ impl Exporter {
     /// before the next attempt.
     fn back_off(&mut self, outage: &Outage, priority: WakePriority) -> Duration {
         self.failures = self.failures.saturating_add(1);
-        if self.failures >= ATTEMPTS_MAX || priority >= WakePriority::Flush {
-            self.losses
-                .add(std::mem::take(&mut self.batch.count), &outage.reason);
+        let is_flushing_or_ending = priority >= WakePriority::Flush;
+        if self.failures >= ATTEMPTS_MAX || is_flushing_or_ending {
+            self.losses.add(self.batch.count, &outage.reason);
+            self.batch.count = 0;
         }
-        let time = GATHER_TIME.saturating_mul(2_u32.saturating_pow(self.failures));
-        let time = time.min(BACKOFF_TIME_MAX);
+        let pause_max = GATHER_TIME
+            .saturating_mul(2_u32.saturating_pow(self.failures))
+            .min(BACKOFF_TIME_MAX);
         // Add jitter, so that after an outage of the collector the proxies do not all retry at the
         // same moment.
-        (time / 2)
-            .mul_f64(1.0 + (random() % 1000) as f64 / 1000.0)
-            .max(outage.retry_after)
+        let random_fraction = (random() % 1000) as f64 / 1000.0;
+        let pause = (pause_max / 2).mul_f64(1.0 + random_fraction);
+        pause.max(outage.retry_after)
     }
 }
 
+/// How long spans accumulate in the queue before they are sent.
 const GATHER_TIME: Duration = Duration::from_secs(1);
+/// The limits on the duration of a request to the collector, and on the size of its response.
 const LIMITS: Limits = Limits {
     time: Duration::from_secs(10),
     bytes: 64 << 10,

@@ -32,9 +32,12 @@ pub(crate) struct CatalogRequest {
     pub tag_filter: bool,
     pub service_tag: String,
     pub service_tags: Vec<String>,
+    /// True to ask for the instances that accept mesh connections for the service.
     pub connect: bool,
+    /// True to ask for the ingress gateways of the service.
     pub ingress: bool,
     pub health_filter_type: HealthFilter,
+    /// The status of the checks to list, such as `critical`.
     pub state: String,
     pub node_meta_filters: TextMap,
     pub source: QuerySource,
@@ -120,7 +123,7 @@ impl CatalogRequest {
         encode: fn(&T) -> Result<Bytes, CodecError>,
     ) -> Result<Reply, RpcError> {
         match self.read(context, rows, model).await? {
-            Some(rows) => context.shared_reply(&rows, encode).await,
+            Some(found) => context.shared_reply(&found, encode).await,
             None => without_rows(context).await,
         }
     }
@@ -133,13 +136,18 @@ impl CatalogRequest {
         rows: TypedQuery<T, Catalog>,
         model: &'static Model,
     ) -> Result<Option<Rows<T>>, RpcError> {
-        if self.peer_name.as_ref().is_some_and(|name| !name.is_empty()) {
+        let asks_for_peer = self.peer_name.as_ref().is_some_and(|name| !name.is_empty());
+        if asks_for_peer {
             return Ok(None);
         }
         let mut options = context.read_options();
-        if context.options.allow_stale && super::calling_member(context, &self.node).is_some() {
+        // An overloaded server gives priority to an agent that syncs its own node to the catalog.
+        let is_agent_syncing =
+            context.options.allow_stale && super::calling_member(context, &self.node).is_some();
+        if is_agent_syncing {
             options.read.source = Source::Agent;
         }
+        // Add the filters to the query, and keep its way of taking the rows out of an answer.
         let query = TypedQuery {
             query: self.into_query(context, rows.query, model)?,
             rows: rows.rows,

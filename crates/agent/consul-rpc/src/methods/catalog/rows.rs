@@ -11,6 +11,7 @@ use tribune_state::catalog::{Instance, ServiceRow};
 
 pub(crate) fn service(row: &ServiceRow) -> NodeService {
     let mut service = NodeService::from(row);
+    // If the agent sent an empty map of addresses, return an empty map instead of nil.
     if row.tagged_addresses.is_some() {
         service.tagged_addresses.get_or_insert_default();
     }
