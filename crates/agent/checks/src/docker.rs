@@ -1,7 +1,9 @@
-//! One Docker check: a program within a container, started through the engine's HTTP interface. Its
-//! exit code decides, as a script's does.
-//! Invariant: if a probe is cancelled, its program is killed, although the engine has no API for
-//! it.
+//! Runs a Docker check: starts a program in a container through the Docker Engine's HTTP API. As
+//! for a script, the exit code decides the status.
+//!
+//! Invariant: if a probe is cancelled, its program is killed. The engine has no API for that, so
+//! each run gets a unique environment variable, its mark, by which a script can find its processes.
+//!
 //! Source: Consul 2.1 documentation, "Define health checks"; the Docker Engine API documentation,
 //! Exec and the stream format of ContainerAttach.
 
@@ -116,7 +118,8 @@ pub(super) async fn probe(
     prober: &SocketProber,
     bytes_max: usize,
 ) -> Result<ProbeOutcome, EngineError> {
-    let mark = format!("{MARK}={:016x}", RandomState::new().hash_one(()));
+    let random = RandomState::new().hash_one(());
+    let mark = format!("{MARK}={random:016x}");
     let exec = Exec::create(prober, &probe.container, &probe.args, &[&mark]).await?;
     let mut run = Run {
         prober: prober.clone(),
@@ -127,9 +130,10 @@ pub(super) async fn probe(
     let mut parts = Parts::new(bytes_max);
     run.exec.start(prober, |bytes| parts.push(bytes)).await?;
     let state = run.exec.state(prober).await?;
+    // The program has exited, so dropping `run` has nothing to kill.
     run.mark = None;
     Ok(ProbeOutcome {
-        status: of_exit_code(state.code),
+        status: of_exit_code(state.exit_code),
         output: parts.tail.text(),
     })
 }
@@ -142,9 +146,9 @@ struct Exec(String);
 struct ExecState {
     is_running: bool,
     /// The exit code, or `None` while the program runs.
-    code: Option<i32>,
+    exit_code: Option<i32>,
     /// The program's process id on the engine's machine.
-    process: Option<i32>,
+    pid: Option<i32>,
 }
 
 impl Exec {
@@ -195,8 +199,8 @@ impl Exec {
                 .get("Running")
                 .and_then(Json::as_bool)
                 .unwrap_or_default(),
-            code: number("ExitCode"),
-            process: number("Pid"),
+            exit_code: number("ExitCode"),
+            pid: number("Pid"),
         })
     }
 }
@@ -250,7 +254,7 @@ async fn kill(
     if !state.is_running {
         return Ok(());
     }
-    let is_killed = state.process.is_some_and(|id| kill_here(id, &probe.args));
+    let is_killed = state.pid.is_some_and(|id| kill_here(id, &probe.args));
     if is_killed {
         return Ok(());
     }
@@ -258,7 +262,7 @@ async fn kill(
     let args = ["/bin/sh", "-c", KILL_SCRIPT, "sh", mark].map(str::to_owned);
     let killer = Exec::create(prober, &probe.container, &args, &[]).await?;
     killer.start(prober, |_| {}).await?;
-    match killer.state(prober).await?.code {
+    match killer.state(prober).await?.exit_code {
         Some(0) => Ok(()),
         _ => Err(EngineError::CannotKill),
     }
@@ -301,6 +305,7 @@ fn append_limited(answer: &mut Vec<u8>, bytes: &[u8]) {
     answer.extend_from_slice(bytes.get(..room).unwrap_or(bytes));
 }
 
+/// Sends a request to the engine, and passes the body of a successful response to `on_data`.
 async fn send(
     prober: &SocketProber,
     method: Method,
@@ -339,12 +344,15 @@ async fn connect(prober: &SocketProber) -> Result<Box<dyn Stream>, TransportErro
     let Some(address) = address.strip_prefix("tcp://") else {
         return Err(TransportError::UnknownScheme);
     };
+    let tls = None;
+    let is_h2 = false;
     prober
-        .connect(address.trim_end_matches('/'), None, false)
+        .connect(address.trim_end_matches('/'), tls, is_h2)
         .await
         .map_err(TransportError::Tcp)
 }
 
+/// Passes the body of a successful response to `on_data`. Any other response becomes an error.
 async fn read(
     response: Response<Incoming>,
     mut on_data: impl FnMut(&[u8]),
@@ -376,14 +384,14 @@ async fn read(
     }))
 }
 
-/// Joins the program's output, which the engine sends in parts.
+/// Joins the program's output. The engine sends it in parts, each after a header with its length.
 struct Parts {
+    /// The end of the output so far.
     tail: Tail,
     /// The bytes received so far of the next part's header.
     head: Vec<u8>,
-    /// The Docker engine sends the program's output in chunks, each with a length header. This is
-    /// how many bytes of the current chunk are still to come.
-    left: usize,
+    /// How many bytes of the current part are still to come. At 0, a header comes next.
+    part_bytes_missing: usize,
 }
 
 impl Parts {
@@ -391,33 +399,36 @@ impl Parts {
         Parts {
             tail: Tail::new(bytes_max),
             head: Vec::new(),
-            left: 0,
+            part_bytes_missing: 0,
         }
     }
 
+    /// Adds the next bytes from the engine. They may start or end inside a header or a part.
     fn push(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            if self.left == 0 {
-                let missing = PART_HEAD_BYTES - self.head.len();
-                let (start, rest) = bytes.split_at(missing.min(bytes.len()));
-                self.head.extend_from_slice(start);
+            if self.part_bytes_missing > 0 {
+                let (output, rest) = bytes.split_at(self.part_bytes_missing.min(bytes.len()));
+                self.tail.push(output);
+                self.part_bytes_missing -= output.len();
                 bytes = rest;
-                if let [_, _, _, _, length @ ..] = self.head.as_slice()
-                    && self.head.len() == PART_HEAD_BYTES
-                {
-                    self.left = length
-                        .iter()
-                        .fold(0, |sum, byte| sum << 8 | usize::from(*byte));
+            } else {
+                let head_bytes_missing = PART_HEAD_BYTES - self.head.len();
+                let (head, rest) = bytes.split_at(head_bytes_missing.min(bytes.len()));
+                self.head.extend_from_slice(head);
+                if let Some(length) = part_length(&self.head) {
+                    self.part_bytes_missing = length;
                     self.head.clear();
                 }
-                continue;
+                bytes = rest;
             }
-            let (part, rest) = bytes.split_at(self.left.min(bytes.len()));
-            self.tail.push(part);
-            self.left -= part.len();
-            bytes = rest;
         }
     }
+}
+
+/// Reads the length of a part from its header. Returns `None` if the header is incomplete.
+fn part_length(head: &[u8]) -> Option<usize> {
+    let [_stream_type, _, _, _, length @ ..] = *head.first_chunk::<PART_HEAD_BYTES>()?;
+    Some(usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX))
 }
 
 #[cfg(test)]

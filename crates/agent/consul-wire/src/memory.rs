@@ -1,4 +1,8 @@
 //! Charges the memory of RPC calls to the budgets that they share with HTTP requests.
+//!
+//! A `Reservation` counts bytes against a budget until it is dropped, and `held` ties it to the
+//! bytes of a reply. Replies of up to `ANSWER_BYTES_FREE` bytes are not charged.
+//!
 //! Invariant: the reply to a write is never refused, since a client would send that write again.
 
 use std::net::SocketAddr;
@@ -62,12 +66,14 @@ pub fn count_reply(
     reply: Reply,
 ) -> Result<(Reply, Option<Arc<Transfer>>), RpcError> {
     let bytes = reply.rest.len();
-    if bytes <= ANSWER_BYTES_FREE || !reply.rest.is_unique() {
+    let is_shared = || !reply.rest.is_unique();
+    if bytes <= ANSWER_BYTES_FREE || is_shared() {
         return Ok((reply, None));
     }
     let transfer = Arc::new(Transfer::of(address));
     let mut reservation = budget.reservation(&transfer);
     if reply.is_of_write {
+        // This charges the bytes even if they exceed the budget.
         reservation.server_is_done(bytes);
     } else {
         grow(&mut reservation, bytes)?;
@@ -82,6 +88,7 @@ pub fn count_reply(
 /// Grows the memory reservation for a reply to `bytes`, or fails at once. Waiting for room in the
 /// budget would save nothing, because the reply has already been allocated.
 fn grow(reservation: &mut Reservation, bytes: usize) -> Result<(), RpcError> {
+    // A reply may exceed the budget if nothing else uses any of it.
     let has_room = reservation.grow_to(bytes) || reservation.grow_alone_to(bytes);
     if !has_room {
         return Err(RpcError::Busy(ANSWERS_BUSY.to_owned()));

@@ -84,9 +84,11 @@ async fn bind_on(
     threads: &Handle,
     address: SocketAddr,
 ) -> io::Result<(Arc<AnsweringSocket>, TcpListener)> {
-    let (bound, sockets) = tokio::sync::oneshot::channel();
-    threads.spawn(boxed(async move { drop(bound.send(bind(address).await)) }));
-    sockets.await.map_err(io::Error::other)?
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    threads.spawn(boxed(async move {
+        let _ = sender.send(bind(address).await);
+    }));
+    receiver.await.map_err(io::Error::other)?
 }
 
 /// Binds an address for UDP and TCP. Port 0 selects a port that is free for both.
@@ -122,9 +124,9 @@ async fn serve_udp(socket: &Arc<AnsweringSocket>, responder: &Responder, seed: u
     let mut shuffler = Shuffler::new(seed);
     let mut unanswered = JoinSet::new();
     let mut buffers = vec![[0_u8; REQUEST_BYTES_MAX]; BATCH_MAX];
-    let mut sets = RecordSets::default();
+    let mut record_cache = RecordSets::default();
     let mut answers = Vec::new();
-    for batch in (0..BATCHES_PER_TURN).cycle() {
+    for batch_in_turn in (0..BATCHES_PER_TURN).cycle() {
         let packets = match socket.receive(&mut buffers).await {
             Ok(packets) => packets,
             Err(error) => {
@@ -137,9 +139,16 @@ async fn serve_udp(socket: &Arc<AnsweringSocket>, responder: &Responder, seed: u
         let transport = Transport::Udp;
         for (request, path) in packets {
             source.client = Some(path.client.ip());
-            match responder.answer(request, transport, &source, &mut shuffler, Some(&mut sets)) {
+            match responder.answer(
+                request,
+                transport,
+                &source,
+                &mut shuffler,
+                Some(&mut record_cache),
+            ) {
                 Response::Silence => {}
                 Response::Answer(bytes) => answers.push((bytes, path)),
+                // The answer needs the cluster or a recursor, so a separate task waits for it.
                 response => {
                     let socket = socket.clone();
                     let responder = responder.clone();
@@ -160,8 +169,9 @@ async fn serve_udp(socket: &Arc<AnsweringSocket>, responder: &Responder, seed: u
         }
         socket.send(&answers).await;
         answers.clear();
+        // Free the tasks that have finished.
         while unanswered.try_join_next().is_some() {}
-        if batch == 0 {
+        if batch_in_turn == 0 {
             tokio::task::yield_now().await;
         }
     }
@@ -169,6 +179,7 @@ async fn serve_udp(socket: &Arc<AnsweringSocket>, responder: &Responder, seed: u
 
 async fn serve_tcp(listener: &TcpListener, responder: &Responder, seed: u64) {
     let mut connections = JoinSet::new();
+    // Invert the seed, so that TCP does not repeat the random sequence of UDP.
     let mut seeds = Shuffler::new(!seed);
     loop {
         tokio::select! {
@@ -176,6 +187,7 @@ async fn serve_tcp(listener: &TcpListener, responder: &Responder, seed: u64) {
                 Ok((stream, client)) => {
                     let client = client.ip();
                     let shuffler = Shuffler::new(seeds.next());
+                    // `slot.ended` is cancelled if the limit on connections leaves no room.
                     let slot = responder.connections.take(client, CancellationToken::new());
                     let serving = serve_connection(stream, client, responder.clone(), shuffler);
                     connections.spawn(boxed(async move {
@@ -203,7 +215,7 @@ async fn serve_connection(
     mut shuffler: Shuffler,
 ) {
     let (mut requests, sink) = stream.into_split();
-    let (answers, ready) = mpsc::channel(PIPELINED_MAX);
+    let (answers, answers_to_write) = mpsc::channel(PIPELINED_MAX);
     let reading = async {
         let mut unanswered = JoinSet::new();
         let mut buffer = Vec::new();
@@ -216,13 +228,21 @@ async fn serve_connection(
                 client: Some(client),
                 ..responder.source()
             };
-            let response = responder.answer(&buffer, Transport::Tcp, &source, &mut shuffler, None);
+            let record_cache = None;
+            let response = responder.answer(
+                &buffer,
+                Transport::Tcp,
+                &source,
+                &mut shuffler,
+                record_cache,
+            );
             drop(source);
             match response {
                 Response::Silence => break,
                 Response::Answer(bytes) => {
                     let _ = answers.send(bytes).await;
                 }
+                // The answer needs the cluster or a recursor, so a separate task waits for it.
                 response => {
                     if unanswered.len() >= PIPELINED_MAX {
                         unanswered.join_next().await;
@@ -250,14 +270,14 @@ async fn serve_connection(
         std::future::pending::<()>().await;
     };
     tokio::select! {
-        () = write_answers(sink, ready) => {}
+        () = write_answers(sink, answers_to_write) => {}
         () = reading => {}
     }
 }
 
 /// Writes answers to a connection. Returns after the last one, or when the client stops reading.
-async fn write_answers(mut stream: OwnedWriteHalf, mut ready: mpsc::Receiver<Vec<u8>>) {
-    while let Some(bytes) = ready.recv().await {
+async fn write_answers(mut stream: OwnedWriteHalf, mut answers: mpsc::Receiver<Vec<u8>>) {
+    while let Some(bytes) = answers.recv().await {
         let Ok(length) = u16::try_from(bytes.len()) else {
             return;
         };
@@ -269,6 +289,7 @@ async fn write_answers(mut stream: OwnedWriteHalf, mut ready: mpsc::Receiver<Vec
     }
 }
 
+/// Reads one request into `buffer`. Over TCP, each message follows its length in two bytes.
 async fn read_request(stream: &mut OwnedReadHalf, buffer: &mut Vec<u8>) -> std::io::Result<()> {
     let length = usize::from(stream.read_u16().await?);
     if length > REQUEST_BYTES_MAX {

@@ -1,4 +1,7 @@
-//! Encodes names, records and answers. It does not interpret them.
+//! Encodes DNS names, records and answers. It does not interpret them.
+//!
+//! A compression pointer replaces the end of a name with the offset at which the message already
+//! has it. EDNS is the extension of DNS whose options travel in an extra record of type OPT.
 //!
 //! Invariant: no packet is longer than its limit. This is our own code because it limits the size
 //! of an answer while it encodes it. A test decodes every answer with an independent library.
@@ -27,12 +30,19 @@ pub const CLASS_IN: u16 = 1;
 pub const CLASS_ANY: u16 = 255;
 
 pub const HEADER_BYTES: usize = 12;
+/// The size of the type and the class that follow the name in a question.
+const TYPE_AND_CLASS_BYTES: usize = 4;
+/// The size of an OPT record without options.
+const OPT_RECORD_BYTES: usize = 11;
+/// The size of the code and the length that precede the value of an EDNS option.
+const OPTION_HEAD_BYTES: u16 = 4;
 pub const LABEL_BYTES_MAX: usize = 63;
 const NAME_BYTES_MAX: usize = 255;
 /// A TXT record is a list of strings of at most this length.
 const STRING_BYTES_MAX: usize = 255;
 /// The largest offset that a compression pointer can hold in its 14 bits.
 const POINTER_MAX: usize = 0x3fff;
+/// The two highest bits, which distinguish a compression pointer from the length of a label.
 pub const POINTER_TAG: u16 = 0xc000;
 pub const FLAG_RESPONSE: u16 = 0x8000;
 const FLAG_AUTHORITATIVE: u16 = 0x0400;
@@ -58,6 +68,7 @@ pub enum Code {
 
 /// The header holds the lowest four bits of a response code. The OPT record holds the rest.
 const CODE_BITS_IN_HEADER: u32 = 4;
+/// The position of the rest of the response code in the TTL field of the OPT record.
 const EXTENDED_CODE_SHIFT: u32 = 24;
 
 /// A name in its uncompressed wire format: each label follows its length, and a zero ends the name.
@@ -89,24 +100,26 @@ impl Name {
     /// `message`. Pass an empty `message` to forbid pointers, as in a question.
     pub fn read<'a>(rest: &mut &'a [u8], message: &'a [u8]) -> Option<Name> {
         let mut bytes = Vec::with_capacity(LABEL_BYTES_MAX);
-        let mut before = message.len();
-        let mut target = None;
+        let mut previous_offset = message.len();
+        // After a pointer, reading continues in `pointed_to`, and `rest` no longer advances.
+        let mut pointed_to = None;
         loop {
-            let from = target.as_mut().unwrap_or(&mut *rest);
-            let length = *from.split_off_first()?;
-            if usize::from(length) > LABEL_BYTES_MAX {
-                let low = *from.split_off_first()?;
-                let at = usize::from(u16::from_be_bytes([length, low]) & !POINTER_TAG);
+            let input = pointed_to.as_mut().unwrap_or(&mut *rest);
+            let length = *input.split_off_first()?;
+            let is_pointer = usize::from(length) > LABEL_BYTES_MAX;
+            if is_pointer {
+                let low_byte = *input.split_off_first()?;
+                let offset = usize::from(u16::from_be_bytes([length, low_byte]) & !POINTER_TAG);
                 // Each pointer must lead further back than the last, which rules out loops.
-                if at >= before {
+                if offset >= previous_offset {
                     return None;
                 }
-                target = Some(message.get(at..)?);
-                before = at;
+                pointed_to = Some(message.get(offset..)?);
+                previous_offset = offset;
                 continue;
             }
             bytes.push(length);
-            bytes.extend_from_slice(from.split_off(..usize::from(length))?);
+            bytes.extend_from_slice(input.split_off(..usize::from(length))?);
             if bytes.len() > NAME_BYTES_MAX {
                 return None;
             }
@@ -171,6 +184,7 @@ pub enum Data {
     Soa {
         server: Name,
         mailbox: Name,
+        /// The serial number, then the times for refresh, retry and expiry, then the minimum TTL.
         numbers: [u32; 5],
     },
 }
@@ -256,36 +270,18 @@ pub fn encode(request: &Request, reply: &Reply, limits: Limits) -> Vec<u8> {
     let count_min = if aliases > 0 { aliases + 1 } else { 0 };
     let count_max = reply.answers.len().min(limits.answers_max.max(count_min));
     let mut whole = build(request, reply, count_max, limits);
-    let slim;
+    let reply_without_texts;
     let mut reply = reply;
     if whole.len() > limits.bytes_with_texts_max {
-        slim = reply.without_texts();
-        reply = &slim;
+        reply_without_texts = reply.without_texts();
+        reply = &reply_without_texts;
         whole = build(request, reply, count_max, limits);
     }
     if whole.len() <= limits.bytes_max {
         return whole;
     }
-
-    // The size grows with the number of answers, so a binary search finds the largest number that
-    // fits.
-    let mut fits = None;
-    let mut too_many = count_max;
-    let mut low = 0;
-    while low < too_many {
-        let middle = low + (too_many - low) / 2;
-        let bytes = build(request, reply, middle, limits);
-        if bytes.len() <= limits.bytes_max {
-            fits = Some(bytes);
-            low = middle + 1;
-        } else {
-            too_many = middle;
-        }
-    }
-    if low > 1
-        && let Some(bytes) = fits
-    {
-        return bytes;
+    if let Some(shortened) = build_longest_fitting(request, reply, count_max, limits) {
+        return shortened;
     }
 
     // Not even one answer fits together with its additional records, so try one without them.
@@ -307,23 +303,52 @@ pub fn encode(request: &Request, reply: &Reply, limits: Limits) -> Vec<u8> {
     }
 }
 
+/// Encodes a message with as many answers as fit, given that `too_many` answers do not. Returns
+/// `None` if not even one fits.
+fn build_longest_fitting(
+    request: &Request,
+    reply: &Reply,
+    mut too_many: usize,
+    limits: Limits,
+) -> Option<Vec<u8>> {
+    // The size grows with the number of answers, so a binary search finds the largest number that
+    // fits.
+    let mut longest = None;
+    let mut lowest_untried = 0;
+    while lowest_untried < too_many {
+        let count = lowest_untried + (too_many - lowest_untried) / 2;
+        let message = build(request, reply, count, limits);
+        if message.len() <= limits.bytes_max {
+            if count > 0 {
+                longest = Some(message);
+            }
+            lowest_untried = count + 1;
+        } else {
+            too_many = count;
+        }
+    }
+    longest
+}
+
 /// Encodes a message with the first `count` answers of a reply. An additional record is left out if
 /// the message already contains it.
 fn build(request: &Request, reply: &Reply, count: usize, limits: Limits) -> Vec<u8> {
     let mut writer = Writer::new(limits.compresses);
     let kept = reply.answers.get(..count).unwrap_or_default();
     let of_answers = kept.iter().flat_map(|(_, extras)| extras);
-    let mut additional = of_answers.chain(&reply.additional).peekable();
+    let mut candidates = of_answers.chain(&reply.additional).peekable();
     let mut seen: BTreeSet<&Record> = BTreeSet::new();
-    if additional.peek().is_some() {
+    // The set is needed only if there are additional records.
+    if candidates.peek().is_some() {
         seen.extend(kept.iter().map(|(record, _)| record));
     }
-    let additional: Vec<&Record> = additional.filter(|record| seen.insert(record)).collect();
+    let additional: Vec<&Record> = candidates.filter(|record| seen.insert(record)).collect();
     let counts = [count, reply.authority.len(), additional.len()];
-    writer.head(request, reply, limits, counts, count < reply.answers.len());
+    let is_cut = count < reply.answers.len();
+    writer.head(request, reply, limits, counts, is_cut);
     let answers = kept.iter().map(|(record, _)| record);
     for record in answers.chain(&reply.authority).chain(additional) {
-        writer.name(&record.owner, true);
+        writer.name(&record.owner, MAY_POINT);
         writer.record_after_owner(record);
     }
     writer.finish(request, reply)
@@ -342,6 +367,12 @@ fn edns_of(request: &Request, code: Code) -> Option<&Edns> {
 /// The longest answer over UDP for a client that does not use EDNS.
 pub const UDP_BYTES: usize = 512;
 
+/// The argument of `Writer::name` that lets the name end in a compression pointer.
+const MAY_POINT: bool = true;
+/// The argument of `Writer::name` that writes the name in full.
+const NO_POINTER: bool = false;
+
+/// Builds one DNS message in `out`.
 pub struct Writer<'a> {
     pub out: Vec<u8>,
     /// The offset at which each name, and each suffix of a name, was first written. Compression
@@ -361,8 +392,11 @@ impl<'a> Writer<'a> {
 
     /// Returns the length of an answer without any records: the header, question and OPT record.
     pub fn frame_bytes(request: &Request) -> usize {
-        let edns_bytes = |edns: &Edns| 11 + edns.subnet.as_ref().map_or(0, |bytes| 4 + bytes.len());
-        let question_bytes = request.name.0.len() + 4;
+        let edns_bytes = |edns: &Edns| match &edns.subnet {
+            Some(subnet) => OPT_RECORD_BYTES + usize::from(OPTION_HEAD_BYTES) + subnet.len(),
+            None => OPT_RECORD_BYTES,
+        };
+        let question_bytes = request.name.0.len() + TYPE_AND_CLASS_BYTES;
         HEADER_BYTES + question_bytes + edns_of(request, Code::NoError).map_or(0, edns_bytes)
     }
 
@@ -377,7 +411,8 @@ impl<'a> Writer<'a> {
     ) {
         let code = reply.code as u16;
         let edns = edns_of(request, reply.code);
-        let mut flags = FLAG_RESPONSE | request.flags & FLAG_RECURSION_DESIRED | code & CODE_MASK;
+        let mut flags =
+            FLAG_RESPONSE | (request.flags & FLAG_RECURSION_DESIRED) | (code & CODE_MASK);
         if reply.is_authoritative {
             flags |= FLAG_AUTHORITATIVE;
         }
@@ -387,18 +422,15 @@ impl<'a> Writer<'a> {
         if limits.tells_truncation && is_cut {
             flags |= FLAG_TRUNCATED;
         }
-        let lengths = [
-            1,
-            answers,
-            authority,
-            additional + usize::from(edns.is_some()),
-        ];
+        let questions = 1;
+        let opt_records = usize::from(edns.is_some());
+        let counts = [questions, answers, authority, additional + opt_records];
         self.out.put_u16(request.id);
         self.out.put_u16(flags);
-        for length in lengths {
-            self.out.put_u16(u16::try_from(length).unwrap_or(u16::MAX));
+        for count in counts {
+            self.out.put_u16(u16::try_from(count).unwrap_or(u16::MAX));
         }
-        self.name(&request.name, true);
+        self.name(&request.name, MAY_POINT);
         self.out.put_u16(request.qtype);
         self.out.put_u16(request.class);
     }
@@ -446,6 +478,7 @@ impl<'a> Writer<'a> {
         self.out.push(0);
     }
 
+    /// Writes the part of a record that follows its name: type, class, TTL, length and data.
     pub fn record_after_owner(&mut self, record: &'a Record) {
         self.out.put_u16(match &record.data {
             Data::Ip(IpAddr::V4(_)) => TYPE_A,
@@ -459,6 +492,7 @@ impl<'a> Writer<'a> {
         });
         self.out.put_u16(CLASS_IN);
         self.out.put_u32(record.ttl_s);
+        // The length precedes the data, so write a placeholder and fill it in afterwards.
         let length_at = self.out.len();
         self.out.put_u16(0);
         self.data(&record.data);
@@ -473,7 +507,7 @@ impl<'a> Writer<'a> {
         match data {
             Data::Ip(IpAddr::V4(address)) => self.out.extend_from_slice(&address.octets()),
             Data::Ip(IpAddr::V6(address)) => self.out.extend_from_slice(&address.octets()),
-            Data::Cname(name) | Data::Ns(name) | Data::Ptr(name) => self.name(name, true),
+            Data::Cname(name) | Data::Ns(name) | Data::Ptr(name) => self.name(name, MAY_POINT),
             Data::Srv {
                 weight,
                 port,
@@ -483,7 +517,7 @@ impl<'a> Writer<'a> {
                     self.out.put_u16(number);
                 }
                 // RFC 2782 forbids compressing the target of an SRV record.
-                self.name(target, false);
+                self.name(target, NO_POINTER);
             }
             Data::Txt(text) => {
                 if text.is_empty() {
@@ -499,8 +533,8 @@ impl<'a> Writer<'a> {
                 mailbox,
                 numbers,
             } => {
-                self.name(server, true);
-                self.name(mailbox, true);
+                self.name(server, MAY_POINT);
+                self.name(mailbox, MAY_POINT);
                 for number in numbers {
                     self.out.put_u32(*number);
                 }
@@ -511,6 +545,7 @@ impl<'a> Writer<'a> {
     /// Writes the OPT record. It echoes the client's subnet option, with a scope prefix length of 0
     /// unless the answer is valid only for that subnet.
     pub fn edns(&mut self, payload_bytes: u16, flags: u32, edns: &Edns, is_for_subnet: bool) {
+        // The name of an OPT record is the root, which is a single zero.
         self.out.push(0);
         self.out.put_u16(TYPE_OPT);
         self.out.put_u16(payload_bytes);
@@ -519,7 +554,7 @@ impl<'a> Writer<'a> {
             return self.out.put_u16(0);
         };
         let length = u16::try_from(subnet.len()).unwrap_or(u16::MAX);
-        self.out.put_u16(length + 4);
+        self.out.put_u16(length + OPTION_HEAD_BYTES);
         self.out.put_u16(OPTION_SUBNET);
         self.out.put_u16(length);
         let start = self.out.len();

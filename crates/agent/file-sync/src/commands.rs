@@ -1,4 +1,5 @@
-//! Runs a block's check command, and notifies a program of new files by a signal or a command.
+//! Runs the commands that are configured for a set of synced files: the check that validates new
+//! files before they are installed, and the signal or command that makes a program reload them.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,6 +11,8 @@ use tribune_os::posix::{Errno, Pid, Signal, kill_process};
 
 use crate::error::UpdateError;
 use crate::settings::SyncSettings;
+
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 const SIGNALS: [(&str, Signal); 7] = [
     ("HUP", Signal::HUP),
@@ -32,30 +35,33 @@ pub struct UnknownSignal(String);
 /// If the name is not that of a supported signal.
 pub fn signal_named(name: &str) -> Result<Signal, UnknownSignal> {
     let upper = name.to_ascii_uppercase();
-    let found = SIGNALS
+    let short_name = upper.trim_start_matches("SIG");
+    SIGNALS
         .iter()
-        .find(|(known, _)| *known == upper.trim_start_matches("SIG"));
-    found
+        .find(|(supported, _)| *supported == short_name)
         .map(|(_, signal)| *signal)
         .ok_or_else(|| UnknownSignal(name.to_owned()))
 }
 
-pub(crate) async fn check(settings: &SyncSettings, new: &Path) -> Result<(), UpdateError> {
-    let ran = run(&settings.check, new, settings.timeout.to_std()).await;
-    ran.map_err(|error| error.with_subject("the check"))
+/// Runs the check command, if there is one, on the files at `staged`, which are not installed yet.
+pub(crate) async fn check(settings: &SyncSettings, staged: &Path) -> Result<(), UpdateError> {
+    let result = run(&settings.check, staged, settings.timeout.to_std()).await;
+    result.map_err(|error| error.with_subject("the check"))
 }
 
+/// Tells the program about its new files: sends the signal, then runs the command. Both are
+/// optional.
 pub(crate) async fn reload(settings: &SyncSettings) -> Result<(), UpdateError> {
     if let Some(pid_file) = &settings.pid_file {
         signal(pid_file, signal_named(&settings.signal)?).await?;
     }
-    let ran = run(
+    let result = run(
         &settings.command,
         settings.destination(),
         settings.timeout.to_std(),
     )
     .await;
-    ran.map_err(|error| error.with_subject("the new files are in place, but the command"))
+    result.map_err(|error| error.with_subject("the new files are in place, but the command"))
 }
 
 /// Sends a signal to the process in a PID file. It is not an error if the program is not running,
@@ -73,20 +79,21 @@ async fn signal(pid_file: &Path, signal: Signal) -> Result<(), UpdateError> {
     };
     // The process id is the first word. The file may be empty, as `nginx -t` leaves it.
     // Source: Filesystem Hierarchy Standard 3.0, 3.15.2.
-    let Some(first) = text
-        .trim_start_matches('\u{feff}')
+    let Some(first_word) = text
+        .trim_start_matches(BYTE_ORDER_MARK)
         .split_whitespace()
         .next()
     else {
         return Ok(());
     };
-    let pid = first
+    let pid = first_word
         .parse()
         .ok()
         .filter(|id| *id > 0)
         .and_then(Pid::from_raw)
         .ok_or_else(|| failed("it has no process id".to_owned()))?;
     match kill_process(pid, signal) {
+        // `SRCH` means that no such process is running.
         Ok(()) | Err(Errno::SRCH) => Ok(()),
         Err(error) => Err(failed(io_text(&error.into()))),
     }
@@ -99,16 +106,17 @@ async fn run(words: &[String], path: &Path, timeout: Duration) -> Result<(), Upd
         return Ok(());
     };
     let mut command = Command::new(name);
-    let shown = path.to_string_lossy();
+    let path_text = path.to_string_lossy();
     command
-        .args(arguments.iter().map(|word| word.replace("{}", &shown)))
+        .args(arguments.iter().map(|word| word.replace("{}", &path_text)))
         .env("TRIBUNE_PATH", path);
     let mut output = Vec::new();
     let keep_end = |part: &[u8]| {
         output.extend_from_slice(part);
         output.drain(..output.len().saturating_sub(ERROR_BYTES_MAX));
     };
-    let cause = match tribune_subprocess::run(command, &[], timeout, keep_end).await {
+    let no_input = &[];
+    let cause = match tribune_subprocess::run(command, no_input, timeout, keep_end).await {
         Ok(Some(status)) if status.success() => return Ok(()),
         Ok(Some(status)) => format!("failed ({status})"),
         Ok(None) => format!("took more than {timeout:?}"),

@@ -21,37 +21,43 @@ pub const RENDER_ARGUMENT: &str = "--render-template";
 const RENDER_BYTES_MAX: u64 = 1024 << 20;
 const RENDER_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// What the child reports before its output: the template's error, and the services that it used.
-type Head = (Option<String>, BTreeSet<String>);
+/// The line that the child writes before its output: `((error, services used), output size)`.
+type Head = ((Option<String>, BTreeSet<String>), usize);
 
 pub(crate) async fn render(job: &Job) -> Result<Rendered, String> {
     let name = job.path.display();
-    let mut output = Vec::new();
+    let mut output: Vec<u8> = Vec::new();
     let input = serde_json::to_vec(job).map_err(|error| error.to_string())?;
     let failed = |error| format!("cannot render {name}: {}", io_text(&error));
     let mut command = Command::new(program::running_version().map_err(failed)?);
     command.arg(RENDER_ARGUMENT);
-    let ran =
-        tribune_subprocess::run(command, &input, RENDER_TIME_MAX, |part| output.extend(part)).await;
-    let status = ran.map_err(failed)?;
-    let status = status.ok_or_else(|| format!("{name} takes more than {RENDER_TIME_MAX:?}"))?;
+    let on_output = |part: &[u8]| output.extend(part);
+    let status = tribune_subprocess::run(command, &input, RENDER_TIME_MAX, on_output)
+        .await
+        .map_err(failed)?
+        .ok_or_else(|| format!("{name} takes more than {RENDER_TIME_MAX:?}"))?;
+
     let mut output = Bytes::from(output);
-    let head = output
-        .iter()
-        .position(|byte| *byte == b'\n')
-        .map(|end| output.split_to(end + 1));
-    match head.and_then(|head| serde_json::from_slice::<(Head, usize)>(&head).ok()) {
-        Some(((error, used), bytes)) if status.success() && bytes == output.len() => {
+    match take_head(&mut output) {
+        Some(((error, used_services), size)) if status.success() && size == output.len() => {
             let result = match error {
                 Some(error) => Err(error),
                 None => Ok(output),
             };
-            Ok((result, used))
+            Ok((result, used_services))
         }
+        // The child has crashed, or its output is incomplete.
         _ => Err(format!(
             "{name} needs too much memory, or is nested too deeply ({status})"
         )),
     }
+}
+
+/// Removes the first line from what the child has written, and decodes that line.
+fn take_head(output: &mut Bytes) -> Option<Head> {
+    let line_end = output.iter().position(|byte| *byte == b'\n')?;
+    let line = output.split_to(line_end + 1);
+    serde_json::from_slice(&line).ok()
 }
 
 /// The entry point of the child process that renders a template.
@@ -64,10 +70,10 @@ pub fn render_main() -> ExitCode {
 
 fn render_stdin_to_stdout() -> io::Result<()> {
     limits::confine_memory(RENDER_BYTES_MAX)?;
-    let (result, used) = template::render(serde_json::from_reader(io::stdin().lock())?);
+    let (result, used_services) = template::render(serde_json::from_reader(io::stdin().lock())?);
     let error = result.as_ref().err();
     let output = result.as_deref().unwrap_or_default();
-    let head = serde_json::to_string(&((error, used), output.len()))?;
+    let head = serde_json::to_string(&((error, used_services), output.len()))?;
     let mut out = io::stdout().lock();
     out.write_all(&[head.as_bytes(), b"\n", output].concat())?;
     out.flush()

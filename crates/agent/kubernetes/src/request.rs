@@ -1,4 +1,4 @@
-//! One request to the API server: its URL, its credentials, and the limits of its response.
+//! One request to Kubernetes' API server: its URL, its credentials, and the limits of its response.
 
 use std::time::Duration;
 
@@ -66,13 +66,13 @@ pub(crate) async fn send(
     let credentials = Credentials::trusting(&cluster.ca.read()?)
         .and_then(|trusted| trusted.with_pem_identity(&login.identity_pem))
         .ok_or(ConfigError::InvalidPem)?;
-    let tls = || {
+    let tls_config = || {
         // An error from reading the system's root certificates is ignored here, because the
         // handshake then fails and reports the problem.
         let (config, _) = credentials.client_config(!cluster.skips_tls_verify);
         config.into()
     };
-    let opening = outside::open(build(cluster, login, headers, target)?, tls);
+    let opening = outside::open(build(cluster, login, headers, target)?, tls_config);
     let opened = timeout(RESPONSE_TIME_MAX, opening)
         .await
         .map_err(ResponseError::Timeout)?;
@@ -97,6 +97,7 @@ pub(crate) async fn read_body(exchange: Exchange) -> Result<Bytes, ResponseError
     Ok(body.to_bytes())
 }
 
+/// Builds a GET request for `target`, which is a path with a query string.
 fn build(
     cluster: &Cluster,
     login: &Login,
@@ -124,6 +125,7 @@ fn build(
     Ok(request.body(Full::default())?)
 }
 
+/// Converts a response with an error status into an error that has the server's message.
 async fn refusal(exchange: Exchange) -> KubernetesError {
     let status = exchange.response.status().as_u16();
     let retry_after = outside::retry_after(exchange.response.headers());

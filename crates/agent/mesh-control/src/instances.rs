@@ -35,6 +35,7 @@ const PAUSE_FACTOR: u32 = 20;
 /// nodes are checked, because one usable instance is enough to keep the service reachable.
 const LOOKUPS_MAX: usize = 16;
 
+/// The result of looking up a service or running a prepared query.
 struct Found {
     service: String,
     /// The instances, sidecars or gateways that the proxy connects to.
@@ -46,7 +47,8 @@ struct Found {
     is_hidden: bool,
     /// The nodes that ran an instance of this service at the previous read, and have since left the
     /// cluster.
-    left: Vec<String>,
+    departed_nodes: Vec<String>,
+    /// Completes when the instances should be read again.
     change: Task,
 }
 
@@ -59,7 +61,9 @@ struct Listing {
 /// Access to the servers of the datacenter from which a service's instances are read. This may be
 /// the agent's own datacenter or a remote one.
 struct Origin {
+    /// The agent's handle, with its `cluster` set to the servers of that datacenter.
     control: MeshControl,
+    /// The token to use in that datacenter.
     caller: Caller,
     is_remote: bool,
 }
@@ -85,13 +89,13 @@ pub(crate) async fn read(
         endpoints,
         behind_proxies,
         is_hidden,
-        left,
+        departed_nodes,
         change,
     } = found;
 
     let began = Instant::now();
     let Endpoints { rows, rank } = Endpoints::new(&endpoints, behind_proxies, source.only_passing);
-    let rows = shared::health_rows_to_json(&rows).map_err(ControlError::failed)?;
+    let rows_json = shared::health_rows_to_json(&rows).map_err(ControlError::failed)?;
     let pause = (began.elapsed() * PAUSE_FACTOR).min(Duration::from_secs(1));
     *earlier_nodes = endpoints
         .iter()
@@ -101,11 +105,11 @@ pub(crate) async fn read(
     let instances = Instances {
         source: source.clone(),
         service,
-        rows,
-        left,
+        rows: rows_json,
+        left: departed_nodes,
     };
     let has_leader = origin.has_leader();
-    let change = boxed(async move {
+    let next_read_due = boxed(async move {
         sleep(pause).await;
         tokio::select! {
             () = change => {}
@@ -122,7 +126,7 @@ pub(crate) async fn read(
             rank,
             has_leader,
         },
-        change,
+        next_read_due,
     ))
 }
 
@@ -186,6 +190,7 @@ impl Origin {
         }
     }
 
+    /// Reads the instances of the service that `source` names from the catalog.
     async fn list(
         &self,
         source: &Source,
@@ -204,9 +209,9 @@ impl Origin {
         let filter = filter.transpose().map_err(ControlError::failed)?;
         let Listing { rows, mut change } = self.ask_catalog(wanted, filter.clone()).await?;
         let is_hidden = rows.is_empty() && rows.shared().answer().is_filtered;
-        let mut left = Vec::new();
+        let mut departed_nodes = Vec::new();
         if !is_hidden && rows.iter().all(Instance::is_failing) {
-            left = self.missing_nodes(earlier_nodes).await;
+            departed_nodes = self.missing_nodes(earlier_nodes).await;
         }
         let mut behind_proxies = None;
         if is_mesh && has_proxies(&rows) {
@@ -220,17 +225,19 @@ impl Origin {
             endpoints: rows.to_vec(),
             behind_proxies,
             is_hidden,
-            left,
+            departed_nodes,
             change,
         })
     }
 
+    /// Reads all instances of the service itself, as opposed to its proxies, whatever their health.
     async fn ask_for_service(&self, name: &str) -> Result<Listing, ControlError> {
         let wanted = ServiceRead {
             service: name.into(),
             ..ServiceRead::default()
         };
-        self.ask_catalog(wanted, None).await
+        let filter = None;
+        self.ask_catalog(wanted, filter).await
     }
 
     async fn ask_catalog(
@@ -310,17 +317,17 @@ impl Origin {
             }
             outcome => outcome?,
         };
-        let CallOutcome::ExecutedForWatch(found) = outcome else {
+        let CallOutcome::ExecutedForWatch(result) = outcome else {
             return Err(ClusterError::UnknownRequest.into());
         };
-        let (found, _) = found.map_err(ControlError::failed)?;
-        let behind_proxies = service_of_query(home, caller, &found).await;
+        let (execution, _) = result.map_err(ControlError::failed)?;
+        let behind_proxies = service_of_query(home, caller, &execution).await;
         Ok(Found {
-            service: found.service,
-            endpoints: found.instances,
+            service: execution.service,
+            endpoints: execution.instances,
             behind_proxies,
             is_hidden: false,
-            left: Vec::new(),
+            departed_nodes: Vec::new(),
             change: boxed(sleep(QUERY_INTERVAL)),
         })
     }
@@ -339,12 +346,15 @@ async fn service_of_query(
     }
     let origin = Origin::of(control, caller, &found.datacenter).await.ok()?;
     let Listing { rows, .. } = origin.ask_for_service(&found.service).await.ok()?;
-    if rows.shared().answer().is_filtered {
+    let is_filtered = rows.shared().answer().is_filtered;
+    if is_filtered {
         return None;
     }
-    ServiceBehindProxies::new(&rows, false, None)
+    let subset = None;
+    ServiceBehindProxies::new(&rows, is_filtered, subset)
 }
 
+/// Returns a task that completes as soon as either task does.
 fn first_of(one: Task, other: Task) -> Task {
     boxed(async {
         tokio::select! {

@@ -139,10 +139,11 @@ fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let without_token = flags.without("token");
     let (flags, accessor) = match flags.given("accessor-id") {
         Some(accessor) => (flags, accessor),
-        None => (
-            &without_token,
-            required(flags, "token").or(required(flags, "accessor-id"))?,
-        ),
+        None => {
+            // If `-token` is missing too, the error asks for `-accessor-id`.
+            let accessor = required(flags, "token").or(required(flags, "accessor-id"))?;
+            (&without_token, accessor)
+        }
     };
     let requests = Requests::new(console, flags)?;
     // A user may pass a secret instead of an accessor by mistake. It is sent as the parameter
@@ -154,44 +155,44 @@ fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if usage.rules.contains("_prefix ") {
         notes += "A prefix stands for a list, or for too many names to count. Check each one.\n";
     }
-    let notes: String = notes.lines().map(|line| format!("# {line}\n")).collect();
-    show::print(console, flags, &answer, &(notes + &usage.rules))
+    let hcl_comments: String = notes.lines().map(|line| format!("# {line}\n")).collect();
+    show::print(console, flags, &answer, &(hcl_comments + &usage.rules))
 }
 
 fn report(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let answer =
         Requests::new(console, flags)?.get("usage", &[], "Error reading the used permissions")?;
     let usage: Usage = decode_response(&answer)?;
-    let mut shown = completeness_note(&usage);
+    let mut text = completeness_note(&usage);
     for agent in &usage.missing_tokens {
         let line = format!(
             "{} lacks a valid token for: {}",
             agent.node,
             agent.kinds.join(", ")
         );
-        shown += &format!("{}\n", visible::line(&line));
+        text += &format!("{}\n", visible::line(&line));
     }
-    let clients = usage
+    let uses_by_clients = usage
         .uses
         .into_iter()
         .filter(|used| !used.client.is_empty());
-    let mut rows: Vec<_> = clients
+    let mut rows: Vec<_> = uses_by_clients
         .map(|used| [used.node, used.client, used.rule, used.count.to_string()])
         .collect();
     rows.order();
     if rows.is_empty() {
-        shown += "No program has sent an HTTP request without a token.\n";
+        text += "No program has sent an HTTP request without a token.\n";
     } else {
-        shown += "\nRequests without a token:\n";
-        shown += &table_with_header(["Agent", "Client", "Right", "Requests"], rows);
+        text += "\nRequests without a token:\n";
+        text += &table_with_header(["Agent", "Client", "Right", "Requests"], rows);
     }
     if !usage.rules.is_empty() {
-        shown += &format!(
+        text += &format!(
             "\nAll permissions used without a token, including by DNS and agents:\n{}",
             usage.rules
         );
     }
-    show::print(console, flags, &answer, &shown)
+    show::print(console, flags, &answer, &text)
 }
 
 /// Returns a note that says whether the statistics on the use of permissions cover all agents, and

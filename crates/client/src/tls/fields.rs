@@ -9,7 +9,10 @@ use super::der::{Element, SEQUENCE, element, sequence};
 /// The encoded version field of an X.509 version 3 certificate. Versions are numbered from 0, and a
 /// version 1 certificate omits the field.
 const VERSION_3: &[u8] = &[0xa0, 3, 0x02, 1, 2];
+/// The encoded id of the extension "certificate policies", 2.5.29.32.
 const POLICIES: &[u8] = &[0x55, 0x1d, 32];
+
+// The DER tags of the list of extensions, and of two basic types.
 const EXTENSIONS: u8 = 0xa3;
 const OCTET_STRING: u8 = 0x04;
 const BIT_STRING: u8 = 0x03;
@@ -18,8 +21,13 @@ const BIT_STRING: u8 = 0x03;
 pub(super) struct Fields<'a> {
     /// The original bytes of the part that the issuer has signed (`TBSCertificate`).
     pub signed: &'a [u8],
-    /// The serial number, signature algorithm, issuer, validity, subject and public key, in order.
-    main: [Element<'a>; 6],
+    serial_number: Element<'a>,
+    /// The signature algorithm, as named inside the signed part.
+    algorithm: Element<'a>,
+    issuer: Element<'a>,
+    validity: Element<'a>,
+    subject: Element<'a>,
+    public_key: Element<'a>,
     pub extensions: Vec<Extension<'a>>,
     /// The encoded signature algorithm, followed by the encoded signature value.
     signature: [&'a [u8]; 2],
@@ -51,24 +59,38 @@ impl<'a> Extension<'a> {
 
 impl<'a> Fields<'a> {
     pub fn of(certificate: &'a [u8]) -> Option<Fields<'a>> {
-        let [signed, algorithm, bits] = *sequence(certificate)? else {
+        let [signed, signature_algorithm, signature_value] = *sequence(certificate)? else {
             return None;
         };
-        let all = sequence(signed.whole)?;
-        let has_version = all.first()?.whole == VERSION_3;
-        let (main, rest) = all.get(usize::from(has_version)..)?.split_first_chunk()?;
+        let signed_fields = sequence(signed.whole)?;
+        let has_version = signed_fields.first()?.whole == VERSION_3;
+        let after_version = signed_fields.get(usize::from(has_version)..)?;
+        let (required, optional) = after_version.split_first_chunk::<6>()?;
+        let [
+            serial_number,
+            algorithm,
+            issuer,
+            validity,
+            subject,
+            public_key,
+        ] = *required;
 
         let mut extensions = Vec::new();
-        if let Some(list) = rest.iter().find(|field| field.tag == EXTENSIONS) {
+        if let Some(list) = optional.iter().find(|field| field.tag == EXTENSIONS) {
             for extension in sequence(list.content)? {
                 extensions.push(Extension::parse(extension.whole)?);
             }
         }
         Some(Fields {
             signed: signed.whole,
-            main: *main,
+            serial_number,
+            algorithm,
+            issuer,
+            validity,
+            subject,
+            public_key,
             extensions,
-            signature: [algorithm.whole, bits.whole],
+            signature: [signature_algorithm.whole, signature_value.whole],
         })
     }
 
@@ -80,34 +102,36 @@ impl<'a> Fields<'a> {
     }
 
     pub fn issuer(&self) -> Element<'a> {
-        self.main[2]
+        self.issuer
     }
 
     pub fn subject(&self) -> Element<'a> {
-        self.main[4]
+        self.subject
     }
 
     /// Encodes the to-be-signed part of the certificate from the current fields, as version 3.
     pub fn body(&self) -> Option<Vec<u8>> {
-        let mut all = Vec::new();
+        let mut extension_list = Vec::new();
         for extension in &self.extensions {
-            all.extend(extension.encode()?);
+            extension_list.extend(extension.encode()?);
         }
-        let extensions = if all.is_empty() {
-            all
+        let extensions = if extension_list.is_empty() {
+            Vec::new()
         } else {
-            element(EXTENSIONS, &[&element(SEQUENCE, &[&all])?])?
+            element(EXTENSIONS, &[&element(SEQUENCE, &[&extension_list])?])?
         };
-        element(
-            SEQUENCE,
-            &[
-                VERSION_3,
-                &self.main.map(|field| field.whole).concat(),
-                &extensions,
-            ],
-        )
+        let required = [
+            self.serial_number.whole,
+            self.algorithm.whole,
+            self.issuer.whole,
+            self.validity.whole,
+            self.subject.whole,
+            self.public_key.whole,
+        ];
+        element(SEQUENCE, &[VERSION_3, &required.concat(), &extensions])
     }
 
+    /// Encodes the whole certificate from the current fields, without signing it again.
     pub fn certificate(&self) -> Option<CertificateDer<'static>> {
         element(SEQUENCE, &[&self.body()?, &self.signature.concat()]).map(CertificateDer::from)
     }
@@ -131,10 +155,11 @@ pub fn reissue(
 ) -> Option<CertificateDer<'static>> {
     let algorithm = element(SEQUENCE, &[algorithm])?;
     let mut fields = Fields::of(draft)?;
-    // `main[1]` is the signature algorithm, and `main[2]` is the issuer.
-    fields.main[1].whole = &algorithm;
-    fields.main[2] = Fields::of(ca)?.subject();
-    let bits = element(BIT_STRING, &[&[0], &sign(&fields.body()?)?])?;
+    fields.algorithm.whole = &algorithm;
+    fields.issuer = Fields::of(ca)?.subject();
+    let signature = sign(&fields.body()?)?;
+    // A bit string starts with the number of unused bits in its last byte.
+    let bits = element(BIT_STRING, &[&[0], &signature])?;
     Fields {
         signature: [&algorithm, &bits],
         ..fields

@@ -1,6 +1,12 @@
 //! Finds failures by probing one node after the other. A missing answer may only mean a lost packet
 //! or a bad route. So before this node suspects the target, it asks others to probe it, and tries
 //! TCP. If those helpers are silent too, the fault may be here, and later probes get more time.
+//!
+//! An ack is the answer to a ping. A helper sends a nack to say that it got no ack either. This
+//! node's `awareness` is a score of its own slowness: 0 is healthy, and each point lengthens
+//! probes.
+//!
+//! A probe starts in `on_due`. Unless `on_ack` ends it, `on_timeout` and then `on_end` follow.
 
 use std::net::SocketAddr;
 
@@ -37,16 +43,16 @@ pub(crate) fn on_due(state: &mut State) {
         has_stream_answer: false,
     });
 
-    let from = state.local.name.clone();
+    let own_name = state.local.name.clone();
     if is_suspect {
         let accusation = Accusation {
             incarnation,
             node: &name,
-            from: &from,
+            from: &own_name,
         };
         ping_suspect(state, address, sequence, &accusation);
     } else {
-        let ping = ping(state, sequence, &name, &from);
+        let ping = ping(state, sequence, &name, &own_name);
         send(state, address, &[Message::Ping(ping)]);
     }
 
@@ -84,16 +90,15 @@ pub(crate) fn on_timeout(state: &mut State) {
         .nodes
         .sample(state.timing.indirect_probes, &mut state.rng, is_helper);
 
-    let from = state.local.name.clone();
+    let own_name = state.local.name.clone();
     let mut nacks_expected = 0;
     for (helper, address) in &helpers {
-        let protocol = state
-            .nodes
-            .get(helper)
-            .map_or(0, |node| node.description.versions[1]);
-        let wants_nack = protocol >= NACK_PROTOCOL;
+        let wants_nack = state.nodes.get(helper).is_some_and(|helper_node| {
+            let [_, protocol_max, ..] = helper_node.description.versions;
+            protocol_max >= NACK_PROTOCOL
+        });
         nacks_expected += i32::from(wants_nack);
-        let ping = ping(state, sequence, &node, &from);
+        let ping = ping(state, sequence, &node, &own_name);
         let request = Message::IndirectPing(IndirectPing {
             ping,
             target,
@@ -104,7 +109,7 @@ pub(crate) fn on_timeout(state: &mut State) {
     if let Some(probe) = &mut state.probes.current {
         probe.nacks_expected = nacks_expected;
     }
-    exchanges::ping(state, target, &ping(state, sequence, &node, &from));
+    exchanges::ping(state, target, &ping(state, sequence, &node, &own_name));
 }
 
 /// Ends a probe that got no ack over UDP. The target becomes a suspect unless it answered over TCP.
@@ -126,11 +131,11 @@ pub(crate) fn on_end(state: &mut State) {
         state.change_awareness(1);
     }
 
-    let from = state.local.name.clone();
+    let own_name = state.local.name.clone();
     let accusation = Accusation {
         incarnation: probe.incarnation,
         node: &probe.node,
-        from: &from,
+        from: &own_name,
     };
     liveness::suspect(state, &accusation);
 }
@@ -155,10 +160,11 @@ pub(crate) fn on_ack(state: &mut State, sequence: u32, payload: &[u8]) {
         state.change_awareness(-1);
     } else if let Some(forwarded) = state.probes.forwarded.remove(&sequence) {
         state.timers.clear(&Timer::ForwardedProbe(sequence));
+        let no_coordinate = &[];
         send(
             state,
             forwarded.requester,
-            &[Message::Ack(forwarded.sequence, &[])],
+            &[Message::Ack(forwarded.sequence, no_coordinate)],
         );
     }
 }
@@ -166,14 +172,18 @@ pub(crate) fn on_ack(state: &mut State, sequence: u32, payload: &[u8]) {
 /// Records that the target of the current probe has answered over TCP. The probe stays open, so
 /// that an ack over UDP still counts.
 pub(crate) fn on_stream_ack(state: &mut State, sequence: u32) {
-    if let Some(probe) = &mut state.probes.current {
-        probe.has_stream_answer |= probe.sequence == sequence;
+    if let Some(probe) = &mut state.probes.current
+        && probe.sequence == sequence
+    {
+        probe.has_stream_answer = true;
     }
 }
 
 pub(crate) fn on_nack(state: &mut State, sequence: u32) {
-    if let Some(probe) = &mut state.probes.current {
-        probe.nacks += i32::from(probe.sequence == sequence);
+    if let Some(probe) = &mut state.probes.current
+        && probe.sequence == sequence
+    {
+        probe.nacks += 1;
     }
 }
 
@@ -184,17 +194,17 @@ pub(crate) fn on_ping(state: &mut State, from: SocketAddr, ping: &Ping<'_>) {
     }
     let coordinate = state.probes.coordinates.own.encode();
     let mut answer = vec![Message::Ack(ping.sequence, &coordinate)];
-    let node = ping.source_node;
+    let sender_name = ping.source_node;
     let own_name = state.local.name.clone();
-    if let Some(known) = state.nodes.get(node)
-        && known.state == NodeState::Dead
+    if let Some(sender) = state.nodes.get(sender_name)
+        && sender.state == NodeState::Dead
     {
         // The sender was cut off, and does not know that it was declared dead. Telling it lets it
         // refute that.
-        let incarnation = known.incarnation;
+        let incarnation = sender.incarnation;
         answer.push(Message::Suspect(Accusation {
             incarnation,
-            node,
+            node: sender_name,
             from: &own_name,
         }));
     }
@@ -223,6 +233,7 @@ pub(crate) fn on_indirect_ping(state: &mut State, from: SocketAddr, request: &In
     send(state, request.target, &[Message::Ping(ping)]);
 }
 
+/// Ends a probe that this node ran for another node, and that got no ack.
 pub(crate) fn on_forwarded_timeout(state: &mut State, sequence: u32) {
     let forwarded = state.probes.forwarded.remove(&sequence);
     if let Some(forwarded) = forwarded

@@ -198,6 +198,7 @@ fn has_upper_case(name: &str) -> bool {
     for byte in name.as_bytes() {
         match byte {
             b'A'..=b'Z' => return true,
+            // A byte of 0x80 or more belongs to a character that is not ASCII.
             0x80.. => return name.chars().any(char::is_uppercase),
             _ => {}
         }

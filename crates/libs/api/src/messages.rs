@@ -1,5 +1,10 @@
-//! Messages that clients match, each with the transcript of Consul that it comes from. Messages
-//! that contain a value are functions. HTTP statuses are decided in http-api/src/error.rs.
+//! The texts of errors and check outputs that clients may look for, and that therefore follow
+//! Consul's wording. Messages that contain a value are functions. HTTP statuses are decided in
+//! http-api/src/error.rs.
+//!
+//! A transcript is a recording of requests to Consul with its responses. The comments name the
+//! transcript that each message comes from.
+//!
 //! Invariant: a message differs from its transcript only if docs/compat.md lists the difference.
 
 // Consul's general HTTP responses. Source: transcripts/status/paths.txt, kv/errors.txt.
@@ -35,7 +40,7 @@ pub const NAMESPACES_OTHER_EDITION: &str = "Namespaces are a Consul Enterprise f
 pub const CACHED_AND_CONSISTENT: &str =
     "Cannot specify ?cached with ?consistent, conflicting semantics.";
 
-// transcripts/agent/node.txt
+// Consul's errors for requests about the agent itself. Source: transcripts/agent/node.txt.
 pub const PROMETHEUS_OFF: &str =
     "Prometheus is not enabled since its retention time is not positive";
 pub const SEGMENTS_UNSUPPORTED: &str =
@@ -106,11 +111,11 @@ pub fn no_leader(cause: &str) -> String {
     format!("{NO_LEADER}: {cause}")
 }
 
-// transcripts/session/basic.txt
+// Consul's errors for invalid session requests. Source: transcripts/session/basic.txt.
 pub const MISSING_SESSION: &str = "Missing session";
 pub const SESSION_MUST_PROVIDE_NODE: &str = "Must provide Node";
 
-// transcripts/txn/basic.txt
+// Consul's error for a KV operation without a key. Source: transcripts/txn/basic.txt.
 pub const TXN_MUST_PROVIDE_KEY: &str = "Must provide key";
 
 // Consul's errors for invalid catalog requests. Source: transcripts/catalog/basic.txt.
@@ -128,10 +133,11 @@ pub const BAD_NODE_ID_FORMAT: &str = "Bad node ID: uuid is improperly formatted"
 pub const MISSING_CHECK_STATE: &str = "Missing check state";
 pub const INVALID_PASSING: &str = "Invalid value for ?passing";
 
-// transcripts/health/more.txt
+// Consul's error for a query of a sameness group. Source: transcripts/health/more.txt.
 pub const SAMENESS_GROUPS_ENTERPRISE: &str = "sameness groups are not supported in consul CE";
 
-// transcripts/status/paths.txt. Of these messages, only `INCOMPATIBLE_COORDINATE` is Consul's.
+// The errors for network coordinates. Only `INCOMPATIBLE_COORDINATE` is Consul's wording. Source:
+// transcripts/status/paths.txt.
 pub const INCOMPATIBLE_COORDINATE: &str = "incompatible coordinate";
 pub const INVALID_COORDINATE: &str = "coordinate holds a number that is not finite";
 pub const MISSING_COORDINATE: &str = "Missing Coord: an update needs the coordinate of its node";
@@ -143,7 +149,7 @@ pub const MISSING_GATEWAY_NAME: &str = "Missing gateway name";
 pub const MISSING_SERVICE_KIND: &str = "Missing service kind";
 pub const MUST_PROVIDE_PEER: &str = "must provide PeerName";
 
-// transcripts/event/basic.txt, event/more.txt
+// Consul's errors for invalid user events. Source: transcripts/event/basic.txt, event/more.txt.
 pub const MISSING_EVENT_NAME: &str = "Missing name";
 pub const TAG_WITHOUT_SERVICE: &str = "Cannot provide tag filter without service filter";
 
@@ -213,15 +219,14 @@ pub const NO_SERVER_ANSWERS: &str = "no server answers";
 /// not deleted yet. Consul has no such message.
 pub const REVOCATION_PENDING: &str = "revocation pending";
 
-// transcripts/connect/ca.txt, connect/off.txt
+// Consul's errors for the endpoints of the mesh. Source: transcripts/connect/ca.txt,
+// connect/off.txt.
 pub const PEM_NOT_BOOLEAN: &str = "The 'pem' query parameter must be a boolean value";
 pub const CONNECT_DISABLED: &str = "Connect must be enabled in order to use this endpoint";
 
-// transcripts/agent/maintenance.txt
+// Consul's texts and check ids for maintenance mode. Source: transcripts/agent/maintenance.txt.
 pub const NODE_MAINTENANCE_REASON: &str = "Maintenance mode is enabled for this node, \
                                            but no reason was provided. This is a default message.";
-
-// transcripts/agent/maintenance.txt
 pub const SERVICE_MAINTENANCE_REASON: &str = "Maintenance mode is enabled for this service, \
                                               but no reason was provided. This is a default \
                                               message.";

@@ -1,4 +1,5 @@
-//! Files in which a client agent keeps copies for the time after a restart. Each has a checksum.
+//! Reads and writes the files in which a client agent caches data from the servers, so that it has
+//! that data after a restart. Each file is an encoded value, followed by its SHA-256 checksum.
 
 use std::io;
 use std::path::Path;

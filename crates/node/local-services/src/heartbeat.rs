@@ -1,5 +1,5 @@
-//! Reads and writes the file that says when this agent last ran. The core decides what follows from
-//! it for the saved check results.
+//! Reads and writes the heartbeat file, which says when this agent last ran. After a restart, the
+//! length of the downtime decides whether the saved results of checks are still used.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -21,7 +21,7 @@ pub fn establish_downtime(data_dir: &Path) -> Downtime {
     let last = match fs::read(data_dir.join(HEARTBEAT_FILE)) {
         Ok(bytes) => Heartbeat::decode(&bytes),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let last = assumed(data_dir, now);
+            let last = estimate_last_heartbeat(data_dir, now);
             record(data_dir, last);
             Some(last)
         }
@@ -42,6 +42,7 @@ pub fn record_now(data_dir: &Path) {
 
 fn record(data_dir: &Path, heartbeat: Heartbeat) {
     let mut options = File::options();
+    // The content has a fixed length, so it is overwritten in place.
     options.write(true).create(true).truncate(false).mode(0o600);
     let written = options
         .open(data_dir.join(HEARTBEAT_FILE))
@@ -53,12 +54,12 @@ fn record(data_dir: &Path, heartbeat: Heartbeat) {
 
 /// Estimates the last heartbeat for a data directory that has none, because the directory is new or
 /// comes from an earlier version.
-fn assumed(data_dir: &Path, now: Heartbeat) -> Heartbeat {
+fn estimate_last_heartbeat(data_dir: &Path, now: Heartbeat) -> Heartbeat {
     let modified = fs::metadata(data_dir.join(REGISTRATIONS_FILE)).and_then(|file| file.modified());
-    match modified
+    let last_write = modified
         .ok()
-        .and_then(|time| time.duration_since(UNIX_EPOCH).ok())
-    {
+        .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    match last_write {
         Some(last_write) => Heartbeat::assumed(last_write, now),
         None => now,
     }

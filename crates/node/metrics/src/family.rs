@@ -30,7 +30,9 @@ pub struct CounterFamily(pub(super) Arc<Family>);
 pub(super) struct Family {
     pub name: &'static str,
     pub label: &'static str,
+    /// Tells the number of the current reporting interval.
     pub epoch: Arc<Epoch>,
+    /// The counter for each value of the label.
     pub counters: ArcSwap<HashMap<Arc<str>, Counter>>,
 }
 
@@ -51,22 +53,24 @@ impl Family {
     fn new_value(&self, value: &str) -> Counter {
         let counters = self.counters.load();
         if counters.len() < VALUES_MAX && value.len() <= VALUE_BYTES_MAX {
-            return self.grow(value);
+            return self.insert_counter(value);
         }
         counters
             .get(OTHER)
             .cloned()
-            .unwrap_or_else(|| self.grow(OTHER))
+            .unwrap_or_else(|| self.insert_counter(OTHER))
     }
 
-    fn grow(&self, value: &str) -> Counter {
+    /// Replaces the map with a copy that has a counter for `value`, and returns that counter.
+    fn insert_counter(&self, value: &str) -> Counter {
         let id = Id {
             name: self.name,
             labels: vec![(self.label, value.to_owned())],
         };
         let fresh = Counter(Arc::new(Series::new(id, self.epoch.clone())));
-        self.counters.rcu(|known| {
-            let mut grown = HashMap::clone(known);
+        // `rcu` runs the closure again if another thread has replaced the map in the meantime.
+        self.counters.rcu(|current| {
+            let mut grown = HashMap::clone(current);
             grown.entry(value.into()).or_insert_with(|| fresh.clone());
             grown
         });
@@ -86,20 +90,21 @@ impl Family {
             }
         }
         if !idle.is_empty() {
-            self.counters.rcu(|known| {
-                let mut remaining = HashMap::clone(known);
+            self.counters.rcu(|current| {
+                let mut remaining = HashMap::clone(current);
                 remaining.retain(|value, _| !idle.contains(&value));
                 remaining
             });
         }
     }
 
-    pub fn read(&self, shown: usize, into: &mut Vec<Reading>) {
+    /// Appends each counter's reading for the reporting interval with the number `interval`.
+    pub fn read(&self, interval: usize, into: &mut Vec<Reading>) {
         into.extend(
             self.counters
                 .load()
                 .values()
-                .map(|counter| counter.0.read(shown)),
+                .map(|counter| counter.0.read(interval)),
         );
     }
 }

@@ -6,7 +6,8 @@ use rustls::{ClientConnection, Connection, Error, ServerConnection};
 use super::{PortTls, TlsFault};
 use crate::server_port::verify_chain;
 
-/// The most flights of messages in a trial handshake. TLS 1.2 needs four.
+/// The most flights in a trial handshake. A flight is all the messages that one side sends before
+/// it waits for the other. TLS 1.2 needs four.
 const FLIGHTS_MAX: usize = 6;
 
 /// Explains why agents with the same TLS settings would refuse this agent. Returns `None` if they
@@ -22,6 +23,7 @@ pub fn trial(tls: &PortTls, is_server: bool) -> Option<String> {
         let fault = verify_chain(&certificate.cert, &tls.settings.roots, UnixTime::now()).err()?;
         return Some(fault.explain("this agent", name));
     }
+    // A server must both complete a handshake with itself and be accepted as a server.
     let Err(error) = handshake(tls) else {
         return tls.own_fault();
     };
@@ -33,21 +35,22 @@ pub fn trial(tls: &PortTls, is_server: bool) -> Option<String> {
 
 /// Runs a handshake in memory between this agent's client and server configurations.
 fn handshake(tls: &PortTls) -> Result<(), Error> {
-    let mut from = Connection::from(ClientConnection::new(
+    let mut sender = Connection::from(ClientConnection::new(
         tls.connector.clone(),
         tls.name.clone(),
     )?);
-    let mut to = Connection::from(ServerConnection::new(tls.acceptor.clone())?);
+    let mut receiver = Connection::from(ServerConnection::new(tls.acceptor.clone())?);
     for _ in 0..FLIGHTS_MAX {
         let mut flight = Vec::new();
-        while from.write_tls(&mut flight).is_ok_and(|bytes| bytes > 0) {}
-        let mut rest = flight.as_slice();
-        while !rest.is_empty() && to.read_tls(&mut rest).is_ok_and(|bytes| bytes > 0) {
-            to.process_new_packets()?;
+        while sender.write_tls(&mut flight).is_ok_and(|bytes| bytes > 0) {}
+        let mut unread = flight.as_slice();
+        while !unread.is_empty() && receiver.read_tls(&mut unread).is_ok_and(|bytes| bytes > 0) {
+            receiver.process_new_packets()?;
         }
-        std::mem::swap(&mut from, &mut to);
+        // The client and the server take turns.
+        std::mem::swap(&mut sender, &mut receiver);
     }
-    if from.is_handshaking() || to.is_handshaking() {
+    if sender.is_handshaking() || receiver.is_handshaking() {
         Err(Error::HandshakeNotComplete)
     } else {
         Ok(())

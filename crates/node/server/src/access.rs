@@ -1,5 +1,7 @@
 //! Access control for everything other than commands and queries: signals, backups, and the rows
 //! that a transaction returns.
+//!
+//! A signal is a request about data that only the leader's memory holds, such as a session's TTL.
 
 use std::time::Duration;
 
@@ -33,11 +35,10 @@ pub(super) async fn permissions(
     let is_up_to_date = role.caught_up && !role.is_stuck();
     let has_no_leader = role.leader == 0;
     let may_use_local_state = consistency == Consistency::Stale && (has_no_leader || is_up_to_date);
-    match known_permissions(server, &caller) {
-        Some(permissions) if may_use_local_state || permissions == Permissions::All => {
-            return Ok(permissions);
-        }
-        _ => {}
+    if let Some(permissions) = known_permissions(server, &caller)
+        && (may_use_local_state || permissions == Permissions::All)
+    {
+        return Ok(permissions);
     }
 
     let read = Read {
@@ -52,9 +53,9 @@ pub(super) async fn permissions(
 /// Waits until the cluster may write the data format `level`, and returns false on a timeout. A new
 /// format is enabled shortly after the last server is upgraded to a version that can read it.
 pub(super) async fn await_level(server: &Server, level: level::Level) -> bool {
-    let until = Instant::now() + LEVEL_WAIT_MAX;
+    let deadline = Instant::now() + LEVEL_WAIT_MAX;
     while server.view().system().level < level {
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             return false;
         }
         sleep(LEVEL_WAIT_MAX / 100).await;
@@ -73,16 +74,18 @@ pub(super) async fn check_signal(
 ) -> Result<bool, ClusterError> {
     let permissions = permissions(server, caller, Consistency::Stale).await?;
 
-    // The permission to renew a session depends on the session's node.
-    let mut node = Some(NodeName::default());
+    // The permission to renew a session depends on the session's node. Other signals, and callers
+    // that may do everything, need no node.
+    let mut node_of_session = NodeName::default();
     if let (Signal::SessionRenew(id), Permissions::Of(_)) = (signal, &permissions) {
-        node = server
+        let mut node = server
             .shared
             .view()
             .sessions()
             .get(*id)
             .map(|row| row.node.clone());
         if node.is_none() {
+            // This server may be behind, so ask the leader for the session.
             let read = Read {
                 source: Source::Agent,
                 ..Read::of(&Caller::Server)
@@ -91,9 +94,10 @@ pub(super) async fn check_signal(
                 <dyn Cluster>::read(server, query::sessions(SessionQuery::Info(*id)), read).await?;
             node = found.first().map(|row| row.node.clone());
         }
+        let Some(node) = node else { return Ok(false) };
+        node_of_session = node;
     }
-    let Some(node) = node else { return Ok(false) };
-    if let Some(permission) = signal.need(&node) {
+    if let Some(permission) = signal.need(&node_of_session) {
         permissions.require(permission)?;
     }
     Ok(true)
@@ -114,16 +118,17 @@ pub(super) async fn filter_reports(
     let is_visible = |name: &str| name == WILDCARD || filter.shows(Resource::Service, name);
     match outcome {
         SignalOutcome::Reports(reports, _) => {
-            reports.retain_mut(|report| report.keep(&Key::default(), &filter))
+            let any_prefix = Key::default();
+            reports.retain_mut(|report| report.keep(&any_prefix, &filter))
         }
         SignalOutcome::Traffic(pairs) => {
             pairs.retain(|(to, from, _)| is_visible(to) && is_visible(from))
         }
         SignalOutcome::Calls(list) => {
-            let count = list.pairs.len();
+            let count_before = list.pairs.len();
             list.pairs
                 .retain(|pair| is_visible(&pair.destination) && is_visible(&pair.source));
-            list.is_filtered = list.pairs.len() < count;
+            list.is_filtered = list.pairs.len() < count_before;
         }
         _ => {}
     }

@@ -29,14 +29,15 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
         .await?
         .require(Resource::Acl.write(""))?;
 
+    // Only the log position of the answer matters here, not the roots that it contains.
     let required_position = server
         .ask(Query::ConnectRoots, Read { wait: None, ..read })
         .await?
         .answer()
         .at;
-    let until = shared.now() + shared.leader_wait();
+    let deadline = shared.now() + shared.leader_wait();
     while shared.view().at() < required_position {
-        if shared.now() >= until {
+        if shared.now() >= deadline {
             return Err(ClusterError::AnswerTooLong);
         }
         tokio::time::sleep(CATCH_UP_INTERVAL).await;
@@ -48,7 +49,8 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
     // contains ACL data, the secrets were once protected by ACLs, and are still omitted.
     let has_mesh =
         view.mesh_endpoint_count() + view.entries().count() > 0 || view.mesh_ca().config.is_some();
-    let needs_ca = has_mesh && view.acl().all().next().is_none();
+    let has_acl_data = || view.acl().all().next().is_some();
+    let needs_ca = has_mesh && !has_acl_data();
     let has_secrets = shared.acl().settings.is_enabled || needs_ca;
 
     let permit = server.export_permits.clone().try_acquire_owned();
@@ -56,11 +58,20 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
     Export::of(view, shared.role().term, has_secrets, permit).await
 }
 
-/// The unfinished backups of one client agent, each with its id and the offset of its next part.
+/// The unfinished backups of one client agent, starting with the most recently used.
 #[derive(Default)]
-pub(super) struct AgentExports(Mutex<VecDeque<((u64, u64), Export)>>);
+pub(super) struct AgentExports(Mutex<VecDeque<UnfinishedExport>>);
+
+struct UnfinishedExport {
+    id: u64,
+    /// The offset at which the next part starts.
+    next_offset: u64,
+    export: Export,
+}
 
 impl AgentExports {
+    /// Begins the backup `id`, or returns its next part. The part is `None` if the backup is
+    /// unknown, or has no part at the requested offset.
     pub async fn answer(
         &self,
         server: &Server,
@@ -68,7 +79,7 @@ impl AgentExports {
         step: ExportStep,
         caller: &Caller,
     ) -> Result<Reply, ClusterError> {
-        let (reply, offset, export) = match step {
+        let (reply, next_offset, export) = match step {
             ExportStep::Begin(consistency) => {
                 let read = Read {
                     consistency,
@@ -84,14 +95,18 @@ impl AgentExports {
                 let Some(part) = export.parts.next().await.transpose()? else {
                     return Ok(Reply::ExportPart(None));
                 };
-                let next = offset + part.len() as u64;
-                (Reply::ExportPart(Some(part)), next, export)
+                let next_offset = offset + part.len() as u64;
+                (Reply::ExportPart(Some(part)), next_offset, export)
             }
         };
 
-        if offset < export.head.bytes {
+        if next_offset < export.head.bytes {
             let mut unfinished = self.lock();
-            unfinished.push_front(((id, offset), export));
+            unfinished.push_front(UnfinishedExport {
+                id,
+                next_offset,
+                export,
+            });
             unfinished.truncate(EXPORTS_MAX);
         }
         Ok(reply)
@@ -102,12 +117,11 @@ impl AgentExports {
         let mut unfinished = self.lock();
         let position = unfinished
             .iter()
-            .position(|(next, _)| *next == (id, offset))?;
-        let (_, export) = unfinished.remove(position)?;
-        Some(export)
+            .position(|backup| backup.id == id && backup.next_offset == offset)?;
+        Some(unfinished.remove(position)?.export)
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecDeque<((u64, u64), Export)>> {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<UnfinishedExport>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,7 @@
 //! Starts a server: recovers the log, loads the state and starts the threads.
+//!
+//! The replica is this server's copy of the cluster's state, with its part in Raft. One thread runs
+//! the replica's queued jobs, one writes the log to disk, and the notifier wakes blocking queries.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -137,6 +140,7 @@ fn boot_advice(error: &BootError) -> &'static str {
 /// Stops a server, or waits until it has failed.
 pub struct ServerControl {
     jobs: JobSender,
+    /// Receives the result of the replica's thread when that thread ends.
     ended: oneshot::Receiver<Result<(), ServerFailure>>,
     agents: Option<ClientConnections>,
 }
@@ -184,11 +188,11 @@ pub fn start(
 ) -> Result<(Server, ServerControl), ServerError> {
     let clock = Clock::start();
     let metrics = ServerMetrics::new(&config.metrics);
-    let (sender, jobs) = queue();
+    let (job_sender, jobs) = queue();
     let id = config.identity.raft_id();
     let replica_config = own_replica_config(&config, disk.as_ref());
 
-    let (replica, disk, disk_thread) = match disk {
+    let (replica, disk_and_jobs, disk_thread) = match disk {
         None => {
             let replica = Replica::in_memory(replica_config, clock.now());
             (replica.map_err(BootError::from)?, None, None)
@@ -196,18 +200,17 @@ pub fn start(
         Some(disk) => {
             let (wal, recovered) = Wal::open(disk.clone(), WalOptions::salted(random_u64()))?;
             log_recovery(&recovered);
-            check_end(&recovered, &config.identity)?;
+            check_log_end(&recovered, &config.identity)?;
             let replica = boot::boot(&disk, recovered, replica_config, clock.now())?;
-            let thread = DiskThread::new(LogWriter::new(wal), disk.clone(), sender.clone(), clock);
+            let thread =
+                DiskThread::new(LogWriter::new(wal), disk.clone(), job_sender.clone(), clock);
             let disk_jobs = thread.job_sender.clone();
             let running_thread = spawn_thread(DISK_THREAD, move || thread.run())?;
             (replica, Some((disk, disk_jobs)), Some(running_thread))
         }
     };
-    metrics
-        .raft
-        .restore_duration
-        .set(clock.now().as_secs_f64() * 1e3);
+    let restore_ms = clock.now().as_secs_f64() * 1e3;
+    metrics.raft.restore_duration.set(restore_ms);
 
     let shared = Arc::new(Shared::new(
         replica.view().clone(),
@@ -218,11 +221,12 @@ pub fn start(
     let process = replica.process_id();
     let notifier = start_notifier(shared.clone())?;
     let registry = &config.metrics;
-    let (agents, accepted) = mpsc::channel(AGENTS_WAITING_MAX);
-    let files = disk
+    let (agent_sender, agent_receiver) = mpsc::channel(AGENTS_WAITING_MAX);
+    let files = disk_and_jobs
         .as_ref()
         .map(|(disk, _)| Box::new(disk.clone()) as Box<dyn Disk>);
     let datacenter = config.rpc.datacenter.clone();
+    // Give the RPC port access to the newest state, which contains the roots of the built-in CA.
     let state = shared.clone();
     config
         .rpc
@@ -231,21 +235,28 @@ pub fn start(
         .get_or_init(|| Box::new(move || state.view()));
 
     let driver = Driver {
-        connections: Connections::start(id, config.rpc, sender.clone(), agents, registry, files)?,
+        connections: Connections::start(
+            id,
+            config.rpc,
+            job_sender.clone(),
+            agent_sender,
+            registry,
+            files,
+        )?,
         replica,
-        disk,
+        disk: disk_and_jobs,
         clock,
         shared: shared.clone(),
         jobs,
         inputs: Vec::new(),
-        sender: sender.clone(),
+        sender: job_sender.clone(),
         notifier,
         requests: Requests::default(),
         runtime: config.runtime,
         meter: Meter::new(metrics.clone(), clock.now()),
     };
-    let (end, ended) = oneshot::channel();
-    let turns = sender.turns.clone();
+    let (result_sender, ended) = oneshot::channel();
+    let turns = job_sender.turns.clone();
     spawn_thread(REPLICA_THREAD, move || {
         let mut result = turns.run(Box::new(driver));
         let has_disk_thread_panicked = match disk_thread {
@@ -255,7 +266,7 @@ pub fn start(
         if has_disk_thread_panicked && result.is_ok() {
             result = Err(ServerFailure::Thread(DISK_THREAD));
         }
-        let _ = end.send(result);
+        let _ = result_sender.send(result);
     })?;
 
     let ServerConfig {
@@ -270,22 +281,19 @@ pub fn start(
     });
     let server = Server {
         shared,
-        jobs: sender.clone(),
+        jobs: job_sender.clone(),
         profile,
         metrics: Arc::new(metrics.requests),
         consul_can_elect: Arc::default(),
         export_permits: Arc::new(Semaphore::new(EXPORTS_MAX)),
     };
     register_gauges(&server, &config.metrics);
-    let agents = Some(ClientConnections(accepted));
-    Ok((
-        server,
-        ServerControl {
-            jobs: sender,
-            ended,
-            agents,
-        },
-    ))
+    let control = ServerControl {
+        jobs: job_sender,
+        ended,
+        agents: Some(ClientConnections(agent_receiver)),
+    };
+    Ok((server, control))
 }
 
 /// Registers the gauges that are computed on each read of the metrics.
@@ -294,17 +302,17 @@ fn register_gauges(server: &Server, registry: &Registry) {
     registry.compute(move |gauges| {
         let status = server.status();
         let leads = if status.is_leader { 1.0 } else { 0.0 };
-        let mut put = |name, value| {
+        let mut add_gauge = |name, value| {
             gauges.push(ComputedGauge {
                 name,
                 labels: Vec::new(),
                 value,
             })
         };
-        put("rpc.queries_blocking", count_as_f64(server.waiting()));
-        put("server.isLeader", leads);
-        put("raft.applied_index", count_as_f64(status.applied));
-        put("raft.last_index", count_as_f64(status.last));
+        add_gauge("rpc.queries_blocking", count_as_f64(server.waiting()));
+        add_gauge("server.isLeader", leads);
+        add_gauge("raft.applied_index", count_as_f64(status.applied));
+        add_gauge("raft.last_index", count_as_f64(status.last));
     });
 }
 
@@ -345,7 +353,7 @@ fn hello(config: &ServerConfig) -> Hello {
 }
 
 /// The configuration of the replica. A server without a disk keeps everything in memory.
-fn own_replica_config(config: &ServerConfig, log: Option<&FileDisk>) -> ReplicaConfig {
+fn own_replica_config(config: &ServerConfig, disk: Option<&FileDisk>) -> ReplicaConfig {
     let id = config.identity.raft_id();
     ReplicaConfig {
         snapshot_entries: config.snapshot_entries,
@@ -360,9 +368,9 @@ fn own_replica_config(config: &ServerConfig, log: Option<&FileDisk>) -> ReplicaC
         automatic_entries: config.new_cluster.entries.clone(),
         joins: config.joins,
         remembered_cluster: config.remembered_cluster.map(|cluster| cluster.id),
-        is_temporary: log.is_none(),
-        was_down_long: log
-            .and_then(|log| log.root().parent())
+        is_temporary: disk.is_none(),
+        was_down_long: disk
+            .and_then(|disk| disk.root().parent())
             .is_some_and(was_down_long),
         // A server elects itself at once only if it expects no other server and joins no agents.
         voters: if config.bootstrap_expect == 1 && !config.joins {
@@ -370,7 +378,7 @@ fn own_replica_config(config: &ServerConfig, log: Option<&FileDisk>) -> ReplicaC
         } else {
             Vec::new()
         },
-        ..replica_config(id)
+        ..base_replica_config(id)
     }
 }
 
@@ -390,7 +398,8 @@ fn was_down_long(data_dir: &Path) -> bool {
     Heartbeat::decode(&bytes).is_none_or(|last| Downtime::between(last, now) != Downtime::Brief)
 }
 
-fn replica_config(id: u64) -> ReplicaConfig {
+/// The settings of a replica that do not depend on the server's configuration.
+fn base_replica_config(id: u64) -> ReplicaConfig {
     ReplicaConfig {
         id,
         voters: vec![id],
@@ -403,7 +412,7 @@ fn replica_config(id: u64) -> ReplicaConfig {
 }
 
 /// Fails if the log ends before the position that the `log-mark` file has recorded.
-fn check_end(log: &RecoveredLog, identity: &Identity) -> Result<(), ServerError> {
+fn check_log_end(log: &RecoveredLog, identity: &Identity) -> Result<(), ServerError> {
     let snapshot_index = log.snapshot.as_ref().map(|(meta, _)| meta.index);
     let last_entry_index = log.entries.last().map(|entry| entry.index);
     let last = last_entry_index.max(snapshot_index).unwrap_or(0);
@@ -425,7 +434,7 @@ pub(super) fn recover_identity<D: Disk + Clone>(
     let clock = Clock::start();
     let (_, recovered) = Wal::open(disk.clone(), WalOptions::salted(random_u64()))?;
     let raft_id = boot::writer(&recovered).ok_or(ServerError::NoWriter)?;
-    let replica = boot::boot(disk, recovered, replica_config(raft_id), clock.now())?;
+    let replica = boot::boot(disk, recovered, base_replica_config(raft_id), clock.now())?;
     let row = replica.view().catalog().node(node);
     let node_id = row.and_then(|row| uuid::Uuid::try_parse(&row.id).ok());
     let boot_count = replica

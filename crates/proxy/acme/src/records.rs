@@ -1,4 +1,5 @@
-//! The keys that balancers share, and their values in JSON. Times are milliseconds since 1970.
+//! The KV keys through which load balancers share their ACME certificates and orders, and the JSON
+//! values of those keys. Times are milliseconds since 1970.
 //!
 //! Every balancer watches `state/`, which is small and contains no secrets. A key in `private/` is
 //! read only when it is needed. Balancers of different versions share these keys, so fields may be
@@ -17,6 +18,7 @@ use tribune_api::kv::KvPair;
 pub(crate) struct Keys {
     /// The setting `key_prefix`.
     pub prefix: String,
+    /// The prefix of this CA's keys: `prefix`, the CA's host, a hash of its URL, and a slash.
     folder: String,
 }
 
@@ -24,6 +26,7 @@ impl Keys {
     /// Each CA gets its own key prefix, so that the certificates of a test CA are replaced after a
     /// switch to another CA. `directory` is the URL of the CA's ACME directory.
     pub fn new(prefix: &str, directory: &str) -> Keys {
+        // The URL has the form `https://user:password@host/path`, where the user is optional.
         let authority = directory.split('/').nth(2).unwrap_or_default();
         let host = authority.rsplit('@').next().unwrap_or_default();
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '.';
@@ -35,6 +38,7 @@ impl Keys {
         }
     }
 
+    /// Returns the prefix of the keys that every balancer watches.
     pub fn state(&self) -> String {
         format!("{}state/", self.folder)
     }
@@ -55,10 +59,12 @@ impl Keys {
         format!("{}state/orders/{name}", self.folder)
     }
 
+    /// Returns the key that records how much of the CA's rate limits the balancers have used.
     pub fn ledger(&self) -> String {
         format!("{}state/ledger", self.folder)
     }
 
+    /// Returns the key that a balancer locks while it creates the account at the CA.
     pub fn account_lock(&self) -> String {
         format!("{}account-lock", self.folder)
     }
@@ -105,6 +111,7 @@ pub(crate) struct Presence {
     pub tokens: BTreeSet<String>,
 }
 
+/// A challenge with which the CA is testing that the balancers control a host name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct OpenChallenge {

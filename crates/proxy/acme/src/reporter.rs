@@ -11,13 +11,16 @@ use tribune_diagnosis::balancers::RoutingReport;
 use crate::cluster::{Cluster, HeldKey, to_json};
 use crate::status::held_report;
 
+/// The pause between two examinations of the routes.
 const ROUTING_PAUSE: Duration = Duration::from_secs(3);
 
 /// A background task that publishes a load balancer's problems in a KV key, where `tribune status`
 /// finds them. Dropping this value stops the task. It contacts the cluster only while there is
 /// something to report.
 pub struct Reporter {
+    /// The KV key with the report. It exists only while this balancer runs and has a report.
     key: Arc<HeldKey>,
+    /// Holds the one task. Unlike a `JoinHandle`, a `JoinSet` aborts it when dropped.
     task: JoinSet<()>,
 }
 
@@ -37,6 +40,7 @@ impl Reporter {
         })
     }
 
+    /// Spawns a task that calls `update` with the key again and again, with `pause` in between.
     pub(crate) fn start(
         key: HeldKey,
         pause: Duration,

@@ -27,6 +27,7 @@ pub(crate) struct Index {
 pub(crate) struct Requirements<'a> {
     /// The signatures that the client can verify.
     pub schemes: &'a [SignatureScheme],
+    /// The time at which the certificate must be valid, in seconds since 1970.
     pub now_s: i64,
 }
 
@@ -37,10 +38,8 @@ impl Index {
         // Among keys of the same type, prefer the newest certificate.
         ranked.order_by_key(|certificate| {
             let is_rsa = certificate.key.key.algorithm() == SignatureAlgorithm::RSA;
-            (
-                is_rsa,
-                Reverse((certificate.info.not_before_s, certificate.info.not_after_s)),
-            )
+            let validity = (certificate.info.not_before_s, certificate.info.not_after_s);
+            (is_rsa, Reverse(validity))
         });
         let mut index = Index {
             all,
@@ -68,6 +67,7 @@ impl Index {
         exact.into_iter().chain(wildcards).flatten()
     }
 
+    /// Returns the preferred certificate among those that cover `name` and meet the requirements.
     pub fn valid(&self, name: &str, requirements: Requirements<'_>) -> Option<Arc<CertifiedKey>> {
         let found = self
             .covering(name)
@@ -90,7 +90,7 @@ impl Index {
 
 impl Requirements<'_> {
     fn accepts(self, certificate: &Certificate) -> bool {
-        certificate.is_valid_at(self.now_s)
-            && certificate.key.key.choose_scheme(self.schemes).is_some()
+        let signing_key = &certificate.key.key;
+        certificate.is_valid_at(self.now_s) && signing_key.choose_scheme(self.schemes).is_some()
     }
 }

@@ -1,5 +1,5 @@
 //! Forwards questions to other DNS servers, the recursors: for names outside the agent's domain,
-//! and for the addresses behind an alias that leads there.
+//! and for the addresses of a CNAME target (an alias) that is outside that domain.
 //!
 //! The agent passes a recursor's answer on unchanged. Invariant: every question gets an answer,
 //! which is a failure if all recursors time out. At most `FORWARDS_MAX` questions are in progress.
@@ -80,6 +80,7 @@ pub struct Forward {
 /// `Forwarder`.
 #[derive(Debug)]
 pub struct Forwarder {
+    /// Limits the questions in progress to `FORWARDS_MAX`.
     slots: Arc<ClientSlots>,
     /// True if no recursor answered the last question. An outage is logged only when this changes.
     is_failing: AtomicBool,
@@ -108,6 +109,7 @@ impl Forwarder {
             limits,
             alias,
         } = forward;
+        // `slot.ended` is cancelled if there is no room for this question, or if it is evicted.
         let slot = self.slots.take(client, CancellationToken::new());
         let answer = slot
             .ended
@@ -115,6 +117,8 @@ impl Forwarder {
         answer.await.unwrap_or_else(|| failed(&request, limits))
     }
 
+    /// Without `alias`, passes the client's question on. With `alias`, asks for the addresses of
+    /// the CNAME target, and appends them to the agent's own reply.
     async fn resolve(
         &self,
         request: &Request,
@@ -148,10 +152,10 @@ impl Forwarder {
         // If no recursor answers, the client gets only the CNAME record, and can resolve its target
         // itself.
         let answer = self.ask(config, &question).await.unwrap_or_default();
-        let found = records::addresses(&answer)
+        let addresses = records::addresses(&answer)
             .into_iter()
             .map(|record| (record, Vec::new()));
-        reply.answers.extend(found);
+        reply.answers.extend(addresses);
         let answers_max = limits.answers_max.max(FOLLOWED_ANSWERS_MAX);
         let limits = Limits {
             answers_max,
@@ -166,7 +170,7 @@ impl Forwarder {
         if config.dns.recursor_strategy == "random" {
             Shuffler::new(random_u64()).shuffle(&mut servers);
         }
-        let mut found = None;
+        let mut usable_answer = None;
         let mut is_failing = true;
         for server in &servers {
             match exchange::ask(*server, question, config.dns.recursor_timeout).await {
@@ -174,7 +178,7 @@ impl Forwarder {
                     is_failing = false;
                     let code = code(&answer);
                     if matches!(code, Some(CODE_NO_ERROR | CODE_NX_DOMAIN)) {
-                        found = Some(answer);
+                        usable_answer = Some(answer);
                         break;
                     }
                     debug!(%server, code, "a recursor refused a query");
@@ -194,10 +198,11 @@ impl Forwarder {
                 info!("recursors answer again: names in other domains are resolved");
             }
         }
-        found
+        usable_answer
     }
 }
 
+/// Encodes the answer SERVFAIL.
 fn failed(request: &Request, limits: Limits) -> Vec<u8> {
     let reply = Reply {
         is_authoritative: false,
@@ -209,10 +214,12 @@ fn failed(request: &Request, limits: Limits) -> Vec<u8> {
 /// Adapts a recursor's answer for the client: restores the client's id and its spelling of the
 /// name, and sets the flag that recursion is available.
 fn passed_on(request: &Request, mut answer: Vec<u8>) -> Vec<u8> {
+    // The header starts with the id, and is followed by the name in the question.
     overwrite(&mut answer, 0, &request.id.to_be_bytes());
     overwrite(&mut answer, HEADER_BYTES, request.name.as_bytes());
-    if let Some(flags) = answer.get_mut(3) {
-        *flags |= FLAG_RECURSION_AVAILABLE.to_be_bytes()[1];
+    if let [_, _, _, flags_low_byte, ..] = answer.as_mut_slice() {
+        let [_, recursion_available] = FLAG_RECURSION_AVAILABLE.to_be_bytes();
+        *flags_low_byte |= recursion_available;
     }
     answer
 }

@@ -1,5 +1,8 @@
 //! Handles one request of a connection. It refuses invalid requests that hyper lets through, and
 //! tracks whether a client that half-closes its connection is still owed a response.
+//!
+//! A client half-closes when it shuts down its sending side but still reads. The connection's
+//! `Transfer` has a flag for this: while `awaits_answer` is set, the response is still sent.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -18,6 +21,7 @@ use crate::reply::{Reply, ReplyBody, TYPE_TEXT};
 /// A guard that marks the client as waiting for its response until a streamed body is dropped.
 struct OpenStream(Arc<Transfer>);
 
+/// Passes a valid request to `service`, and refuses an invalid one.
 pub(super) fn answer<S: Service>(
     service: &Arc<S>,
     transfer: &Arc<Transfer>,
@@ -41,7 +45,8 @@ pub(super) fn answer<S: Service>(
 /// Source: RFC 9112, sections 3.2 and 6.1.
 fn refusal(request: &Request<Incoming>) -> Option<Response<ReplyBody>> {
     let headers = request.headers();
-    let (status, text) = if headers.get_all(HOST).iter().nth(1).is_some() {
+    let has_several_hosts = headers.get_all(HOST).iter().nth(1).is_some();
+    let (status, text) = if has_several_hosts {
         (
             StatusCode::BAD_REQUEST,
             "the request has more than one Host header\n",
@@ -74,14 +79,15 @@ fn has_unsupported_coding(headers: &HeaderMap) -> bool {
 /// connection still receives the rest. A complete body does not need this, because hyper takes all
 /// of it at once.
 fn track_stream(body: ReplyBody, transfer: Arc<Transfer>) -> ReplyBody {
-    transfer.set_awaits_answer(matches!(body, Either::Right(_)));
+    let is_streamed = matches!(body, Either::Right(_));
+    transfer.set_awaits_answer(is_streamed);
     let Either::Right(parts) = body else {
         return body;
     };
-    let open = OpenStream(transfer);
+    let guard = OpenStream(transfer);
     // The closure changes no error. It exists only to own the guard for as long as the body lives.
     let parts = parts.map_err(move |error| {
-        let _held = &open;
+        let _held = &guard;
         error
     });
     Either::Right(parts.boxed_unsync())

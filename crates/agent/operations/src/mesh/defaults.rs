@@ -29,11 +29,14 @@ pub struct Selectors {
 }
 
 impl Selectors {
+    /// Copies the selectable fields out of an entry.
     pub fn of(entry: &StoredEntry) -> Selectors {
         recode(entry)
     }
 }
 
+/// Describes `Selectors` to the filter engine. The closure maps a field's name to its path in the
+/// row, which here is just that name.
 pub static DEFAULTS: Model = Model::new::<Selectors>("service defaults", |name| vec![name]);
 
 /// Returns the `service-defaults` entries that match a filter, which must be for [`DEFAULTS`].

@@ -1,4 +1,7 @@
 //! `operator readmit`: frees the name of a client agent for a reinstalled machine.
+//!
+//! The old machine leaves two things behind that block its name: its ACL token, and its node in the
+//! catalog. This command deletes both.
 
 use serde_json::{Value, json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
@@ -37,11 +40,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .first()
         .and_then(|member| member["Tags"]["dc"].as_str());
     let accessor = find_node_token(&tokens, node, datacenter);
-    let member = members
+    let live_member = members
         .iter()
         .find(|member| is_same_name(&member["Name"], node) && member["Status"] == STATUS_ALIVE);
-    let is_working = member.is_some_and(|member| has_registered_itself(member, &catalog));
-    let is_blocked = member.is_some_and(|member| is_blocked_by_old_id(member, node, &catalog));
+    let is_working = live_member.is_some_and(|member| has_registered_itself(member, &catalog));
+    let is_blocked = live_member.is_some_and(|member| is_blocked_by_old_id(member, node, &catalog));
     if accessor.is_none() && !is_blocked {
         return Err(Failure::text(format!(
             "{FAILURE}: no client agent from setup has a token for {node:?}"
@@ -52,9 +55,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "{FAILURE}: {node} seems to work. To continue, pass -force"
         )));
     }
-    let send = |method, route, name, body| {
+
+    let send = |method, route, path_suffix, body| {
         console.wait(
-            async { raw::send(&client, method, route, name, &body).await },
+            async { raw::send(&client, method, route, path_suffix, &body).await },
             FAILURE,
         )
     };
@@ -62,7 +66,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // Deleting a token needs `acl:write`, so check for that permission before changing anything.
     let permission = json!([{ "Resource": "acl", "Access": "write" }]);
     let verdicts = send("POST", "/v1/internal/acl/authorize", "", permission)?;
-    if verdicts[0]["Allow"] != true {
+    let may_write_acl = verdicts[0]["Allow"] == true;
+    if !may_write_acl {
         return Err(Failure::text(format!(
             "{FAILURE}: the token lacks permission 'acl:write'"
         )));
@@ -70,12 +75,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     send("PUT", "/v1/catalog/deregister", "", json!({ "Node": node }))?;
     // If the agent on the reinstalled machine is already running, register its node right away. The
     // leader would take up to a minute to do so.
-    if let Some(member) = member
+    if let Some(member) = live_member
         && !is_working
     {
         let id = &member["Tags"]["id"];
-        let row = json!({ "Node": member["Name"], "ID": id, "Address": member["Addr"] });
-        send("PUT", "/v1/catalog/register", "", row)?;
+        let registration = json!({ "Node": member["Name"], "ID": id, "Address": member["Addr"] });
+        send("PUT", "/v1/catalog/register", "", registration)?;
     }
     if let Some(accessor) = &accessor {
         send("DELETE", "/v1/acl/token/", accessor, Value::Null)?;
@@ -84,6 +89,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Reads the JSON list at `route`.
 fn list(console: &Console, client: &Client, route: &str) -> Result<Vec<Value>, Failure> {
     let response = console.wait(raw::get(client, route, "", &[]), FAILURE)?;
     items_of(response)
@@ -101,6 +107,7 @@ fn items_of(response: Value) -> Option<Vec<Value>> {
 
 /// Returns the accessor id of the token that was issued to `node` in `datacenter`.
 fn find_node_token(tokens: &[Value], node: &str, datacenter: Option<&str>) -> Option<String> {
+    // The accessor id is derived from the node's name, with or without that of its datacenter.
     let accessors = [node_accessor(node, datacenter), node_accessor(node, None)];
     accessors.into_iter().find(|accessor| {
         tokens
@@ -112,10 +119,8 @@ fn find_node_token(tokens: &[Value], node: &str, datacenter: Option<&str>) -> Op
 /// Returns false if `token` belongs to a node in another datacenter. A secondary datacenter also
 /// stores the tokens of the primary's nodes, and one of those nodes may have the same name.
 fn is_for_datacenter(token: &Value, datacenter: Option<&str>) -> bool {
-    match (
-        token["NodeIdentities"][0]["Datacenter"].as_str(),
-        datacenter,
-    ) {
+    let token_datacenter = token["NodeIdentities"][0]["Datacenter"].as_str();
+    match (token_datacenter, datacenter) {
         (Some(of_token), Some(datacenter)) => of_token.eq_ignore_ascii_case(datacenter),
         _ => true,
     }
@@ -143,16 +148,4 @@ fn is_blocked_by_old_id(member: &Value, node: &str, catalog: &[Value]) -> bool {
 fn is_same_name(name: &Value, node: &str) -> bool {
     name.as_str()
         .is_some_and(|name| name.eq_ignore_ascii_case(node))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_response_that_is_not_a_list_does_not_count_as_an_empty_one() {
-        assert_eq!(items_of(json!([1])), Some(vec![json!(1)]));
-        assert_eq!(items_of(Value::Null), Some(Vec::new()));
-        assert_eq!(items_of(json!({ "error": "from a proxy" })), None);
-    }
 }

@@ -1,5 +1,8 @@
-//! Checks that Consul's new servers are apart from the gossip pool, healthy and empty, and gets
-//! access to them.
+//! `migrate back` returns a cluster from Tribune to Consul, by restoring Tribune's data into newly
+//! started Consul servers. This file checks that those servers are healthy, empty and apart from
+//! the agents' gossip pool, and gets access to them.
+//!
+//! `journal` is the saved progress of the command, and `report` is Tribune's view of the migration.
 //!
 //! Invariant: no token is written to their configuration files. The bootstrap token of their empty
 //! cluster is used once, to add the operator's token, and the restore then removes it.
@@ -27,6 +30,13 @@ use crate::servers::{self, Liveness, POLL_INTERVAL, Servers};
 /// A KV key that reserves the newly started Consul servers for one migration. Only the `migrate
 /// back` that creates the key may restore a snapshot into them. The restore removes the key.
 const CLAIM_PATH: &str = "/v1/kv/tribune-migrate-back";
+/// The argument of `servers::probe` if the operator has not declared any server to be switched off.
+const NONE_SWITCHED_OFF: &[String] = &[];
+
+const STATUS_FORBIDDEN: u16 = 403;
+const STATUS_NOT_FOUND: u16 = 404;
+/// The HTTP status with which Consul's autopilot reports an unhealthy cluster.
+const STATUS_UNHEALTHY: u16 = 429;
 
 /// Returns true if Consul's servers and Tribune's gossip pool do not see each other.
 pub(super) async fn is_apart(consul: &Client, report: &ModeReport) -> Result<bool, Failure> {
@@ -48,25 +58,26 @@ pub(super) async fn find(
     report: &ModeReport,
     gossip_port: u16,
 ) -> Result<Servers, Failure> {
-    let old = crate::run::old_servers(directory)?;
+    let old_servers = crate::run::old_servers(directory)?;
     // An error is expected if the servers are stopped or refuse the token.
     let members = consul::members(consul).await.unwrap_or_default();
-    let new = members
+    let new_servers: Servers = members
         .iter()
-        .filter(|member| member.is_server() && member.port == gossip_port);
-    let new = new.filter_map(|member| Some((member.name.clone(), member.raft_address()?)));
-    let new: Servers = new.collect_map();
+        .filter(|member| member.is_server() && member.port == gossip_port)
+        .filter_map(|member| Some((member.name.clone(), member.raft_address()?)))
+        .collect_map();
     let is_vacant = |address: SocketAddr| {
-        !servers::is_tribune(report, address) && !new.values().any(|other| *other == address)
+        !servers::is_tribune(report, address)
+            && !new_servers.values().any(|other| *other == address)
     };
-    let mut found = old
+    let mut candidates = old_servers
         .into_iter()
         .filter(|(_, address)| is_vacant(*address))
         .collect_map();
-    found.extend(new);
-    let probed = servers::probe(&found, &[]).await;
+    candidates.extend(new_servers);
+    let probed = servers::probe(&candidates, NONE_SWITCHED_OFF).await;
     let is_running = |name: &String| probed.get(name) == Some(&Liveness::Running);
-    Ok(found
+    Ok(candidates
         .into_iter()
         .filter(|(name, _)| is_running(name))
         .collect_map())
@@ -76,7 +87,7 @@ pub(super) async fn find(
 /// warning when it is restarted while Tribune refuses writes, because waiting for those servers
 /// prolongs the outage.
 pub(super) async fn warning_of_absent(new_servers: &Servers) -> Option<String> {
-    let mut absent = servers::probe(new_servers, &[]).await;
+    let mut absent = servers::probe(new_servers, NONE_SWITCHED_OFF).await;
     absent.retain(|_, liveness| *liveness != Liveness::Running);
     if absent.is_empty() {
         return None;
@@ -101,13 +112,13 @@ pub(super) async fn await_ready(
 ) -> Result<(), Failure> {
     let began = Instant::now();
     loop {
-        let error = match consul.get("/v1/operator/autopilot/health").await {
+        let why_not_ready = match consul.get("/v1/operator/autopilot/health").await {
             Ok(_) if !needs_token(consul).await => return Ok(()),
             Ok(_) => add_token(consul, directory, journal).await?,
-            Err(error) if error.status() == Some(403) => {
+            Err(error) if error.status() == Some(STATUS_FORBIDDEN) => {
                 add_token(consul, directory, journal).await?
             }
-            Err(error) if error.status() == Some(429) => {
+            Err(error) if error.status() == Some(STATUS_UNHEALTHY) => {
                 if journal.progress.may_be_in_pool() && sees_pool(consul).await? {
                     return Ok(());
                 }
@@ -118,18 +129,19 @@ pub(super) async fn await_ready(
         if began.elapsed() > time_max {
             let address = consul::address(consul);
             return Err(Failure::text(format!(
-                "Consul at {address} is not ready: {error}"
+                "Consul at {address} is not ready: {why_not_ready}"
             )));
         }
         sleep(10 * POLL_INTERVAL).await;
     }
 }
 
+/// Returns true if Consul refuses the operator's token, which must then be added to its cluster.
 async fn needs_token(consul: &Client) -> bool {
     consul
         .get("/v1/acl/policies")
         .await
-        .is_err_and(|error| error.status() == Some(403))
+        .is_err_and(|error| error.status() == Some(STATUS_FORBIDDEN))
 }
 
 /// Bootstraps the ACL system of the newly started Consul cluster, and adds the operator's token to
@@ -166,10 +178,10 @@ async fn add_token(
         // Consul has refused the bootstrap, but by now accepts the operator's token, so there is
         // nothing to add. A newly elected leader may just have created that token from the
         // management token in its configuration.
-        Err(error) if error.status() == Some(403) && !needs_token(consul).await => {
+        Err(error) if error.status() == Some(STATUS_FORBIDDEN) && !needs_token(consul).await => {
             return Ok(error.to_string());
         }
-        Err(error) if error.status() == Some(403) => match &journal.bootstrap_token {
+        Err(error) if error.status() == Some(STATUS_FORBIDDEN) => match &journal.bootstrap_token {
             // An earlier attempt has already bootstrapped the ACL system, and saved the bootstrap
             // token. Use that token.
             Some(secret) => secret.clone(),
@@ -187,10 +199,10 @@ async fn add_token(
 
     let cannot = "Cannot add your token to Consul";
     let accessor = uuid::Uuid::new_v4().to_string();
-    let token = serde_json::to_vec(&NewToken::management(&accessor, operator_token.secret()));
+    let body = serde_json::to_vec(&NewToken::management(&accessor, operator_token.secret()));
     let bootstrap_token = Token::new(bootstrap_secret);
     let added = consul
-        .put("/v1/acl/token", token.map_err(failed(cannot))?)
+        .put("/v1/acl/token", body.map_err(failed(cannot))?)
         .token(bootstrap_token)
         .await;
     added.map_err(failed(cannot))?;
@@ -211,18 +223,18 @@ pub(super) async fn adopt(
     journal: &mut Journal,
 ) -> Result<ConsulVersion, WayBackError> {
     let raft: RaftConfiguration = consul::read(consul, "/v1/operator/raft/configuration").await?;
-    let are_known = raft
+    let were_recorded = raft
         .servers
         .iter()
         .any(|server| journal.server_ids.contains(&server.id));
     if journal.progress.may_be_in_pool() {
-        let have_copy = are_known && have_data(consul, report, journal).await?;
+        let have_copy = were_recorded && have_data(consul, report, journal).await?;
         if !have_copy {
             let is_apart = is_apart(consul, report).await.unwrap_or(false);
             return Err(wrong_servers(report, journal, is_apart));
         }
     }
-    if !are_known {
+    if !were_recorded {
         check_settings(consul, tribune, journal).await?;
         claim(consul, &raft, &journal.id).await?;
     }
@@ -232,10 +244,11 @@ pub(super) async fn adopt(
         .iter()
         .map(|server| server.id.clone())
         .collect();
-    let servers = raft.servers.iter();
-    journal.servers.extend(
-        servers.filter_map(|server| Some((server.node.clone(), server.address.parse().ok()?))),
-    );
+    let addresses_by_name = raft
+        .servers
+        .iter()
+        .filter_map(|server| Some((server.node.clone(), server.address.parse().ok()?)));
+    journal.servers.extend(addresses_by_name);
 
     let members = consul::members(consul).await?;
     let oldest = members
@@ -336,17 +349,17 @@ fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result
         .as_deref()
         .unwrap_or_default()
         .iter();
-    let outside: Vec<_> = entries
+    let risky_entries: Vec<_> = entries
         .filter(|entry| may_reach_pool(entry, &hosts, port))
         .collect();
-    if outside.is_empty() {
+    if risky_entries.is_empty() {
         return Ok(());
     }
     Err(Failure::text(format!(
         "The retry_join of {} names {}, so it may join the pool too early. Remove that from the \
          configuration of all of Consul's servers, and restart them",
         server.config.node_name,
-        listed(outside)
+        listed(risky_entries)
     )))
 }
 
@@ -371,8 +384,9 @@ async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<()
         node: String,
     }
     let nodes: Vec<Node> = consul::read(consul, "/v1/catalog/nodes").await?;
-    let others = nodes.into_iter().map(|node| node.node);
-    let mut found: Vec<_> = others
+    let mut existing_data: Vec<_> = nodes
+        .into_iter()
+        .map(|node| node.node)
         .filter(|name| raft.servers.iter().all(|server| server.node != *name))
         .collect();
     let listing = consul
@@ -381,24 +395,26 @@ async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<()
         .option("separator", "/")
         .await;
     match listing {
-        Err(error) if error.status() == Some(404) => {}
+        Err(error) if error.status() == Some(STATUS_NOT_FOUND) => {}
         answer => {
             let keys = answer.and_then(|body| consul::decode::<Vec<String>>("/v1/kv/", &body));
             let keys = keys.map_err(failed("Cannot list Consul's keys"))?;
-            found.extend(
+            existing_data.extend(
                 keys.into_iter()
                     .filter(|key| format!("/v1/kv/{key}") != CLAIM_PATH),
             );
         }
     }
-    if !found.is_empty() {
+    if !existing_data.is_empty() {
         return Err(Failure::text(format!(
             "Consul's servers are not empty: they have {}. Stop them, and start them with the \
              file from -prepare",
-            listed(found)
+            listed(existing_data)
         )));
     }
 
+    // With `cas=0`, Consul writes the key only if it does not exist. So the first migration wins,
+    // and reading the key back tells which one that was.
     let cannot = "Cannot write to Consul";
     consul
         .put(CLAIM_PATH, id.to_owned())

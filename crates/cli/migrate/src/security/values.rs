@@ -1,5 +1,5 @@
 //! Converts a server's security settings into one comparable form, whether they come from its HTTP
-//! API or from configuration files. This module is pure.
+//! API or from configuration files. That form is a short text for each setting, such as "not set".
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -51,13 +51,14 @@ pub(super) enum DefaultToken {
 }
 
 impl SecuritySettings {
-    pub(super) fn of_server(shown: AgentSelf) -> SecuritySettings {
-        let version = ConsulVersion::of(&shown.config.version);
-        let mut config = Json::Object(shown.debug_config);
+    /// Returns the security settings of a running server, from what it reports about itself.
+    pub(super) fn of_server(agent: AgentSelf) -> SecuritySettings {
+        let version = ConsulVersion::of(&agent.config.version);
+        let mut config = Json::Object(agent.debug_config);
         if let Some(key) = config.pointer_mut(GOSSIP_KEY) {
             // An agent shows its gossip key as `hidden` whether or not it has one, so the value is
             // taken from its statistics instead.
-            *key = shown.stats.is_gossip_encrypted().into();
+            *key = agent.stats.is_gossip_encrypted().into();
         }
         let mut settings = SecuritySettings::default();
         for setting in table::all() {
@@ -66,19 +67,21 @@ impl SecuritySettings {
             if !has_prerequisite {
                 settings.without_effect.insert(setting.key());
             }
-            let found = setting
+            let reported: Vec<Json> = setting
                 .pointers
                 .iter()
-                .filter_map(|pointer| config.pointer(pointer).cloned());
-            let found: Vec<Json> = found.collect();
-            if !found.is_empty() {
+                .filter_map(|pointer| config.pointer(pointer).cloned())
+                .collect();
+            if !reported.is_empty() {
                 settings
                     .values
-                    .insert(setting.key(), describe(setting.form, &found));
+                    .insert(setting.key(), describe(setting.form, &reported));
             } else if version.is_some_and(|version| version < setting.since) {
-                settings
-                    .values
-                    .insert(setting.key(), in_files(setting, &default_settings()));
+                // This version does not have the setting yet, and behaves like its default.
+                settings.values.insert(
+                    setting.key(),
+                    describe_in_files(setting, &default_settings()),
+                );
             }
         }
         settings
@@ -94,7 +97,7 @@ impl SecuritySettings {
         };
         SecuritySettings {
             values: table::all()
-                .map(|setting| (setting.key(), in_files(setting, files)))
+                .map(|setting| (setting.key(), describe_in_files(setting, files)))
                 .collect(),
             without_effect: BTreeSet::new(),
             default_token,
@@ -122,9 +125,11 @@ pub(crate) fn default_settings() -> Settings {
     Settings::new(is_dev_mode)
 }
 
-fn in_files(setting: &Setting, files: &Settings) -> String {
+/// Describes the value that a setting has in the configuration `files`.
+fn describe_in_files(setting: &Setting, files: &Settings) -> String {
     if let (Form::Listener, [port_key, address_key, fallback_key]) = (setting.form, setting.keys) {
-        if files.get::<i64>(port_key) <= 0 {
+        let is_closed = files.get::<i64>(port_key) <= 0;
+        if is_closed {
             return describe_listener([]);
         }
         let mut addresses: String = files.get(address_key);
@@ -150,6 +155,8 @@ fn value_in_files(files: &Settings, key: &str) -> Json {
     display::setting(files, key).unwrap_or_default()
 }
 
+/// Words the values of one setting for the operator. Settings with the same effect get the same
+/// text.
 fn describe(form: Form, values: &[Json]) -> String {
     let first = values.first().unwrap_or(&Json::Null);
     let text = first.as_str().unwrap_or_default();

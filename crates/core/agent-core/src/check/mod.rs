@@ -1,5 +1,5 @@
-//! A registered check: its definition, its state, and its row for readers and the catalog.
-//! `run.rs` decides when it runs.
+//! A health check that is registered with this agent: its definition, its state, and the row that
+//! the HTTP API and the catalog show. A probe is one run of a check. `run.rs` decides when it runs.
 
 pub(crate) mod alias;
 pub(crate) mod expose;
@@ -35,6 +35,7 @@ use crate::service::Service;
 #[derive(Clone, Debug)]
 pub(crate) struct Check {
     pub persisted: PersistedCheck,
+    /// What the check runs and when, as derived from its definition.
     pub plan: CheckPlan,
     /// A number that is unique to this registration of the check. Each probe carries it, so that a
     /// late result is dropped if the check was replaced in the meantime.
@@ -42,9 +43,12 @@ pub(crate) struct Check {
     /// The status according to the check's results. Clients see the status in `row`, which is the
     /// same unless the check is flapping. Flap damping then keeps `row` at the worse status.
     pub judged: CheckStatus,
+    /// Counts equal results in a row, because a change of status may require several.
     pub streak: Streak,
     pub stage: Stage,
+    /// The timing and result of the last run, and how often the status has changed.
     pub history: History,
+    /// Tracks whether the check is flapping, which means that its status keeps changing.
     pub flap: Flap,
     /// True once `deregister_critical_service_after` is over: if the next run fails, the service is
     /// removed.

@@ -1,6 +1,6 @@
 //! Reads and writes the JSON of the mesh. Consul accepts keys in any case or with underscores,
 //! numbers as strings, and HCL blocks, and it reports all errors at once. Serde does none of this,
-//! so the macro `objects!` declares each struct along with the JSON key and marks of each field.
+//! so the macro `objects!` declares each struct along with the JSON key and flags of each field.
 //!
 //! Invariant: `encode` produces the same bytes that earlier versions stored for the same entry.
 
@@ -28,6 +28,7 @@ pub trait Field {
     /// `self` keeps the default, and the error is recorded in `decoder`.
     fn decode(&mut self, value: &Value, decoder: &mut Decoder);
 
+    /// Converts the value to JSON, with durations in the given form.
     fn encode(&self, durations: DurationForm) -> Value;
 
     /// Returns false if the value is zero or empty, or contains only such values.
@@ -41,6 +42,7 @@ pub trait Field {
     /// Calls `visit` with the path, the key and the value of each nested field that is set.
     fn visit_fields(&self, _path: &str, _visit: Visitor<'_>) {}
 
+    /// Describes the JSON type of the field.
     fn shape(&self) -> Shape;
 
     /// Estimates the heap memory that the value owns, in bytes.
@@ -49,6 +51,7 @@ pub trait Field {
     }
 }
 
+/// A callback that receives the path, the key and the value of a field.
 pub type Visitor<'a> = &'a mut dyn FnMut(&str, Key, &dyn Field);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,10 +66,12 @@ pub enum DurationForm {
 #[derive(Clone, Debug)]
 pub enum Shape {
     String,
+    /// One of these words.
     Keyword(Vec<&'static str>),
     Bool,
     Number,
     Duration,
+    /// JSON of any form, which is stored but not interpreted.
     Opaque,
     List(Box<Shape>),
     Map(Box<Shape>),

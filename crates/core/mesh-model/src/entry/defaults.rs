@@ -1,4 +1,11 @@
 //! The configuration entries `service-defaults` and `proxy-defaults`.
+//!
+//! In `objects!`, each field is followed by its JSON key, and may have flags in brackets:
+//! - `Always`: the field is encoded even if it is zero or empty.
+//! - `NoEffect`: the field is stored, but no proxy applies it.
+//! - `OnlyEnvoy`: Envoy applies the field, but the built-in proxy does not.
+//!
+//! In `keywords!`, each variant is followed by the word that stands for it in JSON.
 
 use super::{FailoverPolicy, KindOf, LocalityPolicy, OpaqueMap, StringMap};
 use crate::Protocol;

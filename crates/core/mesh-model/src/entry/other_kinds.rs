@@ -1,5 +1,8 @@
 //! The configuration entries for peering, virtual addresses, inference and rate limits. None of
 //! them has an effect on a proxy.
+//!
+//! In `objects!`, each field is followed by its JSON key. `[Always]` means that the field is
+//! encoded even if it is empty. An `Opaque` field holds JSON that is stored but not interpreted.
 
 use super::{EntryKind, KindOf, OpaqueMap, StringMap};
 use crate::codec::{Opaque, objects};

@@ -4,7 +4,8 @@
 //! Every server records the lock delays on its own clock when it applies the end of a session. The
 //! leader enforces them, and sends them along when it offers a snapshot. After a restart, a server
 //! finds them in its snapshot and its log, and enforces the time that remained at the last entry.
-//! Below `LEVEL_EXPIRY`, the server takes their age from the wall clock instead.
+//! If the cluster's data format is older than `LEVEL_EXPIRY`, it takes their age from the wall
+//! clock.
 
 use std::time::Duration;
 
@@ -26,7 +27,8 @@ pub struct LockDelay {
     pub left_ms: u64,
 }
 
-/// The time at which the lock delay of each key expires.
+/// The time at which the lock delay of each key expires, measured from the start of this server. So
+/// while the server starts, the time that remains of a delay is also its deadline.
 #[derive(Debug, Default)]
 pub(crate) struct LockDelays(Deadlines<Key>);
 
@@ -82,11 +84,11 @@ impl LockDelays {
     /// Returns the lock delays that have not expired yet. The leader includes them in the message
     /// that tells a follower to fetch a snapshot.
     pub fn for_offer(&self, now: Duration) -> Vec<LockDelay> {
-        let mut bytes = 0;
+        let mut key_bytes = 0;
         let mut delays = Vec::new();
         for (end, key) in self.0.latest() {
-            bytes += key.as_bytes().len();
-            if *end <= now || bytes > OFFER_BYTES_MAX {
+            key_bytes += key.as_bytes().len();
+            if *end <= now || key_bytes > OFFER_BYTES_MAX {
                 break;
             }
             let left_ms = u64::try_from((*end - now).as_millis()).unwrap_or(u64::MAX);

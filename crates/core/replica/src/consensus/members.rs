@@ -112,13 +112,17 @@ impl Members {
     /// `None` if the format is unknown or the metadata is invalid.
     pub fn decode(bytes: &[u8]) -> Option<(DataFormat, Members)> {
         match bytes.split_first()? {
-            (&FORMAT, rest) => Some((DataFormat::Two, postcard::from_bytes(rest).ok()?)),
-            (&FORMAT_VOTERS, rest) => {
-                let (voters, rest) = rest.as_chunks();
-                if !rest.is_empty() {
+            (&FORMAT, body) => Some((DataFormat::Two, postcard::from_bytes(body).ok()?)),
+            (&FORMAT_VOTERS, body) => {
+                let (encoded_ids, remainder) = body.as_chunks();
+                if !remainder.is_empty() {
                     return None;
                 }
-                let voters = voters.iter().copied().map(u64::from_be_bytes).collect();
+                let voters = encoded_ids
+                    .iter()
+                    .copied()
+                    .map(u64::from_be_bytes)
+                    .collect();
                 let members = Members {
                     voters,
                     ..Members::default()

@@ -1,5 +1,6 @@
-//! The tokens that agents use, which a restore must keep. An agent reports them when they change,
-//! to each new leader, and when a restore asks for them.
+//! Tracks on the leader which ACL tokens the agents use, because a restore must keep those tokens.
+//! An agent reports their fingerprints (hashes) when they change, to each new leader, and when a
+//! restore asks for them.
 //!
 //! Invariant: the last report of an agent counts until the next one, however old it is.
 
@@ -41,7 +42,9 @@ struct TokenReport {
 }
 
 impl ReportedTokens {
+    /// Stores an agent's report in place of its previous one.
     pub fn keep(&mut self, node: &NodeName, fingerprints: &[u64]) {
+        // The name counts twice, because it is both the key and a field of the report.
         let bytes = size_of::<(NodeName, TokenReport)>()
             + 2 * node.as_str().len()
             + size_of_val(fingerprints);
@@ -63,28 +66,28 @@ impl ReportedTokens {
     /// Returns the distinct hashes of the ACL tokens that agents say they use, as many as fit in
     /// one message.
     pub fn fingerprints(&self) -> Vec<u64> {
-        let all = self
+        let reported = self
             .reports
             .values()
             .flat_map(|report| &report.fingerprints)
             .copied();
         let count_max = (ANSWER_BYTES_MAX - NAMES_BYTES_MAX) / encoded_bytes(&u64::MAX);
-        all.collect_set().into_iter().take(count_max).collect()
+        reported.collect_set().into_iter().take(count_max).collect()
     }
 
     /// Returns the hashes of the ACL tokens that agents use, and lists those of `agents` that have
     /// not reported their tokens since the leader last asked.
     pub fn reports(&self, agents: Vec<KnownAgent>) -> TokenReports {
-        let rounds: SortedMap<_, _> = self
+        let round_by_node: SortedMap<_, _> = self
             .reports
             .values()
             .map(|report| (&report.node, report.round))
             .collect();
 
         let mut missing = Vec::new();
-        let mut bytes = 0;
+        let mut missing_bytes = 0;
         for agent in agents {
-            let has_reported_before = match rounds.get(&agent.name.folded()) {
+            let has_reported_before = match round_by_node.get(&agent.name.folded()) {
                 // An agent that has left cannot start to use other tokens, so even an old list of
                 // its tokens is still valid.
                 Some(round) if *round == self.round || agent.has_left => continue,
@@ -92,8 +95,8 @@ impl ReportedTokens {
                 None => false,
             };
             let missing_agent = (agent.name, has_reported_before);
-            bytes += encoded_bytes(&missing_agent);
-            if bytes >= NAMES_BYTES_MAX {
+            missing_bytes += encoded_bytes(&missing_agent);
+            if missing_bytes >= NAMES_BYTES_MAX {
                 break;
             }
             missing.push(missing_agent);

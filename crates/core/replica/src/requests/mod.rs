@@ -1,8 +1,12 @@
 //! The part of a request that runs outside the replica: reads, blocking queries and the answer
 //! cache.
 //!
-//! The driver implements [`ServerAccess`] and carries out the steps that these functions return.
-//! They never block, and hold no lock while they compute an answer.
+//! The server or the simulator implements [`ServerAccess`] and carries out the steps that these
+//! functions return. They never block, and hold no lock while they compute an answer.
+//!
+//! A change reaches clients in two steps: `publish` makes it visible to reads, and `announce` later
+//! wakes the blocking queries. Identical queries with one token wait as a group and share an
+//! answer.
 
 pub mod answer_cache;
 #[cfg(any(test, feature = "local-server"))]
@@ -104,34 +108,37 @@ pub fn authorize<S: ServerAccess>(
 }
 
 /// Answers a query that another server has forwarded. This can take a long time.
-pub fn answer_query<S: ServerAccess>(server: &S, query: RemoteQuery) -> ServerMessage {
+pub fn answer_query<S: ServerAccess>(server: &S, forwarded: RemoteQuery) -> ServerMessage {
     let RemoteQuery {
         own: own_id,
         own_process,
         from,
         request,
-    } = query;
+    } = forwarded;
     let QueryRequest {
         process,
         number,
         at,
-        query,
+        query: encoded_query,
         ..
     } = request;
-    let answer = decode_query(&query).ok().and_then(|(query, caller)| {
-        let view = server.view();
-        // If the ACL check fails, respond without a result. The server that forwarded the query
-        // then denies it based on its own state.
-        let permissions = authorize(server, &view, &caller, &query).ok()?;
-        let shared = answer_cache::answer(server, &view, &query, &permissions);
-        // A cached answer carries the log position of an earlier state with the same rows, so the
-        // position is replaced with the current one.
-        let answer = Answer {
-            at: view.at(),
-            ..shared.as_ref().as_ref().answer().clone()
-        };
-        encode_answer(&answer, ANSWER_BYTES_MAX)
-    });
+    let answer = decode_query(&encoded_query)
+        .ok()
+        .and_then(|(query, caller)| {
+            let view = server.view();
+            // If the ACL check fails, respond without a result. The server that forwarded the query
+            // then denies it based on its own state.
+            let permissions = authorize(server, &view, &caller, &query).ok()?;
+            let shared = answer_cache::answer(server, &view, &query, &permissions);
+            let cached: &CountedAnswer = shared.as_ref().as_ref();
+            // A cached answer carries the log position of an earlier state with the same rows, so the
+            // position is replaced with the current one.
+            let answer = Answer {
+                at: view.at(),
+                ..cached.answer().clone()
+            };
+            encode_answer(&answer, ANSWER_BYTES_MAX)
+        });
     let body = MessageBody::Answer(QueryResponse {
         process,
         number,
@@ -182,6 +189,7 @@ pub fn announce<S: ServerAccess>(
     let StateUpdate { view, events } = server.with_waiters(Waiters::take_unannounced)?;
 
     if server.acl().settings.is_enabled && events.iter().any(changes_permissions) {
+        // `Event::Reset` affects every query, so this lists all groups.
         let groups = server.with_waiters(|waiters| waiters.affected(&[Event::Reset]));
         // Check the permissions of the waiting queries against the newest state, not against
         // `view`. A query may have started after `view` was current, with permissions from a later
@@ -207,7 +215,8 @@ pub fn announce<S: ServerAccess>(
             Some(indexes) if group.query.has_filter() => (indexes.change, None),
             _ => {
                 let shared = answer_cache::answer(server, &view, &group.query, &group.permissions);
-                (shared.as_ref().as_ref().answer().index, Some(shared))
+                let cached: &CountedAnswer = shared.as_ref().as_ref();
+                (cached.answer().index, Some(shared))
             }
         };
         for waker in server.with_waiters(|waiters| waiters.take_due(&view, &group, index)) {

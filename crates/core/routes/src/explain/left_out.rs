@@ -16,7 +16,9 @@ pub struct LeftOutInstances {
 
 #[derive(Default)]
 struct InstanceNames {
+    /// The names of the first `NAMED_INSTANCES_MAX` instances.
     first: Vec<String>,
+    /// The number of all instances, including those without a name in `first`.
     count: usize,
 }
 

@@ -1,4 +1,5 @@
-//! The settings for the certificates of a front door and of its clients.
+//! Reads the TLS settings of a load balancer: its own certificates, which come from files or from
+//! a CA that speaks ACME, and how it verifies the certificates of its clients.
 
 use super::block::{Block, SettingsError};
 
@@ -74,19 +75,21 @@ impl TlsSettings {
             certificates.push(CertificateFiles::read(&mut block)?);
             block.finish()?;
         }
+        // This is `None` if the setting is absent. Both of its values ask every client.
         let is_required = top.choice(
             "client_certificates",
             &[("optional", false), ("required", true)],
         )?;
+        let asks_every_client = is_required.is_some();
         let settings = TlsSettings {
             certificates,
             certificate_dir: top.text("certificate_dir")?,
             client_ca_file: top.text("client_ca_file")?,
             requires_client_certificate: is_required.unwrap_or(false),
-            asks_every_client: is_required.is_some(),
+            asks_every_client,
             acme: top.block("acme")?.map(AcmeSettings::read).transpose()?,
         };
-        if is_required.is_some() && settings.client_ca_file.is_none() {
+        if asks_every_client && settings.client_ca_file.is_none() {
             return Err(top.error("client_certificates", "needs client_ca_file"));
         }
         if settings.client_ca_file.is_some() && !settings.has_certificates() {
@@ -136,13 +139,17 @@ impl AcmeSettings {
         // If the block has an unknown key and also lacks `accept_terms = true`, the unknown key is
         // reported. `finish` checks for unknown keys but consumes the block, so the error about
         // `accept_terms` has to be built in advance.
-        let refusal = block.error(
+        let terms_error = block.error(
             "accept_terms",
             "must be true, to accept the terms of the CA",
         );
-        let accepts = block.flag("accept_terms")?;
+        let accepts_terms = block.flag("accept_terms")?;
         block.finish()?;
-        if accepts { Ok(settings) } else { Err(refusal) }
+        if accepts_terms {
+            Ok(settings)
+        } else {
+            Err(terms_error)
+        }
     }
 }
 
@@ -171,7 +178,8 @@ fn read_key_prefix(block: &mut Block<'_>) -> Result<String, SettingsError> {
 
 fn is_plain_segment(segment: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    !segment.trim_matches('.').is_empty() && segment.bytes().all(is_allowed)
+    let has_more_than_dots = !segment.trim_matches('.').is_empty();
+    has_more_than_dots && segment.bytes().all(is_allowed)
 }
 
 const KEY_PREFIX_DEFAULT: &str = "tribune/acme/";

@@ -17,9 +17,11 @@ use crate::table::{HotTable, Set, rows_of};
 
 #[derive(Clone, Debug, Default)]
 pub struct AclTables {
+    /// All rows, keyed by their kind and their lowercase id.
     rows: HotTable<(AclKind, String), Arc<AclRow>>,
     /// Policies and roles, keyed by their lowercase names. Other kinds are not in this table.
     by_name: HotTable<(AclKind, String), Arc<AclRow>>,
+    /// The tokens, keyed by their secrets.
     by_secret: HotTable<Credential, Arc<AclRow>>,
     /// The expiration time and accessor id of each token that expires, earliest first.
     expiring: Set<(u64, String)>,
@@ -129,11 +131,11 @@ impl AclTables {
     /// Returns everything that gives a token permissions, directly or through its roles: links to
     /// policies and roles, service and node identities, and templated policies.
     pub fn all_grants<'a>(&'a self, token: &'a AclRow) -> impl Iterator<Item = &'a Grant> {
-        let linked = token.grants().iter().filter_map(|grant| self.linked(grant));
+        let linked_rows = token.grants().iter().filter_map(|grant| self.linked(grant));
         token
             .grants()
             .iter()
-            .chain(linked.flat_map(|row| row.grants()))
+            .chain(linked_rows.flat_map(|row| row.grants()))
     }
 
     /// Collects the rules that a token has in `datacenter`, including the rules of its roles.

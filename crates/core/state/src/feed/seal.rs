@@ -18,6 +18,7 @@ pub struct Seal {
     pub index: Index,
     /// The time at which the list of instances was known to be current, in milliseconds since 1970.
     pub at_ms: u64,
+    /// The SHA-256 hash of the encoded list of instances.
     digest: [u8; 32],
 }
 

@@ -51,24 +51,26 @@ pub struct FeatureGatesSet {
 /// condition does not hold.
 pub(super) fn set(
     row: &mut Option<FeatureGates>,
-    set: &FeatureGatesSet,
+    command: &FeatureGatesSet,
     index: Index,
 ) -> Option<bool> {
-    let modify_index = row.as_ref().map_or(Index(0), |row| row.index);
-    if set.cas.is_some_and(|cas| cas != modify_index) {
+    let index_if_missing = Index(0);
+    let modify_index = row.as_ref().map_or(index_if_missing, |row| row.index);
+    if command.cas.is_some_and(|cas| cas != modify_index) {
         return None;
     }
 
     let mut next = row.clone().unwrap_or_default();
-    for (name, &is_enabled) in &set.gates {
+    for (name, &is_enabled) in &command.gates {
         let setting = GateSetting {
             is_enabled,
-            source: set.source,
+            source: command.source,
         };
         next.gates.insert(name.clone(), setting);
     }
 
-    if row.as_ref().is_some_and(|row| row.gates == next.gates) {
+    let is_unchanged = row.as_ref().is_some_and(|row| row.gates == next.gates);
+    if is_unchanged {
         return Some(false);
     }
     *row = Some(FeatureGates { index, ..next });

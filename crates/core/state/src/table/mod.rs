@@ -40,6 +40,7 @@ pub(crate) fn rows_of<A: Clone + Ord, B: Default + Ord, V>(
     table: &HotTable<(A, B), V>,
     first: A,
 ) -> impl Iterator<Item = &V> {
+    // The range starts at `B::default()`, which must be the smallest second part.
     let rows = table.range::<_, (A, B)>((first.clone(), B::default())..);
     rows.take_while(move |((key, _), _)| *key == first)
         .map(|(_, row)| row)
@@ -59,6 +60,7 @@ pub(crate) fn seconds_of<A: Clone + Ord, B: Default + Ord>(
 /// Defines the order of the rows in a `RowSet`, by a key made from some of their fields.
 pub(crate) trait Order: Clone + Debug {
     type Row: Clone + Debug;
+    /// The fields that a row is sorted by. They may be borrowed from the row.
     type Key<'a>: Copy;
 
     fn key(row: &Self::Row) -> Self::Key<'_>;
@@ -115,6 +117,7 @@ impl<O: Order> RowSet<O> {
     }
 }
 
+/// Wraps a row so that it compares in the order `O`.
 #[derive(Clone, Debug)]
 struct OrderedRow<O: Order>(Arc<O::Row>);
 
@@ -138,6 +141,7 @@ impl<O: Order> PartialEq for OrderedRow<O> {
 
 impl<O: Order> Eq for OrderedRow<O> {}
 
+/// Wraps a key so that it can be compared with rows, to search a `RowSet` without having a row.
 struct Lookup<'a, O: Order>(O::Key<'a>);
 
 impl<O: Order> Comparable<OrderedRow<O>> for Lookup<'_, O> {
@@ -153,6 +157,7 @@ impl<O: Order> Equivalent<OrderedRow<O>> for Lookup<'_, O> {
 }
 
 /// Implements equality, ordering and hashing for a type through one key, so that all three agree.
+/// The key is written like a closure, as in `compare_by_key!(Row, |row| row.id)`.
 macro_rules! compare_by_key {
     ($name:ty, |$value:ident| $key:expr) => {
         impl PartialEq for $name {
@@ -171,6 +176,7 @@ macro_rules! compare_by_key {
 
         impl Ord for $name {
             fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+                // `$key` refers to `$value`, so bind that name to each side in turn.
                 let $value = self;
                 let self_key = $key;
                 let $value = other;

@@ -1,6 +1,9 @@
-//! Widens the conditions of a permission that denies. Tribune's own proxy tests every way in which
-//! an application might interpret a path, and every value of a header, but Envoy tests only one
-//! string.
+//! Builds Envoy's regular expressions for a permission that denies requests, so that a client
+//! cannot evade it by spelling a path or header differently: `//admin` in place of `/admin`.
+//!
+//! Tribune's own proxy tests every way in which an application might interpret a path, and every
+//! value of a header. Envoy tests only one string, so its pattern is widened to match them all.
+//! This is done atom by atom. An atom is one character or character class of a pattern.
 
 use std::convert::Infallible;
 
@@ -37,7 +40,7 @@ pub(super) fn double_slash() -> StringMatcher {
 /// Builds a regular expression for the paths that match a route once their repeated slashes are
 /// merged.
 pub(super) fn with_more_slashes(route: &RouteMatch) -> RegexMatcher {
-    let text = match &route.safe_regex {
+    let original = match &route.safe_regex {
         Some(pattern) => pattern.regex.clone(),
         None => {
             let flags = if route.case_sensitive == Some(false) {
@@ -52,24 +55,24 @@ pub(super) fn with_more_slashes(route: &RouteMatch) -> RegexMatcher {
             )
         }
     };
-    let pattern = rewritten(&text, &mut |atom| match atom {
+    let pattern = rewritten(&original, &mut |atom| match atom {
         "/" | r"\/" => "(?:/+)".to_owned(),
         _ => atom.to_owned(),
     });
-    let rest = if route.prefix.is_empty() {
+    let ending = if route.prefix.is_empty() {
         ""
     } else {
         ANYTHING
     };
     RegexMatcher {
-        regex: format!("(?:{pattern}){rest}"),
+        regex: format!("(?:{pattern}){ending}"),
     }
 }
 
 /// Widens a path matcher to the spellings that an application may treat as the same path: repeated
 /// or escaped slashes, segment parameters, and percent-encoded punctuation.
 pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
-    let text = path
+    let original = path
         .safe_regex
         .as_ref()
         .map_or(escape(&path.exact) + &escape(&path.prefix), |pattern| {
@@ -77,8 +80,8 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
         });
     // Counts down the two hex digits after a `%`, which match in either case.
     let mut digits_left = 0_u8;
-    let pattern = rewritten(&text, &mut |atom| {
-        let is_digit = digits_left > 0;
+    let pattern = rewritten(&original, &mut |atom| {
+        let is_hex_digit = digits_left > 0;
         digits_left = if atom == "%" {
             2
         } else {
@@ -86,16 +89,16 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
         };
         match atom {
             "/" | r"\/" => format!("(?:(?:{PARAMETERS}{SLASH})+)"),
-            _ if is_digit => format!("(?i:{atom})"),
+            _ if is_hex_digit => format!("(?i:{atom})"),
             _ => with_escapes(atom),
         }
     });
-    let rest = if path.prefix.is_empty() {
+    let ending = if path.prefix.is_empty() {
         PARAMETERS
     } else {
         ANYTHING
     };
-    regex(format!("(?:{pattern}){rest}"))
+    regex(format!("(?:{pattern}){ending}"))
 }
 
 /// Widens a header matcher so that it matches any one value of a repeated header. Envoy joins those
@@ -104,16 +107,22 @@ pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
     if header.invert_match {
         return header;
     }
-    let Some(text) = &header.string_match else {
+    let Some(matcher) = &header.string_match else {
         return header;
     };
-    let value = match &text.safe_regex {
+    let value = match &matcher.safe_regex {
+        // Keep every atom as it is. This only removes the anchors.
         Some(pattern) => rewritten(&pattern.regex, &mut str::to_owned),
-        None if !text.exact.is_empty() => escape(&text.exact),
-        None if !text.contains.is_empty() => return header,
-        None => format!("{}{ANYTHING}{}", escape(&text.prefix), escape(&text.suffix)),
+        None if !matcher.exact.is_empty() => escape(&matcher.exact),
+        // A search for a substring already finds it in any of the values.
+        None if !matcher.contains.is_empty() => return header,
+        None => format!(
+            "{}{ANYTHING}{}",
+            escape(&matcher.prefix),
+            escape(&matcher.suffix)
+        ),
     };
-    let flags = if text.ignore_case || header.name == ":method" {
+    let flags = if matcher.ignore_case || header.name == ":method" {
         "i"
     } else {
         ""
@@ -129,7 +138,7 @@ pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
 /// punctuation in it.
 fn with_escapes(atom: &str) -> String {
     let parsed = regex_syntax::parse(atom).map(|tree| tree.into_kind());
-    let matches = |byte: &u8| match &parsed {
+    let atom_matches = |byte: &u8| match &parsed {
         Ok(HirKind::Literal(text)) => *text.0 == [*byte],
         Ok(HirKind::Class(Class::Unicode(class))) => class
             .iter()
@@ -138,7 +147,7 @@ fn with_escapes(atom: &str) -> String {
     };
     let escapes: Vec<_> = (b'!'..=b'~')
         .filter(u8::is_ascii_punctuation)
-        .filter(matches)
+        .filter(atom_matches)
         .map(|byte| format!("{byte:02X}"))
         .collect();
     if escapes.is_empty() {
@@ -154,18 +163,17 @@ fn rewritten(pattern: &str, replace: &mut dyn FnMut(&str) -> String) -> String {
     let Ok(tree) = ast::parse::Parser::new().parse(pattern) else {
         return pattern.to_owned();
     };
-    let Ok(text) = ast::visit(
-        &tree,
-        Rewriter {
-            pattern,
-            replace,
-            text: String::new(),
-            offset: 0,
-        },
-    );
+    let rewriter = Rewriter {
+        pattern,
+        replace,
+        text: String::new(),
+        offset: 0,
+    };
+    let Ok(text) = ast::visit(&tree, rewriter);
     text
 }
 
+/// Visits a parsed `pattern` from left to right, and copies it to `text` with the replacements.
 struct Rewriter<'a> {
     pattern: &'a str,
     replace: &'a mut dyn FnMut(&str) -> String,
@@ -182,7 +190,7 @@ impl ast::Visitor for Rewriter<'_> {
         use AssertionKind::{EndLine, EndText, StartLine, StartText};
         let start = node.span().start.offset;
         let end = node.span().end.offset;
-        let new = match node {
+        let replacement = match node {
             Ast::Assertion(anchor)
                 if matches!(anchor.kind, StartLine | EndLine | StartText | EndText) =>
             {
@@ -199,7 +207,7 @@ impl ast::Visitor for Rewriter<'_> {
         };
         let unchanged = self.pattern.get(self.offset..start).unwrap_or_default();
         self.text.push_str(unchanged);
-        self.text.push_str(&new);
+        self.text.push_str(&replacement);
         self.offset = end;
         Ok(())
     }

@@ -1,4 +1,7 @@
 //! Forwards whole TCP connections to instances.
+//!
+//! The handler of a connection may supply an `Exchange`, which is told what happens to it. HTTP
+//! requests use the same interface, so the outcome is reported as an HTTP status.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -26,17 +29,17 @@ use crate::target::{OpenRequest, RequestResult};
 /// between the client and the instance. Stops when the connection ends, or when the handler demands
 /// that it be closed.
 pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, addresses: Addresses) {
-    let ip = addresses.client.ip().to_canonical();
+    let client_ip = addresses.client.ip().to_canonical();
     let Some(Forward {
         destination,
         exchange,
         ..
-    }) = handler.clone().decide(ip)
+    }) = handler.clone().decide(client_ip)
     else {
         return deny(client).await;
     };
     let exchange = exchange.as_deref();
-    let carry = async {
+    let forwarding = async {
         let (rules, service, dialer) = match &destination {
             Destination::Backend(backend) => {
                 (&backend.rules, &backend.service, backend.dialer(addresses))
@@ -45,7 +48,8 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
                 (&pools.rules, service, pools.rules.dialer())
             }
         };
-        let (instance, _open) = match connect(rules, service, &dialer, ip, exchange).await {
+        // The instance counts as busy with this connection until `_open` is dropped.
+        let (instance, _open) = match connect(rules, service, &dialer, client_ip, exchange).await {
             Ok(connected) => connected,
             Err(refusal) => return report_refusal(exchange, &refusal),
         };
@@ -71,7 +75,7 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
     tokio::select! {
         biased;
         () = handler.revoked() => {}
-        () = carry => {}
+        () = forwarding => {}
     }
 }
 
@@ -100,7 +104,8 @@ async fn connect(
     exchange: Option<&dyn Exchange>,
 ) -> Result<(InstanceStream, OpenRequest), Refusal> {
     let settings = &rules.settings;
-    let key = settings.hash_on.hash(client, |_| None);
+    // A TCP connection has no headers, so the client's address is hashed.
+    let key = settings.hash_on.hash(client, |_header| None);
     let mut tried = Vec::new();
     let mut refusal = None;
     for attempt in 0..=settings.retries {
@@ -123,7 +128,8 @@ async fn connect(
         if let Some(exchange) = exchange {
             exchange.note_instance(&target.instance);
         }
-        match dialer.connect(&target.instance.address, false).await {
+        let wants_http2 = false;
+        match dialer.connect(&target.instance.address, wants_http2).await {
             Ok(instance) => {
                 let connected_at = services::now();
                 target.add_latency(connected_at.saturating_sub(now), connected_at);
@@ -134,7 +140,9 @@ async fn connect(
                 let instance = &*target.instance.id;
                 let reason = error.to_string();
                 tracing::debug!(instance, reason, attempt, "cannot connect to an instance");
-                if !matches!(error, ConnectError::Exhausted(_)) {
+                // It is not the instance's fault if this process is out of descriptors or ports.
+                let is_own_fault = matches!(error, ConnectError::Exhausted(_));
+                if !is_own_fault {
                     target.set_reason(&reason);
                     target.learn(RequestResult::Unreachable, services::now());
                 }

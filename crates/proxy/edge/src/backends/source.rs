@@ -1,4 +1,5 @@
-//! Which instances the backends need from the catalog.
+//! Describes the catalog queries with which a load balancer finds the instances of its backends. A
+//! backend is the set of instances to which a route sends traffic.
 
 use tokio::sync::watch;
 use tribune_balancer::LoadBalancer;
@@ -11,7 +12,9 @@ pub struct Source {
     pub service: String,
     /// The datacenter to query. An empty string means the agent's own datacenter.
     pub datacenter: String,
+    /// The tags that an instance must have.
     pub tags: Vec<String>,
+    /// A filter expression that an instance must match, or empty for no filter.
     pub filter: String,
     /// True to query the service's mesh members, with `health/connect` instead of `health/service`.
     pub is_mesh: bool,
@@ -39,11 +42,9 @@ impl Source {
             Subset::Declared(_) | Subset::All => (Vec::new(), String::new()),
             Subset::Selected { tags, filter } => (tags.clone(), filter.clone()),
         };
-        let service = key.service.clone();
-        let datacenter = datacenter.to_owned();
         Some(Source {
-            service,
-            datacenter,
+            service: key.service.clone(),
+            datacenter: datacenter.to_owned(),
             tags,
             filter,
             is_mesh: key.is_mesh,
@@ -53,12 +54,16 @@ impl Source {
 
 /// A catalog query that is needed, but for which no `CatalogWatch` has been created yet.
 pub(crate) enum CatalogWatchRequest {
+    /// A query for the backends of routes.
     Backends {
         source: Source,
+        /// Carries no messages. Its sender is dropped when no backend needs the query anymore.
         needed: watch::Receiver<()>,
     },
+    /// A query for the service that the host name of an HTTP request selects.
     Host {
         source: Source,
+        /// Receives the results of the query.
         instances: Instances,
     },
 }

@@ -1,6 +1,8 @@
 //! Turns a new connection into a session. This reads the PROXY protocol header, if one is expected,
 //! and performs the TLS handshake unless the route passes TLS through to the instance.
 //!
+//! An `Entry` is a route in the routing table. A plain route is a TCP route that needs no TLS.
+//!
 //! Invariant: all these steps together must finish within `handshake_timeout`.
 
 use std::io;
@@ -78,6 +80,8 @@ impl PortAdmission {
         }
     }
 
+    /// Logs a rejection at debug level. One that the operator can fix is logged as a warning with
+    /// advice, at most once in `WARNING_INTERVAL_S`.
     fn log(&self, peer: SocketAddr, rejection: &Rejection) {
         let warning = match rejection {
             Rejection::Header(_) => Some(
@@ -134,11 +138,12 @@ impl NewConnection<'_> {
         let listener = &self.port.listener;
         if listener.has_tls {
             // The future is boxed, so that plain connections do not need the memory of a handshake.
-            Box::pin(self.admit_with_tls(None)).await
+            Box::pin(self.admit_with_tls(NO_PLAIN_ROUTE)).await
         } else if listener.is_tcp {
             Box::pin(self.admit_by_first_byte()).await
         } else {
-            let session = HttpSession::open(self.port.clone(), self.addresses, None);
+            let handshake = None;
+            let session = HttpSession::open(self.port.clone(), self.addresses, handshake);
             Ok(Admitted::of_socket(
                 self.start.into_socket(),
                 self.addresses,
@@ -161,16 +166,19 @@ impl NewConnection<'_> {
     /// Routes a connection on a TCP listener, where a client may start with a TLS handshake, start
     /// with other data, or wait for the server to speak first.
     async fn admit_by_first_byte(mut self) -> Result<Admitted, Rejection> {
-        let plain = self.find_route(None).await;
-        let name = &self.port.listener.name;
+        let server_name = None;
+        let plain = self.find_route(server_name).await;
+        let has_plain_route = plain.is_some();
+        let listener_name = &self.port.listener.name;
         let routing = &self.port.shared.routing;
-        let expects_tls = if plain.is_some() {
-            routing.load().table.has_own_tls_routes(name)
+        // TLS routes from tags that name no listener must not delay the clients of a plain route.
+        let expects_tls = if has_plain_route {
+            routing.load().table.has_own_tls_routes(listener_name)
         } else {
-            routing.load().table.has_tls_routes(name)
+            routing.load().table.has_tls_routes(listener_name)
         };
         if expects_tls {
-            let wait_max = if plain.is_some() {
+            let wait_max = if has_plain_route {
                 FIRST_BYTE_TIME_MAX
             } else {
                 Duration::MAX
@@ -182,9 +190,9 @@ impl NewConnection<'_> {
                 return self.admit_with_tls(plain).await;
             }
             // If there is a plain TCP route, its instance answers PostgreSQL's request for TLS.
-            if plain.is_none() && self.start.accept_postgres().await? {
+            if !has_plain_route && self.start.accept_postgres().await? {
                 self.is_postgres = true;
-                return self.admit_with_tls(None).await;
+                return self.admit_with_tls(NO_PLAIN_ROUTE).await;
             }
         }
         Ok(self.pass_through(plain.ok_or(Rejection::NoRoute)?))
@@ -210,7 +218,7 @@ impl NewConnection<'_> {
             stream.shutdown().await?;
             return Err(Rejection::Challenge);
         }
-        let name = hello
+        let server_name = hello
             .accepted
             .client_hello()
             .server_name()
@@ -222,7 +230,7 @@ impl NewConnection<'_> {
             Transport::Tcp => listener.has_tls,
             _ => false,
         };
-        match self.find_route(Some(&name)).await {
+        match self.find_route(Some(&server_name)).await {
             Some(entry) if self.is_postgres && !is_decrypted(entry.route.transport) => {
                 self.start.refuse(&UNRECOGNIZED_NAME).await?;
                 Err(Rejection::PostgresPassthrough)
@@ -232,10 +240,11 @@ impl NewConnection<'_> {
                 self.start.refuse(&UNRECOGNIZED_NAME).await?;
                 Err(Rejection::NoRoute)
             }
-            entry => self.decrypt(hello, &name, entry).await,
+            entry => self.decrypt(hello, &server_name, entry).await,
         }
     }
 
+    /// If the client is a CA that validates an ACME challenge, returns the certificate for it.
     fn challenge_answer(&self, hello: &ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         hello.alpn()?.find(|protocol| *protocol == ACME_PROTOCOL)?;
         self.port
@@ -258,20 +267,22 @@ impl NewConnection<'_> {
             client,
         };
         let find = || shared.routing.load().table.lookup_tcp(connection).cloned();
-        if shared.is_complete() {
+        let has_read_all_tags = shared.is_complete();
+        if has_read_all_tags {
             return find();
         }
         let from_settings =
             find().filter(|entry| matches!(entry.route.origin, Origin::Settings { .. }));
-        let is_known = |name| shared.routing.load().table.tls_host(name).is_some();
-        let is_for_requests = !listener.is_tcp && server_name.is_some_and(is_known);
-        if from_settings.is_some() || is_for_requests {
+        let is_tls_host = |name| shared.routing.load().table.tls_host(name).is_some();
+        let is_for_https = !listener.is_tcp && server_name.is_some_and(is_tls_host);
+        if from_settings.is_some() || is_for_https {
             return from_settings;
         }
         let is_complete = shared.completion().await;
         if is_complete { find() } else { None }
     }
 
+    /// Hands the connection to the TCP route `entry` without decrypting it.
     fn pass_through(self, entry: Arc<Entry>) -> Admitted {
         let NewConnection {
             port,
@@ -320,7 +331,9 @@ impl NewConnection<'_> {
         };
 
         let mut stream = start.decrypt(hello, config.clone()).await?;
-        let handshake = Handshake::of(stream.get_ref().1, with_client_auth.map(|(cas, _)| cas));
+        let (_, tls_connection) = stream.get_ref();
+        let client_verifier = with_client_auth.map(|(verifier, _)| verifier);
+        let handshake = Handshake::of(tls_connection, client_verifier);
         let is_authenticated = handshake.subject(&routing).is_some();
         let session = match entry {
             None => HttpSession::open(port.clone(), addresses, Some(handshake)),
@@ -338,7 +351,8 @@ impl NewConnection<'_> {
             return Ok(Admitted::of_tls_stream(stream, addresses, session));
         }
 
-        let client_chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let (_, tls_connection) = stream.get_ref();
+        let client_chain = tls_connection.peer_certificates().unwrap_or_default();
         let lifetime = lifetime_until_expiry(client_chain);
         let mut admitted = Admitted::of_tls_stream(stream, addresses, session);
         admitted.set_lifetime(lifetime);
@@ -368,6 +382,8 @@ impl From<StartError> for Rejection {
 /// How long to wait for a client's first byte before using the plain TCP route. MySQL and SMTP
 /// clients wait for the server to speak first, so this delay must be short.
 const FIRST_BYTE_TIME_MAX: Duration = Duration::from_secs(1);
+/// The argument of `admit_with_tls` if no route would take a connection that does not use TLS.
+const NO_PLAIN_ROUTE: Option<Arc<Entry>> = None;
 const WARNING_INTERVAL_S: u64 = 60;
 /// A TLS record with the fatal alert `unrecognized_name`. Source: RFC 8446, section 6.
 const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];

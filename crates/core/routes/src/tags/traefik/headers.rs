@@ -8,6 +8,7 @@ use crate::model::{
 };
 use crate::tags::reader::{Reader, invalid};
 
+/// Converts the options of the middleware `name` into the steps that a route applies.
 pub(super) fn read(
     reader: &Reader<'_>,
     name: &str,
@@ -27,34 +28,44 @@ pub(super) fn read(
         reader.warn(name, problem, Effect::Served);
     }
 
-    let request = custom(options.take_below("customrequestheaders"))?;
-    let mut response = Vec::new();
+    let request_edits = custom_headers(options.take_below("customrequestheaders"))?;
+    let mut response_edits = Vec::new();
     if let Some(edit) = strict_transport(options)? {
-        response.push(edit);
+        response_edits.push(edit);
     }
     for (key, header, value) in SWITCHES {
         if options.flag(key)? {
-            response.push(edit(&options.name(key), HeaderAction::Set, header, value)?);
+            response_edits.push(header_edit(
+                &options.name(key),
+                HeaderAction::Set,
+                header,
+                value,
+            )?);
         }
     }
     for (key, header) in VALUES {
         if let Some(value) = options.text(key)? {
-            response.push(edit(&options.name(key), HeaderAction::Set, header, value)?);
+            response_edits.push(header_edit(
+                &options.name(key),
+                HeaderAction::Set,
+                header,
+                value,
+            )?);
         }
     }
-    response.extend(custom(options.take_below("customresponseheaders"))?);
+    response_edits.extend(custom_headers(options.take_below("customresponseheaders"))?);
 
-    if !request.is_empty() {
-        steps.push(Step::RequestHeaders(request));
+    if !request_edits.is_empty() {
+        steps.push(Step::RequestHeaders(request_edits));
     }
-    if !response.is_empty() {
-        steps.push(Step::ResponseHeaders(response));
+    if !response_edits.is_empty() {
+        steps.push(Step::ResponseHeaders(response_edits));
     }
     Ok(steps)
 }
 
 /// Reads a set of custom headers. A header with an empty value is removed instead of set.
-fn custom(mut options: Options<'_>) -> Result<Vec<HeaderEdit>, Problem> {
+fn custom_headers(mut options: Options<'_>) -> Result<Vec<HeaderEdit>, Problem> {
     let mut edits = Vec::new();
     for (header, value) in options.pairs()? {
         let action = if value.is_empty() {
@@ -62,7 +73,7 @@ fn custom(mut options: Options<'_>) -> Result<Vec<HeaderEdit>, Problem> {
         } else {
             HeaderAction::Set
         };
-        edits.push(edit(&options.name(header), action, header, value)?);
+        edits.push(header_edit(&options.name(header), action, header, value)?);
     }
     Ok(edits)
 }
@@ -83,6 +94,8 @@ fn https_redirect(options: &mut Options<'_>) -> Result<Option<Step>, Problem> {
     })))
 }
 
+/// Builds the header `Strict-Transport-Security`, unless `stsseconds` is missing or 0. The other
+/// options for it are read in any case, so that they are not reported as unknown.
 fn strict_transport(options: &mut Options<'_>) -> Result<Option<HeaderEdit>, Problem> {
     let seconds = options
         .number::<u64>("stsseconds")?
@@ -111,7 +124,8 @@ fn strict_transport(options: &mut Options<'_>) -> Result<Option<HeaderEdit>, Pro
     Ok(HeaderEdit::new(action, "strict-transport-security", &value))
 }
 
-fn edit(
+/// Builds a change of the header `name`. `option` is the tag to blame if the change is invalid.
+fn header_edit(
     option: &str,
     action: HeaderAction,
     name: &str,

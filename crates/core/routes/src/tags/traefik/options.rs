@@ -15,6 +15,9 @@ use crate::model::{Effect, Problem, is_token};
 use crate::settings::TagSettings;
 use crate::tags::reader::{ROUTING_TAG_BYTES_MAX, Reader, invalid, shortened, too_long};
 
+/// The subject of a warning that is about the whole service, not one router or middleware.
+const WHOLE_SERVICE: &str = "";
+
 pub(super) struct Options<'a> {
     /// The key prefix that all entries share. It is needed only to show full keys in warnings.
     parent: String,
@@ -29,6 +32,8 @@ struct Entry<'a> {
 }
 
 impl<'a> Options<'a> {
+    /// Collects the `key=value` tags that start with the Traefik prefix. If a key occurs several
+    /// times, its last value counts.
     pub fn of_tags(reader: &Reader<'_>, tags: &'a [String]) -> Options<'a> {
         let parent = reader.settings.traefik_prefix.clone();
         let mut by_key = SortedMap::new();
@@ -43,7 +48,7 @@ impl<'a> Options<'a> {
                 let option = key.split([':', ' ']).next().unwrap_or_default();
                 let reason = "it has no value, so add an equals sign and the value";
                 reader.warn(
-                    "",
+                    WHOLE_SERVICE,
                     invalid(&format!("{parent}.{option}"), reason),
                     Effect::Served,
                 );
@@ -54,7 +59,7 @@ impl<'a> Options<'a> {
             if earlier.is_some_and(|earlier| earlier.value != value) {
                 let reason = "it is set more than once, and only the last value counts";
                 reader.warn(
-                    "",
+                    WHOLE_SERVICE,
                     invalid(&format!("{parent}.{key}"), reason),
                     Effect::Served,
                 );
@@ -87,15 +92,15 @@ impl<'a> Options<'a> {
     /// Removes the tags that have this key or a key below it, and returns them as a new set.
     pub fn take_below(&mut self, key: &str) -> Options<'a> {
         let mut entries = Vec::new();
-        self.entries.retain(|entry| match below(entry.key, key) {
-            Some(rest) => {
-                entries.push(Entry {
-                    key: rest,
-                    value: entry.value,
-                });
-                false
-            }
-            None => true,
+        self.entries.retain(|entry| {
+            let Some(rest) = below(entry.key, key) else {
+                return true;
+            };
+            entries.push(Entry {
+                key: rest,
+                value: entry.value,
+            });
+            false
         });
         Options {
             parent: self.name(key),
@@ -111,17 +116,15 @@ impl<'a> Options<'a> {
         // `groups` maps each group's name in lower case to a pair: the name as the group's first
         // tag spells it, and the group's options.
         for Entry { key, value } in std::mem::take(&mut self.entries) {
-            let (name, key) = key.split_once('.').unwrap_or((key, ""));
+            let (name, rest) = key.split_once('.').unwrap_or((key, ""));
             let (_, group) = groups.entry(name.to_ascii_lowercase()).or_insert_with(|| {
-                (
-                    name.to_owned(),
-                    Options {
-                        parent: self.name(name),
-                        entries: Vec::new(),
-                    },
-                )
+                let empty_group = Options {
+                    parent: self.name(name),
+                    entries: Vec::new(),
+                };
+                (name.to_owned(), empty_group)
             });
-            group.entries.push(Entry { key, value });
+            group.entries.push(Entry { key: rest, value });
         }
         groups.into_values().collect()
     }
@@ -186,6 +189,7 @@ impl<'a> Options<'a> {
             .ok_or_else(|| self.expected(key, expected))
     }
 
+    /// Builds the problem for an option with an invalid value. `what` describes the valid values.
     pub fn expected(&self, key: &str, what: &str) -> Problem {
         self.invalid(key, &format!("set it to {what}"))
     }
@@ -203,6 +207,7 @@ impl<'a> Options<'a> {
         }
     }
 
+    /// Reads a boolean option. Unlike for other options, an empty value is an error.
     pub fn optional_flag(&mut self, key: &str) -> Result<Option<bool>, Problem> {
         let is_present = self
             .entries
@@ -295,6 +300,7 @@ impl<'a> Options<'a> {
     }
 }
 
+/// Returns the part of `tag` after the Traefik prefix and its dot, or `None` for any other tag.
 pub fn without_prefix<'a>(tag: &'a str, settings: &TagSettings) -> Option<&'a str> {
     let (prefix, rest) = tag.split_at_checked(settings.traefik_prefix.len())?;
     let rest = rest.strip_prefix('.')?;

@@ -6,6 +6,8 @@ use tribune_api::agent::host::HostCpu;
 
 use crate::machine::readings::{Ticks, count_as_f64};
 
+/// Parses `/proc/cpuinfo`. A line `processor` starts a new processor, and the lines after it
+/// describe that processor.
 pub(super) fn processors(text: &str) -> Vec<HostCpu> {
     let mut found: Vec<HostCpu> = Vec::new();
     for line in text.lines() {
@@ -15,9 +17,8 @@ pub(super) fn processors(text: &str) -> Vec<HostCpu> {
         let name = name.trim();
         let value = value.trim();
         if name == "processor" {
-            let cpu = value.parse().unwrap_or(0);
             found.push(HostCpu {
-                cpu,
+                cpu: value.parse().unwrap_or(0),
                 cores: 1,
                 ..HostCpu::default()
             });
@@ -76,7 +77,7 @@ fn parse_processor_line(line: &str) -> Option<(&str, Ticks)> {
     };
     // The columns after the eighth count the time of virtual guests, which is already included
     // in the user time.
-    let all = numbers
+    let total = numbers
         .iter()
         .take(8)
         .fold(0, |sum, number| u64::saturating_add(sum, *number));
@@ -85,7 +86,7 @@ fn parse_processor_line(line: &str) -> Option<(&str, Ticks)> {
         system: *system,
         idle: *idle,
         iowait: Some(*iowait),
-        all,
+        all: total,
     };
     Some((name, ticks))
 }

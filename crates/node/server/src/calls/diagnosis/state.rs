@@ -1,4 +1,5 @@
-//! What a server keeps between the rounds of its diagnosis.
+//! A server diagnoses the cluster by collecting facts about its health and deriving problems from
+//! them. One such run is a round. This file defines what the server keeps between rounds.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -55,9 +56,12 @@ impl fmt::Debug for DiagnosisState {
 
 #[derive(Default)]
 pub(super) struct Memory {
+    /// The latest run of the diagnosis, which answers requests until it is outdated.
     pub round: Option<Arc<Round>>,
+    /// Since when each problem exists, and which causes have just ended.
     pub history: Arc<History>,
     pub checks: NotableChecks,
+    /// What the previous leader knew. It counts until the new leader has learned the same things.
     pub handover: Handover,
     /// True if the previous diagnosis of the cluster found no leader.
     pub was_leaderless: bool,
@@ -67,6 +71,7 @@ pub(super) struct Memory {
 /// responses that were computed from them.
 pub(super) struct Round {
     pub made_at: Instant,
+    /// How long it took to collect and evaluate the facts.
     pub took: Duration,
     pub basis: Basis,
     pub facts: Facts,
@@ -80,6 +85,7 @@ pub(super) struct Round {
 /// other endpoints, so a cached diagnosis is outdated once one of them changes.
 #[derive(PartialEq)]
 pub(super) struct Basis {
+    /// The Raft id of the leader, or 0 if there is none.
     pub leader: u64,
     pub is_caught_up: bool,
     pub catalog_index: Index,
@@ -90,6 +96,7 @@ pub(super) struct Basis {
 /// found, so that an idle server does not search the catalog again.
 #[derive(Clone, Default)]
 pub(super) struct NotableChecks {
+    /// The catalog index at which `rows` were found, or `None` before the first search.
     pub index: Option<Index>,
     pub rows: Arc<[Arc<CheckRow>]>,
 }
