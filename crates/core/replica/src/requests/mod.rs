@@ -131,8 +131,8 @@ pub fn answer_query<S: ServerAccess>(server: &S, forwarded: RemoteQuery) -> Serv
             let permissions = authorize(server, &view, &caller, &query).ok()?;
             let shared = answer_cache::answer(server, &view, &query, &permissions);
             let cached: &CountedAnswer = shared.as_ref().as_ref();
-            // A cached answer carries the log position of an earlier state with the same rows, so the
-            // position is replaced with the current one.
+            // A cached answer carries the log position of an earlier state with the same rows, so
+            // the position is replaced with the current one.
             let answer = Answer {
                 at: view.at(),
                 ..cached.answer().clone()
