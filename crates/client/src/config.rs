@@ -50,6 +50,7 @@ impl Token {
         &self.0
     }
 
+    /// Returns the secret as the value of an HTTP header.
     pub(crate) fn header(&self) -> Result<hyper::header::HeaderValue, Error> {
         let reason = "the token contains a line break or another control character";
         self.0
@@ -144,13 +145,7 @@ impl Config {
         if let Some(path) = read("CONSUL_HTTP_TOKEN_FILE") {
             config.token = Some(token_file(&path)?);
         }
-        config.basic_auth = read("CONSUL_HTTP_AUTH").map(|auth| {
-            Token::new(if auth.contains(':') {
-                auth
-            } else {
-                format!("{auth}:")
-            })
-        });
+        config.basic_auth = read("CONSUL_HTTP_AUTH").map(basic_auth);
         config.namespace = read("CONSUL_NAMESPACE");
         config.partition = read("CONSUL_PARTITION");
         config.tls = parse_switch("CONSUL_HTTP_SSL", read("CONSUL_HTTP_SSL"))?.unwrap_or(false);
@@ -165,6 +160,15 @@ impl Config {
             server_name: read("CONSUL_TLS_SERVER_NAME"),
         };
         Ok(config)
+    }
+}
+
+/// Converts `user` or `user:password` to credentials. A missing password counts as empty.
+fn basic_auth(credentials: String) -> Token {
+    if credentials.contains(':') {
+        Token::new(credentials)
+    } else {
+        Token::new(format!("{credentials}:"))
     }
 }
 
@@ -273,7 +277,8 @@ pub(crate) enum Endpoint {
 }
 
 impl Endpoint {
-    pub(crate) fn parse(address: &str, tls: bool) -> Result<Self, Error> {
+    /// Parses an agent's address. `uses_tls_by_default` applies only if it has no scheme.
+    pub(crate) fn parse(address: &str, uses_tls_by_default: bool) -> Result<Self, Error> {
         let address = if address.is_empty() {
             ADDRESS_DEFAULT
         } else {
@@ -282,37 +287,12 @@ impl Endpoint {
         if let Some(path) = address.strip_prefix("unix://") {
             return Ok(Endpoint::Unix(PathBuf::from(path)));
         }
-        let (scheme, rest) = match address.split_once("://") {
-            Some((scheme, rest)) => (scheme, rest),
-            None => (if tls { "https" } else { "http" }, address),
-        };
-        let tls = match scheme {
-            "http" | "tcp" => false,
-            "https" => true,
-            other => return Err(Error::Invalid(format!("Unknown protocol scheme: {other}"))),
+        let (tls, rest) = match address.split_once("://") {
+            None => (uses_tls_by_default, address),
+            Some((scheme, rest)) => (is_tls_scheme(scheme)?, rest),
         };
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-        if authority.contains('@') {
-            return Err(bad_address(address));
-        }
-        if let Some(bracketed) = with_brackets(authority) {
-            let advice = format!("write an IPv6 address with a port as {bracketed}");
-            return Err(Error::Invalid(format!(
-                "{}: {advice}",
-                bad_address(address)
-            )));
-        }
-        let (host, port) = split_authority(authority);
-        let port = port
-            .map(str::parse)
-            .transpose()
-            .map_err(|_| bad_address(address))?;
-        let host = match (host, authority) {
-            (_, "") => return Err(bad_address(address)),
-            // An address with only a port, such as `:8500`, refers to this machine.
-            ("", _) => HOST_DEFAULT,
-            (host, _) => host,
-        };
+        let (host, port) = parse_authority(authority, address)?;
         let path = path.trim_matches('/');
         let prefix = if path.is_empty() {
             String::new()
@@ -366,6 +346,37 @@ impl Endpoint {
     }
 }
 
+fn is_tls_scheme(scheme: &str) -> Result<bool, Error> {
+    match scheme {
+        "http" | "tcp" => Ok(false),
+        "https" => Ok(true),
+        other => Err(Error::Invalid(format!("Unknown protocol scheme: {other}"))),
+    }
+}
+
+/// Parses the `host:port` part of `address`. The whole address is only needed for error messages.
+fn parse_authority<'a>(authority: &'a str, address: &str) -> Result<(&'a str, Option<u16>), Error> {
+    if authority.is_empty() || authority.contains('@') {
+        return Err(bad_address(address));
+    }
+    if let Some(bracketed) = with_brackets(authority) {
+        let advice = format!("write an IPv6 address with a port as {bracketed}");
+        return Err(Error::Invalid(format!(
+            "{}: {advice}",
+            bad_address(address)
+        )));
+    }
+    let (host, port) = split_authority(authority);
+    let port = match port {
+        Some(text) => Some(text.parse::<u16>().map_err(|_| bad_address(address))?),
+        None => None,
+    };
+    // An address with only a port, such as `:8500`, refers to this machine.
+    let host = if host.is_empty() { HOST_DEFAULT } else { host };
+    Ok((host, port))
+}
+
+/// Splits `host:port` into the host, without IPv6 brackets, and the port if there is one.
 pub(crate) fn split_authority(authority: &str) -> (&str, Option<&str>) {
     if let Some(rest) = authority.strip_prefix('[') {
         let (host, after) = rest.split_once(']').unwrap_or((rest, ""));

@@ -1,5 +1,6 @@
-//! A restore has two phases. First this agent reads and checks the whole archive, and keeps its
-//! rows in temporary files. Only then does it write them to the Raft log.
+//! Restores a cluster from a backup archive, in two phases. First this agent reads and checks the
+//! whole archive, and keeps its rows in temporary files. Only then does it upload them to the Raft
+//! log, in *parts*. A last log entry replaces the cluster's data with the uploaded rows.
 //!
 //! Invariant: the temporary files have no name, so that a crash leaves nothing behind.
 
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tempfile::SpooledTempFile;
 use tokio::time::{Instant, sleep};
 use tribune_api::operator::backup::RestoreReport;
 use tribune_api::operator::mode::Mode;
@@ -54,6 +56,7 @@ pub struct CheckedArchive {
     /// The archive's ACL rows. They are written to the Raft log last, together with the existing
     /// tokens that the restore keeps because they are still needed.
     acl: AclTables,
+    /// The encoded rows other than the ACL rows, in the order in which they are restored.
     rows: Box<dyn Read + Send>,
     /// If true, the restore fails unless the cluster is in standby, a mode in which it accepts no
     /// writes except restores.
@@ -87,20 +90,14 @@ impl CheckedArchive {
         directory: &Path,
         datacenter: &str,
     ) -> io::Result<Self> {
-        let unwritable = |error: io::Error| {
-            let directory = directory.display();
-            io::Error::other(format!(
-                "cannot unpack the snapshot in {directory}: {error}"
-            ))
-        };
         let new_file =
             || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, directory));
-        let mut ranks = SortedMap::new();
-        let mut bytes = Vec::new();
-        let mut count = 0;
+        let mut files_by_rank = SortedMap::new();
+        let mut encoded_row = Vec::new();
+        let mut row_count = 0;
         let mut has_acl = false;
         let mut level = None;
-        let mut unusable = 0;
+        let mut unusable_methods = 0;
         let mut acl = AclTables::default();
         let mut origin = tribune_archive::Origin::default();
         let mut has_lineage = false;
@@ -115,38 +112,32 @@ impl CheckedArchive {
             if let Row::Acl(row) = row {
                 let is_usable = add_acl_row(&mut acl, row)?;
                 if !is_usable {
-                    unusable += 1;
+                    unusable_methods += 1;
                 }
                 return Ok(());
             }
-            count += 1;
-            row.put(&mut bytes);
-            let file = ranks.entry(row.rank()).or_insert_with(new_file);
-            file.write_all(bytes.drain(..).as_slice())
-                .map_err(unwritable)
+            row_count += 1;
+            row.put(&mut encoded_row);
+            let file = files_by_rank.entry(row.rank()).or_insert_with(new_file);
+            let written = file.write_all(&encoded_row);
+            encoded_row.clear();
+            written.map_err(|error| unwritable(directory, &error))
         })?;
-
-        let mut rows: Box<dyn Read + Send> = Box::new(io::empty());
-        for file in ranks.into_values() {
-            let mut file = file
-                .into_inner()
-                .map_err(|error| unwritable(error.into()))?;
-            file.rewind()?;
-            rows = Box::new(rows.chain(file));
-        }
+        let rows = concatenate(files_by_rank, directory)?;
 
         let mut report = contents.report;
         report.other_datacenter = origin.other_than(datacenter);
-        if unusable > 0 {
-            report
-                .taken
-                .insert(tribune_archive::UNUSABLE_AUTH_METHODS.to_owned(), unusable);
+        if unusable_methods > 0 {
+            report.taken.insert(
+                tribune_archive::UNUSABLE_AUTH_METHODS.to_owned(),
+                unusable_methods,
+            );
         }
         match &scope {
             RestoreScope::All(_) => {}
             RestoreScope::Acl(_) => report.keep_acl().map_err(io::Error::other)?,
             RestoreScope::Keys(prefix) => report
-                .keep_keys(&prefix.to_string(), count)
+                .keep_keys(&prefix.to_string(), row_count)
                 .map_err(io::Error::other)?,
         }
         if let RestoreScope::All(index) | RestoreScope::Acl(index) = &mut scope {
@@ -200,15 +191,15 @@ impl CheckedArchive {
     }
 
     /// Writes the archive's rows to the Raft log, and then replaces the cluster's data with them.
-    /// If `saves` is true, a server first saves a backup of the current data.
+    /// If `backs_up_first` is true, a server first saves a backup of the current data.
     pub fn restore<'a>(
         self,
         cluster: &'a dyn Cluster,
         access: &'a AgentAccess,
         options: &'a Write,
-        saves: bool,
+        backs_up_first: bool,
     ) -> BoxFuture<'a, Result<RestoreReport, RestoreError>> {
-        Box::pin(self.send_and_finish(cluster, access, options, saves))
+        Box::pin(self.send_and_finish(cluster, access, options, backs_up_first))
     }
 
     async fn send_and_finish(
@@ -216,7 +207,7 @@ impl CheckedArchive {
         cluster: &dyn Cluster,
         access: &AgentAccess,
         options: &Write,
-        saves: bool,
+        backs_up_first: bool,
     ) -> Result<RestoreReport, RestoreError> {
         let id = random_u64();
         let caller = &options.caller;
@@ -228,36 +219,33 @@ impl CheckedArchive {
         if let Some(level) = self.level {
             await_level(cluster, caller, level).await?;
         }
-        if saves {
+        if backs_up_first {
             self.report.previous = before_restore::request(cluster, caller, id).await?;
         }
 
-        let send = async {
-            let offset = send_parts(cluster, options, id, 0, self.rows).await?;
+        let upload = async {
+            let first_offset = 0;
+            let acl_offset = send_parts(cluster, options, id, first_offset, self.rows).await?;
 
             let saved_at = Index(self.report.index);
             let kept = kept_tokens::keep(cluster, access, caller, &mut self.acl, saved_at).await;
             self.report.tokens =
                 kept.map_err(|error| RestoreError::Unchanged(error.to_string()))?;
-            let mut rows = Vec::new();
-            for row in self.acl.all() {
-                Row::Acl(row.clone()).put(&mut rows);
-            }
-            let rows = Box::new(io::Cursor::new(rows));
-            let bytes = send_parts(cluster, options, id, offset, rows).await?;
+            let acl_rows = Box::new(io::Cursor::new(encode_acl_rows(&self.acl)));
+            let total_bytes = send_parts(cluster, options, id, acl_offset, acl_rows).await?;
             if self.needs_standby {
                 // This restore requires standby, the mode in which the cluster accepts only
                 // restores. One check is enough: if the cluster leaves standby later, it discards
                 // the rows that were uploaded, and the restore fails.
                 require_standby(cluster, caller).await?;
             }
-            Ok(bytes)
+            Ok(total_bytes)
         };
-        match send.await {
-            Ok(bytes) => {
+        match upload.await {
+            Ok(total_bytes) => {
                 let finish = BackupCommand::Finish {
                     id,
-                    bytes,
+                    bytes: total_bytes,
                     scope: self.scope,
                 };
                 write(cluster, options, Command::Backup(finish)).await?
@@ -285,6 +273,38 @@ impl CheckedArchive {
             !self.needs_standby && is_in_standby(cluster, caller).await.unwrap_or(false);
         Ok(self.report)
     }
+}
+
+/// Returns one reader that yields the contents of all files, from the lowest rank to the highest.
+fn concatenate(
+    files_by_rank: SortedMap<usize, BufWriter<SpooledTempFile>>,
+    directory: &Path,
+) -> io::Result<Box<dyn Read + Send>> {
+    let mut rows: Box<dyn Read + Send> = Box::new(io::empty());
+    for writer in files_by_rank.into_values() {
+        let mut file = writer
+            .into_inner()
+            .map_err(|error| unwritable(directory, error.error()))?;
+        file.rewind()?;
+        rows = Box::new(rows.chain(file));
+    }
+    Ok(rows)
+}
+
+/// Describes a failure to write a temporary file in `directory`.
+fn unwritable(directory: &Path, error: &io::Error) -> io::Error {
+    let directory = directory.display();
+    io::Error::other(format!(
+        "cannot unpack the snapshot in {directory}: {error}"
+    ))
+}
+
+fn encode_acl_rows(acl: &AclTables) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    for row in acl.all() {
+        Row::Acl(row.clone()).put(&mut encoded);
+    }
+    encoded
 }
 
 fn is_in_scope(row: &Row, scope: &RestoreScope) -> bool {
@@ -346,7 +366,11 @@ async fn require_standby(cluster: &dyn Cluster, caller: &Caller) -> Result<(), R
 }
 
 async fn is_in_standby(cluster: &dyn Cluster, caller: &Caller) -> Result<bool, ClusterError> {
-    match cluster.call(ServerCall::Mode(None), caller.clone()).await? {
+    let mode_change = None;
+    match cluster
+        .call(ServerCall::Mode(mode_change), caller.clone())
+        .await?
+    {
         CallOutcome::Mode(report) => Ok(report.has_leader && report.mode != Mode::Serving),
         _ => Ok(false),
     }
@@ -383,27 +407,29 @@ async fn send_parts(
     mut rows: Box<dyn Read + Send>,
 ) -> Result<u64, RestoreError> {
     loop {
-        let read = spawn_blocking(move || {
+        // The blocking task takes the reader, and hands it back together with the next part.
+        let reading = spawn_blocking(move || {
             let mut part = Vec::with_capacity(PART_BYTES);
             rows.by_ref()
                 .take(PART_BYTES as u64)
                 .read_to_end(&mut part)?;
             Ok((Bytes::from(part), rows))
         });
-        let read = read.await.map_err(io::Error::from).flatten();
-        let (bytes, rest) = read.map_err(|error| RestoreError::Unchanged(error.to_string()))?;
+        let read = reading.await.map_err(io::Error::from).flatten();
+        let (bytes, remaining_rows) =
+            read.map_err(|error| RestoreError::Unchanged(error.to_string()))?;
         if bytes.is_empty() {
             return Ok(offset);
         }
-        let next = offset + bytes.len() as u64;
+        let next_offset = offset + bytes.len() as u64;
         write(
             cluster,
             options,
             Command::Backup(BackupCommand::Part { id, offset, bytes }),
         )
         .await?;
-        offset = next;
-        rows = rest;
+        offset = next_offset;
+        rows = remaining_rows;
     }
 }
 
@@ -416,7 +442,8 @@ async fn write(
     use ClusterError::{LeadershipLost, NoLeader, Overloaded, RateLimited};
     let began = Instant::now();
     loop {
-        let reason = match cluster.propose(command.clone(), options.clone()).await {
+        // Each arm either returns, or yields the reason for another attempt.
+        let retry_reason = match cluster.propose(command.clone(), options.clone()).await {
             Ok(Outcome::Refused(refusal @ Refusal::Level { .. }))
                 if began.elapsed() < LEVEL_TIME_MAX =>
             {
@@ -441,7 +468,7 @@ async fn write(
             Err(error) => return Err(RestoreError::Unknown(error.to_string())),
         };
         if began.elapsed() >= RETRY_TIME_MAX {
-            return Err(RestoreError::Unknown(reason));
+            return Err(RestoreError::Unknown(retry_reason));
         }
         sleep(RETRY_PAUSE).await;
     }

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 pub(super) struct Tail {
     bytes_max: usize,
     kept: VecDeque<u8>,
+    /// The number of bytes pushed so far, including those that were dropped.
     total: usize,
 }
 
@@ -24,12 +25,11 @@ impl Tail {
     /// Adds a part of the stream.
     pub fn push(&mut self, bytes: &[u8]) {
         self.total = self.total.saturating_add(bytes.len());
-        let end = bytes
-            .get(bytes.len().saturating_sub(self.bytes_max)..)
-            .unwrap_or_default();
-        let surplus = (self.kept.len() + end.len()).saturating_sub(self.bytes_max);
+        let skipped = bytes.len().saturating_sub(self.bytes_max);
+        let incoming = bytes.get(skipped..).unwrap_or_default();
+        let surplus = (self.kept.len() + incoming.len()).saturating_sub(self.bytes_max);
         self.kept.drain(..surplus.min(self.kept.len()));
-        self.kept.extend(end);
+        self.kept.extend(incoming);
     }
 
     /// Returns the end of the program's output. If the start was dropped to stay within the size

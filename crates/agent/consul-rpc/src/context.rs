@@ -1,5 +1,8 @@
-//! The context that a method receives with each call: who sent the call, with which options, and
-//! how to reach the cluster.
+//! The context that a method of Consul's RPC protocol receives with each call: who sent the call,
+//! with which options, and how to reach the cluster.
+//!
+//! Many calls can get the same result of a query (a `SharedAnswer`). The reply builders here cache
+//! the encoded rows with that result, so that they are encoded only once.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -76,6 +79,7 @@ impl Context {
         Ok(self.api.read(query, &self.read_options()).await?)
     }
 
+    /// Returns the metadata for the reply to a read, such as the index of `answer`.
     pub fn meta(&self, answer: &SharedAnswer) -> QueryMeta {
         self.api.meta(answer, &self.read_options()).into()
     }
@@ -92,8 +96,8 @@ impl Context {
         rows: &Rows<T>,
         encode: fn(&T) -> Result<Bytes, CodecError>,
     ) -> Result<Reply, RpcError> {
-        let handle = rows.share();
-        let work: Encode = Box::new(move || Ok(encode(&handle)?));
+        let shared_rows = rows.share();
+        let work: Encode = Box::new(move || Ok(encode(&shared_rows)?));
         let fields = self
             .cached_encoding(rows.shared(), self.method, work)
             .await?;
@@ -114,8 +118,8 @@ impl Context {
         encode: impl FnOnce(&T) -> Result<Bytes, RpcError> + Send + 'static,
     ) -> Result<Bytes, RpcError> {
         let name = format!("{} {variant}", self.method);
-        let handle = rows.share();
-        self.cached_encoding(rows.shared(), &name, Box::new(move || encode(&handle)))
+        let shared_rows = rows.share();
+        self.cached_encoding(rows.shared(), &name, Box::new(move || encode(&shared_rows)))
             .await
     }
 
@@ -142,8 +146,8 @@ impl Context {
         rows: &Rows<T>,
         encode: impl FnOnce(&T) -> Result<Bytes, CodecError> + Send + 'static,
     ) -> Result<Reply, RpcError> {
-        let handle = rows.share();
-        let work: Encode = Box::new(move || Ok(encode(&handle)?));
+        let shared_rows = rows.share();
+        let work: Encode = Box::new(move || Ok(encode(&shared_rows)?));
         let fields = self.run_encoder(rows.shared(), work).await?;
         Reply::with_encoded(self.meta(rows.shared()), &fields)
     }
@@ -160,9 +164,15 @@ impl Context {
         }
         let api = self.api.clone();
         let address = self.peer.address;
-        let handle = answer.clone();
+        let owned_answer = answer.clone();
         let name = name.to_owned();
-        let work = move || handle.encode_as(&name, || count_shared(&api, address, encode()?));
+        let work = move || {
+            owned_answer.encode_as(&name, || {
+                let bytes = encode()?;
+                // Count the cached bytes against the server's memory budget.
+                count_shared(&api, address, bytes)
+            })
+        };
         self.run_encoder(answer, Box::new(work)).await
     }
 

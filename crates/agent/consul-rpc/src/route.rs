@@ -1,4 +1,6 @@
-//! Calls a route of the HTTP API within the process, so that its rules and permissions exist once.
+//! Lets a method of Consul's RPC protocol call a route of the HTTP API within the process, so that
+//! the route's rules and permission checks need no second implementation.
+//!
 //! Invariant: the request carries the token of the call, and never one of this server's tokens.
 
 use std::fmt::{Display, Write as _};
@@ -89,6 +91,7 @@ impl<'a> RouteRequest<'a> {
         self
     }
 
+    /// Appends a parameter to the query string, and percent-encodes its value.
     #[must_use]
     pub fn param(mut self, name: &'static str, value: impl Display) -> Self {
         let separator = if self.query.is_empty() { "" } else { "&" };
@@ -198,11 +201,12 @@ impl RouteResponse {
 /// clients: the default and recovery tokens, and the restrictions of the HTTP port.
 fn without_local_http_settings(home: &Api) -> Arc<Api> {
     let mut api = home.clone();
-    let mut access = AgentAccess::default();
-    access.resolver = home.security.access.resolver.clone();
-    api.security.access = Arc::new(access);
+    let mut access_without_tokens = AgentAccess::default();
+    access_without_tokens.resolver = home.security.access.resolver.clone();
+    api.security.access = Arc::new(access_without_tokens);
     let http = &home.config.http;
-    if !http.block_endpoints.is_empty() || !http.allow_write_from.is_empty() {
+    let has_restrictions = !http.block_endpoints.is_empty() || !http.allow_write_from.is_empty();
+    if has_restrictions {
         let mut config = RuntimeConfig::clone(&home.config);
         config.http.block_endpoints.clear();
         config.http.allow_write_from.clear();

@@ -26,19 +26,25 @@ enum Depth {
     Items,
     /// Every item of the list must be defined, and must have the attribute if one is named. This is
     /// for `join`, which puts all those values into its output.
-    EachItem(Attribute),
+    EachItem(AttributePosition),
     /// The filter sorts or sums items by an attribute, which at least one item must have.
-    AnyItem(Attribute),
+    AnyItem(AttributePosition),
     /// The filter names an attribute that no item needs to have, as in `selectattr`. The attribute
     /// is still required if the items are service instances: their fields are fixed, so an unknown
     /// name must be a typo.
-    Optional(Attribute),
+    Optional(AttributePosition),
 }
 
 /// The position of the argument that names an attribute, or `None` if it can only be passed as
 /// `attribute=`.
-type Attribute = Option<usize>;
+type AttributePosition = Option<usize>;
 
+const KEYWORD_ONLY: AttributePosition = None;
+/// The first argument in parentheses. Position 0 is the value to which the filter is applied.
+const FIRST_ARGUMENT: AttributePosition = Some(1);
+const SECOND_ARGUMENT: AttributePosition = Some(2);
+
+/// The built-in filters, as space-separated names, by how deeply their arguments are checked.
 const FILTERS: [(&str, Depth); 5] = [
     (
         "abs attr batch bool capitalize chain count first float indent int items last length \
@@ -49,11 +55,12 @@ const FILTERS: [(&str, Depth); 5] = [
         "dictsort pprint replace string tojson urlencode",
         Depth::Items,
     ),
-    ("max min sort unique", Depth::AnyItem(None)),
-    ("groupby sum", Depth::AnyItem(Some(1))),
-    ("rejectattr selectattr", Depth::Optional(Some(1))),
+    ("max min sort unique", Depth::AnyItem(KEYWORD_ONLY)),
+    ("groupby sum", Depth::AnyItem(FIRST_ARGUMENT)),
+    ("rejectattr selectattr", Depth::Optional(FIRST_ARGUMENT)),
 ];
 
+/// The built-in tests, as space-separated names, by how deeply their arguments are checked.
 const TESTS: [(&str, Depth); 2] = [
     (
         "divisibleby endingwith even lower odd startingwith upper",
@@ -76,40 +83,52 @@ pub(crate) fn refuse(environment: &mut Environment<'static>) {
     // all of those as functions. So keep a copy of the environment that still has the originals,
     // and call them by name there.
     let built_in = Arc::new(environment.clone());
+    wrap_filters(environment, &built_in);
+    wrap_tests(environment, &built_in);
+    wrap_stateful_filters(environment);
+}
+
+fn wrap_filters(environment: &mut Environment<'static>, built_in: &Arc<Environment<'static>>) {
     for (name, depth) in names(&FILTERS) {
         let built_in = built_in.clone();
         environment.add_filter(
             name,
             move |state: &State, arguments: Rest<ValueOrKwargs>| {
-                let arguments = checked(state, depth, arguments)?;
-                run_in(&built_in, state, |other| {
-                    other.apply_filter(name, &arguments)
+                let arguments = checked_arguments(state, depth, arguments)?;
+                run_in(&built_in, state, |fresh_state| {
+                    fresh_state.apply_filter(name, &arguments)
                 })
             },
         );
     }
+}
+
+fn wrap_tests(environment: &mut Environment<'static>, built_in: &Arc<Environment<'static>>) {
     for (name, depth) in names(&TESTS) {
         let built_in = built_in.clone();
         environment.add_test(
             name,
             move |state: &State, arguments: Rest<ValueOrKwargs>| {
-                let arguments = checked(state, depth, arguments)?;
-                run_in(&built_in, state, |other| {
-                    other.perform_test(name, &arguments)
+                let arguments = checked_arguments(state, depth, arguments)?;
+                run_in(&built_in, state, |fresh_state| {
+                    fresh_state.perform_test(name, &arguments)
                 })
             },
         );
     }
-    // The following filters need the template's own state, to call other filters or to escape text.
+}
+
+/// Wraps the filters that need the template's own state, to call other filters or to escape text.
+fn wrap_stateful_filters(environment: &mut Environment<'static>) {
     for (name, depth, filter) in [
         (
             "map",
-            Depth::Optional(None),
+            Depth::Optional(KEYWORD_ONLY),
             Value::from_function(filters::map),
         ),
         (
             "join",
-            Depth::EachItem(Some(2)),
+            Depth::EachItem(SECOND_ARGUMENT),
             Value::from_function(filters::join),
         ),
         (
@@ -127,7 +146,7 @@ pub(crate) fn refuse(environment: &mut Environment<'static>) {
         environment.add_filter(
             name,
             move |state: &mut State, arguments: Rest<ValueOrKwargs>| {
-                let arguments = checked(state, depth, arguments)?;
+                let arguments = checked_arguments(state, depth, arguments)?;
                 filter.call(state, &arguments)
             },
         );
@@ -147,13 +166,17 @@ fn run_in<T>(
     state: &State,
     work: impl FnOnce(&mut State) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let mut other = environment.empty_state();
-    let result = work(&mut other)?;
-    state.consume_fuel(other.fuel_levels().map_or(0, |(consumed, _)| consumed))?;
+    let mut fresh_state = environment.empty_state();
+    let result = work(&mut fresh_state)?;
+    let fuel_used = fresh_state
+        .fuel_levels()
+        .map_or(0, |(consumed, _)| consumed);
+    state.consume_fuel(fuel_used)?;
     Ok(result)
 }
 
-fn checked(
+/// Returns the arguments of a filter or test, or fails if one is undefined at this `depth`.
+fn checked_arguments(
     state: &State,
     depth: Depth,
     arguments: Rest<ValueOrKwargs>,
@@ -161,12 +184,13 @@ fn checked(
     let arguments = arguments.into_values();
     let (positional, named): (&[Value], Kwargs) = from_args(&arguments)?;
     for value in positional {
-        require(state, value)?;
+        require_defined(state, value)?;
     }
     for name in named.args() {
-        require(state, &named.peek::<Value>(name)?)?;
+        require_defined(state, &named.peek::<Value>(name)?)?;
     }
 
+    // The items of the list to which the filter is applied.
     let items = || {
         positional
             .first()
@@ -193,11 +217,9 @@ fn checked(
         }
         Depth::AnyItem(position) => require_in_any(state, items, &paths(position)?)?,
         Depth::Optional(position) => {
-            require_in_any(
-                state,
-                || items().take(1).filter(is_instance),
-                &paths(position)?,
-            )?;
+            // All service instances have the same fields, so checking the first one is enough.
+            let first_instance = || items().take(1).filter(is_instance);
+            require_in_any(state, first_instance, &paths(position)?)?;
         }
     }
     Ok(arguments)
@@ -208,11 +230,11 @@ fn checked(
 fn attribute_paths(
     positional: &[Value],
     named: &Kwargs,
-    position: Attribute,
+    position: AttributePosition,
 ) -> Result<String, Error> {
-    let given = position.and_then(|position| positional.get(position).cloned());
-    let given = given.or(named.peek("attribute")?);
-    match given {
+    let by_position = position.and_then(|position| positional.get(position).cloned());
+    let by_keyword: Option<Value> = named.peek("attribute")?;
+    match by_position.or(by_keyword) {
         Some(attribute) if !attribute.is_none() => Ok(attribute.to_string()),
         _ => Ok(String::new()),
     }
@@ -227,18 +249,19 @@ fn require_in_any<I: Iterator<Item = Value>>(
 ) -> Result<(), Error> {
     let names = paths.split(',').filter_map(|path| path.split('.').next());
     for name in names.filter(|name| !name.is_empty()) {
-        let mut last = None;
+        // Ends as the first defined value, or else as an undefined one, which causes the error.
+        let mut last_value = None;
         for item in items() {
             state.consume_fuel(1)?;
             let value = field(&item, name).unwrap_or_default();
             let is_defined = !value.is_undefined();
-            last = Some(value);
+            last_value = Some(value);
             if is_defined {
                 break;
             }
         }
-        if let Some(value) = &last {
-            require(state, value)?;
+        if let Some(value) = &last_value {
+            require_defined(state, value)?;
         }
     }
     Ok(())
@@ -261,7 +284,8 @@ fn field(item: &Value, path: &str) -> Result<Value, Error> {
     })
 }
 
-fn require(state: &State, value: &Value) -> Result<(), Error> {
+/// Fails if `value` is undefined.
+fn require_defined(state: &State, value: &Value) -> Result<(), Error> {
     // The `string` filter accepts the result of an `if` without `else`, and fails for any other
     // undefined value.
     if value.is_undefined() {
@@ -271,7 +295,7 @@ fn require(state: &State, value: &Value) -> Result<(), Error> {
     }
 }
 
-/// Like `require`, but also checks the items of lists and maps, at any depth.
+/// Like `require_defined`, but also checks the items of lists and maps, at any depth.
 fn require_items(state: &State, value: &Value) -> Result<(), Error> {
     let mut pending = Vec::new();
     let mut next = Some((value.clone(), 0));
@@ -280,7 +304,7 @@ fn require_items(state: &State, value: &Value) -> Result<(), Error> {
             let message = "a value is nested too deeply: does it contain itself?";
             return Err(Error::new(ErrorKind::InvalidOperation, message));
         }
-        require(state, &value)?;
+        require_defined(state, &value)?;
         let is_map = value.kind() == ValueKind::Map;
         if is_map || matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable) {
             for item in value.try_iter().into_iter().flatten() {

@@ -1,4 +1,5 @@
-//! Checks the files of a front door without starting it, for `validate` and before an agent starts.
+//! Checks the files of a front door (a load balancer with routes) without starting it. This is used
+//! by `validate`, and before an agent starts.
 
 use std::path::Path;
 
@@ -35,11 +36,8 @@ pub fn files(config: &FrontDoorConfig) -> Vec<&Path> {
             files.push(&account.key_file);
         }
     }
-    for steps in routes
-        .iter()
-        .map(|route| &route.steps)
-        .chain(middlewares.values())
-    {
+    let steps_of_routes = routes.iter().map(|route| &route.steps);
+    for steps in steps_of_routes.chain(middlewares.values()) {
         for step in steps {
             if let Step::BasicAuth(auth) = step {
                 files.extend(&auth.users_file);
@@ -63,9 +61,13 @@ pub fn check(config: &FrontDoorConfig) -> Result<(), Failure> {
         access_log: None,
         ..Settings::clone(&config.settings)
     };
-    load(settings, config.balancer.clone(), Instance::default()).map(drop)
+    let unknown_location = Instance::default();
+    load(settings, config.balancer.clone(), unknown_location)?;
+    Ok(())
 }
 
+/// Loads the files that `settings` names, and returns the load balancer's configuration.
+/// `location` describes the node on which the balancer runs.
 pub(crate) fn load(
     settings: Settings,
     balancer: tribune_balancer::LoadBalancer,

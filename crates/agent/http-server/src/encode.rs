@@ -1,4 +1,8 @@
-//! Encodes an answer once for all requests that share it.
+//! Encodes the answer to a query once for all requests that share it.
+//!
+//! The answer caches each of its encodings under a number, called a *form*. Each JSON
+//! representation (*view*) has four consecutive forms: compact, compact and compressed, pretty, and
+//! pretty and compressed.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -11,6 +15,9 @@ use tribune_cluster::shared_answer::SharedAnswer;
 use super::memory::Reservation;
 use super::reply::{self, PackedBody, Reply};
 
+/// Each JSON representation is cached in two layouts, both uncompressed and compressed.
+const FORMS_PER_VIEW: usize = 4;
+
 /// Encodes an answer as JSON, only once for all requests that share it. An answer may have several
 /// JSON representations, and `view` is the number of the one that `render` produces.
 pub fn encode<T: Serialize>(
@@ -19,8 +26,11 @@ pub fn encode<T: Serialize>(
     layout: Layout,
     render: impl FnOnce() -> T,
 ) -> Reply {
-    let bytes = || Ok::<_, Infallible>((to_json(&render(), layout), None));
-    let Ok(reply) = encode_with(shared, view, layout, bytes);
+    let render_bytes = || {
+        let no_reservation = None;
+        Ok::<_, Infallible>((to_json(&render(), layout), no_reservation))
+    };
+    let Ok(reply) = encode_with(shared, view, layout, render_bytes);
     reply
 }
 
@@ -37,20 +47,22 @@ pub fn encode_with<B: Into<Bytes>, E>(
     render: impl FnOnce() -> Result<(B, Option<Reservation>), E>,
 ) -> Result<Reply, E> {
     let form = plain_form(view, layout);
-    let mut reading = None;
+    // Set only if this request encodes the body, whose memory is then charged to its client.
+    let mut memory_charge = None;
     let plain = shared.try_encoded(form, |_| {
         let (bytes, reservation) = render()?;
-        let (bytes, guard) = reply::shared(bytes.into(), reservation);
-        reading = guard;
+        let (bytes, charge) = reply::shared(bytes.into(), reservation);
+        memory_charge = charge;
         Ok(bytes)
     })?;
+    let compressed_form = form + 1;
     let packed = Some(PackedBody {
         answer: shared.clone(),
-        form: form + 1,
+        form: compressed_form,
     });
     Ok(Reply {
         packed,
-        reading,
+        reading: memory_charge,
         ..Reply::encoded(plain)
     })
 }
@@ -58,5 +70,6 @@ pub fn encode_with<B: Into<Bytes>, E>(
 /// A query result caches each of its encodings under a number. Returns the number for the
 /// uncompressed JSON of this `view` and `layout`. The compressed JSON uses the next higher number.
 pub fn plain_form(view: usize, layout: Layout) -> usize {
-    (view * 2 + usize::from(layout == Layout::Pretty)) * 2
+    let layout_offset = if layout == Layout::Pretty { 2 } else { 0 };
+    view * FORMS_PER_VIEW + layout_offset
 }

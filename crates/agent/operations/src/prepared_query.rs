@@ -42,6 +42,7 @@ pub async fn store_new(api: &Api, query: PreparedQuery, write: Write) -> Result<
 /// If the cluster refuses the command.
 pub async fn propose(api: &Api, command: PreparedCommand, write: Write) -> Result<(), HttpError> {
     match api.cluster.propose(Command::Prepared(command), write).await {
+        // Both results mean that a server runs a version without prepared queries.
         Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => Err(
             HttpError::internal("prepared queries need this version on all servers"),
         ),
@@ -73,12 +74,8 @@ pub async fn definitions(
         effective: Some(options.read.consistency),
         ..api.meta(rows.shared(), options)
     };
-    let queries = rows
-        .as_ref()
-        .map_err(refused)?
-        .iter()
-        .map(PreparedRow::query)
-        .collect();
+    let stored = rows.as_ref().map_err(refused)?;
+    let queries = stored.iter().map(PreparedRow::query).collect();
     Ok((queries, meta))
 }
 
@@ -100,14 +97,14 @@ pub async fn run(
 }
 
 /// Returns the metadata for the headers of the response to an executed query.
-pub fn meta_of(found: &Execution, index: u64, consistency: Consistency) -> Meta {
+pub fn meta_of(execution: &Execution, index: u64, consistency: Consistency) -> Meta {
     let contact = Contact {
-        known_leader: found.last_contact_ms.is_some(),
-        last_contact_ms: found.last_contact_ms.unwrap_or_default(),
+        known_leader: execution.last_contact_ms.is_some(),
+        last_contact_ms: execution.last_contact_ms.unwrap_or_default(),
     };
     Meta {
         effective: Some(consistency),
-        is_filtered: found.is_filtered,
+        is_filtered: execution.is_filtered,
         ..Meta::new(index, contact, consistency)
     }
 }

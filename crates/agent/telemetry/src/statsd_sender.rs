@@ -5,7 +5,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +31,7 @@ pub struct Collector {
     dialect: Dialect,
     target: Destination,
     socket: Socket,
+    /// True if the last attempt to send has failed.
     is_failing: bool,
 }
 
@@ -38,6 +39,7 @@ pub struct Collector {
 enum Destination {
     /// A host and port, reached over UDP or TCP.
     Network(HostPort),
+    /// The path of a Unix datagram socket.
     Path(PathBuf),
 }
 
@@ -45,7 +47,9 @@ enum Destination {
 enum Socket {
     Datagrams,
     /// A TCP connection, or `None` while the collector is not connected.
-    Stream(Option<TcpStream>),
+    Stream {
+        connection: Option<TcpStream>,
+    },
 }
 
 /// The size limit of a datagram, small enough to avoid fragmentation in common networks.
@@ -64,7 +68,7 @@ impl Collector {
     /// Creates a collector for each collector address in the configuration.
     pub fn all(config: &TelemetryConfig) -> Vec<Collector> {
         let tags = config.dogstatsd_tags.clone();
-        let all = [
+        let candidates = [
             (
                 "statsd_address",
                 &config.statsd_address,
@@ -75,7 +79,7 @@ impl Collector {
                 "statsite_address",
                 &config.statsite_address,
                 Dialect::Statsd,
-                Socket::Stream(None),
+                Socket::Stream { connection: None },
             ),
             (
                 "dogstatsd_addr",
@@ -86,7 +90,7 @@ impl Collector {
         ];
 
         let mut collectors = Vec::new();
-        for (key, address, dialect, socket) in all {
+        for (key, address, dialect, socket) in candidates {
             let target = match CollectorAddress::parse(address) {
                 // The address is empty or invalid. Loading the configuration warns about an invalid
                 // one.
@@ -113,18 +117,16 @@ impl Collector {
     /// Sends the metrics of each interval, including the unfinished interval at shutdown.
     pub async fn run(mut self, telemetry: Arc<Telemetry>, shutdown: CancellationToken) {
         let mut intervals = telemetry.intervals();
-        let mut is_running = true;
-        while is_running {
-            is_running = shutdown
-                .run_until_cancelled(intervals.changed())
-                .await
-                .is_some();
-            if !is_running {
+        let mut is_stopping = false;
+        while !is_stopping {
+            let interval_end = shutdown.run_until_cancelled(intervals.changed()).await;
+            is_stopping = interval_end.is_none();
+            if is_stopping {
                 // At shutdown, `Telemetry` ends the current interval early. Wait for that.
                 let _ = timeout(SEND_DELAY, intervals.changed()).await;
             }
             let lines = telemetry.lines(&self.dialect);
-            if is_running {
+            if !is_stopping {
                 shutdown.run_until_cancelled(sleep(SEND_DELAY)).await;
             }
             let packets = packets(&lines, PACKET_BYTES_MAX);
@@ -135,27 +137,16 @@ impl Collector {
 
     async fn send(&mut self, packets: &[String]) -> io::Result<()> {
         match (&mut self.target, &mut self.socket) {
-            (Destination::Path(path), _) => {
-                let socket = UnixDatagram::unbound()?;
-                socket.connect(path)?;
-                for packet in packets {
-                    while let Err(error) = socket.send(packet.as_bytes()).await {
-                        if !is_out_of_buffers(&error) {
-                            return Err(error);
-                        }
-                        sleep(FULL_SOCKET_PAUSE).await;
-                    }
-                }
+            (Destination::Path(path), _) => send_to_unix_socket(path, packets).await?,
+            (Destination::Network(host), Socket::Datagrams) => {
+                send_to_one_of(&host.addresses().await?, packets).await?;
             }
-            (Destination::Network(name), Socket::Datagrams) => {
-                send_to_one_of(&name.addresses().await?, packets).await?;
-            }
-            (Destination::Network(name), Socket::Stream(connection)) => {
+            (Destination::Network(host), Socket::Stream { connection }) => {
                 // The connection is stored again only on success, so after an error or a timeout
                 // the next interval reconnects.
                 let mut stream = match connection.take().filter(is_open) {
                     Some(stream) => stream,
-                    None => TcpStream::connect(name.addresses().await?.as_slice()).await?,
+                    None => TcpStream::connect(host.addresses().await?.as_slice()).await?,
                 };
                 stream.write_all(packets.concat().as_bytes()).await?;
                 *connection = Some(stream);
@@ -167,25 +158,43 @@ impl Collector {
     /// Logs when sending starts to fail and when it recovers, but not the failures in between.
     fn report(&mut self, sent: io::Result<()>) {
         let collector = format!("telemetry.{}", self.key);
-        match (sent, self.is_failing) {
-            (Ok(()), true) => tracing::info!(collector, "the collector is receiving metrics again"),
-            (Err(error), false) => tracing::warn!(
+        let was_failing = self.is_failing;
+        self.is_failing = sent.is_err();
+        match sent {
+            Ok(()) if was_failing => {
+                tracing::info!(collector, "the collector is receiving metrics again");
+            }
+            Err(error) if !was_failing => tracing::warn!(
                 collector,
                 %error,
                 "cannot send metrics, so they are being dropped. Check the address and whether \
                  the collector is running; the agent tries again every ten seconds"
             ),
-            _ => return,
+            _ => {}
         }
-        self.is_failing = !self.is_failing;
     }
+}
+
+/// Sends the packets to a Unix datagram socket, and waits whenever that socket is full.
+async fn send_to_unix_socket(path: &Path, packets: &[String]) -> io::Result<()> {
+    let socket = UnixDatagram::unbound()?;
+    socket.connect(path)?;
+    for packet in packets {
+        while let Err(error) = socket.send(packet.as_bytes()).await {
+            if !is_out_of_buffers(&error) {
+                return Err(error);
+            }
+            sleep(FULL_SOCKET_PAUSE).await;
+        }
+    }
+    Ok(())
 }
 
 /// Sends the packets to one of the addresses that the collector's host name resolved to. If every
 /// attempt fails, returns the error for the first address.
-async fn send_to_one_of(found: &[SocketAddr], packets: &[String]) -> io::Result<()> {
+async fn send_to_one_of(addresses: &[SocketAddr], packets: &[String]) -> io::Result<()> {
     let mut first_failure = None;
-    for target in targets(found) {
+    for target in targets(addresses) {
         match send_datagrams(target, packets).await {
             Ok(()) => return Ok(()),
             Err(error) => first_failure = first_failure.or(Some(error)),
@@ -199,17 +208,20 @@ async fn send_to_one_of(found: &[SocketAddr], packets: &[String]) -> io::Result<
 /// # Errors
 /// If sending fails, or the system reports afterwards that nothing listens on the port.
 async fn send_datagrams(to: SocketAddr, packets: &[String]) -> io::Result<()> {
-    let any: SocketAddr = match to {
+    let any_local_address: SocketAddr = match to {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
-    let socket = UdpSocket::bind(any).await?;
+    let socket = UdpSocket::bind(any_local_address).await?;
     socket.connect(to).await?;
     for packet in packets {
         socket.send(packet.as_bytes()).await?;
     }
     sleep(REFUSAL_TIME_MAX).await;
-    socket.take_error()?.map_or(Ok(()), Err)
+    match socket.take_error()? {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
 }
 
 /// How long to wait for an ICMP error that says nothing listens on the port. The error arrives at
@@ -241,13 +253,14 @@ type Lookup = oneshot::Receiver<io::Result<Vec<SocketAddr>>>;
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(1);
 
 impl HostPort {
+    /// Resolves the host. If the lookup fails or is slow, returns the last addresses found.
     async fn addresses(&mut self) -> io::Result<Vec<SocketAddr>> {
         if let Ok(ip) = self.host.parse() {
             return Ok(vec![SocketAddr::new(ip, self.port)]);
         }
         let lookup = match &mut self.lookup {
             Some(lookup) => lookup,
-            none => none.insert(look_up(self.host.clone(), self.port)?),
+            no_lookup @ None => no_lookup.insert(look_up(self.host.clone(), self.port)?),
         };
         let found = match timeout(LOOKUP_TIME_MAX, lookup).await {
             Ok(found) => {
@@ -260,7 +273,10 @@ impl HostPort {
             )),
         };
         match found {
-            Ok(addresses) => Ok(self.last_addresses.insert(addresses).clone()),
+            Ok(addresses) => {
+                self.last_addresses = Some(addresses.clone());
+                Ok(addresses)
+            }
             Err(error) => self.last_addresses.clone().ok_or(error),
         }
     }
@@ -269,15 +285,15 @@ impl HostPort {
 /// Resolves a host name on its own thread, so that a slow lookup cannot keep the agent from
 /// exiting.
 fn look_up(host: String, port: u16) -> io::Result<Lookup> {
-    let (answer, found) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     spawn_thread("collector-name", move || {
         let addresses = (host.as_str(), port)
             .to_socket_addrs()
             .map(Iterator::collect);
         // Sending fails if the agent is shutting down and has dropped the receiver.
-        let _ = answer.send(addresses);
+        let _ = sender.send(addresses);
     })?;
-    Ok(found)
+    Ok(receiver)
 }
 
 #[cfg(test)]

@@ -1,5 +1,8 @@
 //! Prints tokens, policies, roles, auth methods and binding rules.
 //!
+//! A *row* is one such object as JSON, and its `Noun` says which kind it is. A *grant* is something
+//! that gives a token or role its permissions: a policy, a role, an identity or a template.
+//!
 //! Source: recording cli/acl.
 
 use serde_json::{Value, json};
@@ -20,12 +23,12 @@ pub(super) fn one(
     row: &Value,
 ) -> Result<(), Failure> {
     let escaped = with_escaped_line_breaks(row);
-    let shown = if flags.bool("expanded") {
+    let description = if flags.bool("expanded") {
         fields(flags, noun, &escaped) + &expanded(&escaped)
     } else {
         describe(flags, noun, &escaped)
     };
-    print(console, flags, &in_go_order(noun, row), &shown)
+    print(console, flags, &in_go_order(noun, row), &description)
 }
 
 /// Prints a list of objects, as text or as JSON.
@@ -101,7 +104,8 @@ pub(super) fn print(
 
 /// Returns an object with the fields, and the order of fields, that Consul's CLI prints as JSON.
 fn in_go_order(noun: Noun, row: &Value) -> Value {
-    let mut shown = match noun {
+    // Fields keep the order in which they were first inserted, so these placeholders come first.
+    let mut object = match noun {
         Noun::Token => json!({ "CreateIndex": 0, "ModifyIndex": 0 }),
         Noun::Policy if row.get("Rules").is_some() => {
             json!({ "ID": "", "Name": "", "Description": "", "Rules": "", "Datacenters": null })
@@ -112,86 +116,86 @@ fn in_go_order(noun: Noun, row: &Value) -> Value {
         if noun == Noun::Token && name == "ID" {
             continue;
         }
-        shown[name] = value.clone();
+        object[name] = value.clone();
     }
-    shown
+    object
 }
 
 /// Formats an object as text: its simple fields, its grants, and its rules or configuration.
 fn describe(flags: &Parsed, noun: Noun, row: &Value) -> String {
-    let mut shown = fields(flags, noun, row);
+    let mut formatted = fields(flags, noun, row);
     for (title, field) in GRANTS {
         let lines = items(&row[field])
             .iter()
             .map(|grant| indent(&grant_line(field, grant), "   "));
-        shown += &section(title, lines.collect());
+        formatted += &section(title, lines.collect());
     }
     if let Some(name) = row["BindVars"]["name"].as_str() {
-        shown += &format!("BindVars:\n   Name: {name}\n");
+        formatted += &format!("BindVars:\n   Name: {name}\n");
     }
     if let Some(rules) = row["Rules"].as_str() {
-        shown += &format!("Rules:\n{rules}\n");
+        formatted += &format!("Rules:\n{rules}\n");
     }
     if let Some(config) = row.get("Config") {
-        shown += &format!("Config:\n{config:#}\n");
+        formatted += &format!("Config:\n{config:#}\n");
     }
-    shown
+    formatted
 }
 
 /// Formats the simple fields of an object, one on each line. A label is the name of a JSON field,
 /// possibly with spaces. A label that ends with `?` is left out if its field is absent.
 fn fields(flags: &Parsed, noun: Noun, row: &Value) -> String {
-    let (width, labels): (_, &[&str]) = match noun {
-        Noun::Policy => (14, &["ID", "Name", "Description", "Datacenters"]),
-        Noun::Role => (14, &["ID", "Name", "Description"]),
-        Noun::Token => (
-            18,
-            &[
-                "AccessorID",
-                "SecretID",
-                "Name?",
-                "Description",
-                "Local",
-                "Auth Method?",
-                "Create Time",
-                "Expiration Time?",
-            ],
-        ),
-        Noun::AuthMethod => (
-            15,
-            &[
-                "Name",
-                "Type",
-                "DisplayName?",
-                "Description",
-                "MaxTokenTTL?",
-                "TokenLocality?",
-            ],
-        ),
-        Noun::BindingRule => (
-            14,
-            &[
-                "ID",
-                "AuthMethod",
-                "Description",
-                "BindType",
-                "BindName",
-                "Selector",
-            ],
-        ),
+    let caption_width: usize = match noun {
+        Noun::Policy | Noun::Role | Noun::BindingRule => 14,
+        Noun::AuthMethod => 15,
+        Noun::Token => 18,
     };
-    let mut labels = labels.to_vec();
+    let mut labels = labels_of(noun).to_vec();
     if flags.bool("meta") {
         labels.extend(["Hash?", "Create Index", "Modify Index"]);
     }
-    let mut shown = String::new();
+    let mut formatted = String::new();
     for label in labels {
         if let Some(value) = field_value(row, label) {
             let caption = label.replace('?', "") + ":";
-            shown += &format!("{caption:width$}{value}\n");
+            formatted += &format!("{caption:caption_width$}{value}\n");
         }
     }
-    shown
+    formatted
+}
+
+/// Returns the labels of an object's simple fields, in order. A `?` marks an optional field.
+fn labels_of(noun: Noun) -> &'static [&'static str] {
+    match noun {
+        Noun::Policy => &["ID", "Name", "Description", "Datacenters"],
+        Noun::Role => &["ID", "Name", "Description"],
+        Noun::Token => &[
+            "AccessorID",
+            "SecretID",
+            "Name?",
+            "Description",
+            "Local",
+            "Auth Method?",
+            "Create Time",
+            "Expiration Time?",
+        ],
+        Noun::AuthMethod => &[
+            "Name",
+            "Type",
+            "DisplayName?",
+            "Description",
+            "MaxTokenTTL?",
+            "TokenLocality?",
+        ],
+        Noun::BindingRule => &[
+            "ID",
+            "AuthMethod",
+            "Description",
+            "BindType",
+            "BindName",
+            "Selector",
+        ],
+    }
 }
 
 /// Formats the field that a label of [`fields`] refers to. Returns `None` to omit the line.
@@ -219,15 +223,16 @@ const GRANTS: [(&str, &str); 5] = [
     ("Templated Policies", "TemplatedPolicies"),
 ];
 
+/// Formats the summary of one grant from the list `field`, such as `Policies`.
 fn grant_line(field: &str, grant: &Value) -> String {
-    let member = |name| text(grant, name);
+    let text_of = |name| text(grant, name);
     let datacenters = joined(&grant["Datacenters"], "all");
     match field {
-        "ServiceIdentities" => format!("{} (Datacenters: {datacenters})", member("ServiceName")),
+        "ServiceIdentities" => format!("{} (Datacenters: {datacenters})", text_of("ServiceName")),
         "NodeIdentities" => format!(
             "{} (Datacenter: {})",
-            member("NodeName"),
-            member("Datacenter")
+            text_of("NodeName"),
+            text_of("Datacenter")
         ),
         "TemplatedPolicies" => {
             let name = grant["TemplateVariables"]["name"]
@@ -235,11 +240,11 @@ fn grant_line(field: &str, grant: &Value) -> String {
                 .map(|name| format!("\n   Name: {name}"));
             format!(
                 "{}{}\n   Datacenters: {datacenters}",
-                member("TemplateName"),
+                text_of("TemplateName"),
                 name.unwrap_or_default()
             )
         }
-        _ => format!("{} - {}", member("ID"), member("Name")),
+        _ => format!("{} - {}", text_of("ID"), text_of("Name")),
     }
 }
 
@@ -264,14 +269,14 @@ fn expanded(token: &Value) -> String {
 
 /// Formats the grants of `holder`, which is the expanded token itself or one of its roles.
 fn grants_with_rules(token: &Value, holder: &Value) -> String {
-    let mut shown = String::new();
+    let mut formatted = String::new();
     for (title, field) in GRANTS {
         let blocks = items(&holder[field])
             .iter()
             .filter_map(|grant| grant_with_rules(token, field, grant));
-        shown += &section(title, blocks.collect());
+        formatted += &section(title, blocks.collect());
     }
-    shown
+    formatted
 }
 
 /// Formats one grant from the list `field`. Returns `None` if the expanded token does not include
@@ -320,6 +325,7 @@ fn is_expansion_of(field: &str, grant: &Value, row: &Value) -> bool {
         && (name.is_null() || text(row, "Rules").contains(&name.to_string()))
 }
 
+/// Puts a title above `body`, unless `body` is empty.
 fn section(title: &str, body: String) -> String {
     if body.is_empty() {
         body
@@ -334,6 +340,7 @@ fn indent(text: &str, by: &str) -> String {
         .collect()
 }
 
+/// Joins the strings of a JSON list with commas. Returns `if_empty` if there are none.
 fn joined(list: &Value, if_empty: &str) -> String {
     let texts: Vec<_> = items(list).iter().filter_map(Value::as_str).collect();
     if texts.is_empty() {

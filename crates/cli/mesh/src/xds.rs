@@ -1,4 +1,6 @@
-//! `xds bootstrap` and `why xds`. Consul has no such commands.
+//! The commands for programs that get their configuration from the agent over xDS, Envoy's
+//! discovery protocol. `xds bootstrap` writes the file with which such a client connects, and
+//! `why xds` shows the state of the connected clients. Consul has no such commands.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -78,27 +80,27 @@ fn write_bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
     }
     let agent = Agent::new(console, flags)?;
     let link = link::find(console, &agent, flags)?;
-    let id = flags
-        .given("id")
-        .unwrap_or(if is_grpc { "grpc-client" } else { "edge-envoy" });
+    let default_id = if is_grpc { "grpc-client" } else { "edge-envoy" };
+    let id = flags.given("id").unwrap_or(default_id);
     let node = DirectNode {
         id,
         zone: flags.text_or("zone", ""),
     };
-    let file = if !is_grpc {
-        let admin = flags.text_or("admin-bind", "localhost:19000");
-        json!(
-            bootstrap::for_edge(&link, node, admin, flags.list("service"))
-                .map_err(failed("Error"))?
-        )
-    } else if link.tls.as_ref().is_some_and(|tls| tls.ca_file.is_empty()) {
-        return Err(Failure::text(
-            "gRPC cannot read a directory of CAs: set -grpc-ca-file",
-        ));
-    } else {
+    let contents = if is_grpc {
+        let has_tls_without_ca_file = link.tls.as_ref().is_some_and(|tls| tls.ca_file.is_empty());
+        if has_tls_without_ca_file {
+            return Err(Failure::text(
+                "gRPC cannot read a directory of CAs: set -grpc-ca-file",
+            ));
+        }
         json!(bootstrap::for_grpc(&link, node))
+    } else {
+        let admin = flags.text_or("admin-bind", "localhost:19000");
+        let envoy = bootstrap::for_edge(&link, node, admin, flags.list("service"))
+            .map_err(failed("Error"))?;
+        json!(envoy)
     };
-    let text = format!("{file:#}\n");
+    let text = format!("{contents:#}\n");
     let Some(path) = flags.given("out").filter(|path| *path != "-") else {
         console.data(text.as_bytes());
         return Ok(());
@@ -109,7 +111,8 @@ fn write_bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
 /// Replaces a file atomically with one that only its owner can read, because a bootstrap contains
 /// the token.
 fn write_private(path: &Path, text: &str) -> std::io::Result<()> {
-    let mut file = tempfile::NamedTempFile::new_in(path.with_file_name("."))?;
+    let directory = path.with_file_name(".");
+    let mut file = tempfile::NamedTempFile::new_in(directory)?;
     file.write_all(text.as_bytes())?;
     file.persist(path)?;
     Ok(())
@@ -125,27 +128,9 @@ fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             .map(str::to_owned)
             .to_vec(),
     ];
-    for client in &clients {
-        let mut status = vec![client.fault().unwrap_or("ok".to_owned())];
-        status.extend_from_slice(&client.warnings);
-        let XdsClient {
-            id,
-            program,
-            address,
-            updates,
-            ..
-        } = client.clone();
-        rows.push(vec![
-            id,
-            program,
-            address,
-            updates.to_string(),
-            status.join("; "),
-        ]);
-    }
-    let none = "No xDS client is connected. The agent logs the ones that it refuses.";
+    rows.extend(clients.iter().map(table_row));
     let text = if clients.is_empty() {
-        none
+        "No xDS client is connected. The agent logs the ones that it refuses."
     } else {
         &table(&rows)
     };
@@ -157,4 +142,17 @@ fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     } else {
         Ok(())
     }
+}
+
+/// Returns the cells of one client in the table that `why xds` prints.
+fn table_row(client: &XdsClient) -> Vec<String> {
+    let mut status = vec![client.fault().unwrap_or("ok".to_owned())];
+    status.extend_from_slice(&client.warnings);
+    vec![
+        client.id.clone(),
+        client.program.clone(),
+        client.address.clone(),
+        client.updates.to_string(),
+        status.join("; "),
+    ]
 }

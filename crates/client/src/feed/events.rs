@@ -1,4 +1,5 @@
-//! Reads the feed's events from any kind of stream, and reconnects. It does not decode their rows.
+//! Reads server-sent events from the feed, an agent's stream of changes, and reconnects after an
+//! error. It does not decode the rows in the events.
 //!
 //! Invariant: after an error, the next stream resumes after the last event that had an id.
 
@@ -32,9 +33,13 @@ pub trait EventStream {
 /// Reads events from a stream, and remembers its position so that it can resume on a new stream.
 #[derive(Debug)]
 pub struct EventReader<S> {
+    /// The id of the last event that had one, or empty if the next stream starts with a snapshot.
     pub(super) last_id: String,
+    /// The open stream, with the parser that buffers its bytes.
     stream: Option<(S, Parser)>,
+    /// The number of consecutive failures.
     failures: u32,
+    /// The earliest time at which a stream may be opened after a failure.
     not_before: Option<Instant>,
 }
 
@@ -96,16 +101,17 @@ impl<S: EventStream> EventReader<S> {
         self.last_id.clear();
     }
 
+    /// Returns the next event, and first opens a stream if there is none.
     async fn read<F: Future<Output = Result<S, Error>>>(
         &mut self,
         open: impl FnOnce(String) -> F,
     ) -> Result<RawEvent, Error> {
         let (stream, parser) = match &mut self.stream {
             Some(stream) => stream,
-            slot @ None => {
+            no_stream @ None => {
                 sleep_until(self.not_before.unwrap_or_else(Instant::now)).await;
                 let stream = open(self.last_id.clone()).await?;
-                slot.insert((stream, Parser::default()))
+                no_stream.insert((stream, Parser::default()))
             }
         };
         loop {

@@ -21,23 +21,23 @@ pub(crate) const CHECK_BYTES_MAX: usize = 64 * 1024;
 const NODE_BYTES: usize = 512;
 
 /// Refuses a service that is too large, or has too many checks.
-pub(crate) fn refuse_service(row: &ServiceRow, checks: usize) -> Result<(), RequestError> {
-    if let Some(complaint) = definition_complaint(row.tags.as_deref(), checks) {
+pub(crate) fn refuse_service(row: &ServiceRow, check_count: usize) -> Result<(), RequestError> {
+    if let Some(complaint) = definition_complaint(row.tags.as_deref(), check_count) {
         return Err(RequestError::Invalid(complaint));
     }
-    refuse("service", encoded_bytes(row), SERVICE_BYTES_MAX)
+    refuse_if_too_large("service", encoded_bytes(row), SERVICE_BYTES_MAX)
 }
 
 /// Refuses a check whose id, name and notes are too long.
 pub(crate) fn refuse_check(id: &str, name: &str, notes: &str) -> Result<(), RequestError> {
-    refuse(
+    refuse_if_too_large(
         "check",
         id.len() + name.len() + notes.len(),
         CHECK_BYTES_MAX,
     )
 }
 
-fn refuse(noun: &str, bytes: usize, bytes_max: usize) -> Result<(), RequestError> {
+fn refuse_if_too_large(noun: &str, bytes: usize, bytes_max: usize) -> Result<(), RequestError> {
     if bytes <= bytes_max {
         return Ok(());
     }

@@ -1,5 +1,8 @@
-//! Resolves conflicts as an operator has decided: either the copy takes the source's rows, or the
-//! source takes the copy's rows.
+//! Resolves replication conflicts as an operator has decided. The *copy* is this datacenter, and
+//! the *source* is the one that it replicates from. Either side can take the other's rows.
+//!
+//! `choose` selects the rows, and the `check_*` functions refuse a selection that would be unsafe.
+//! `for_source` and `for_copy` then return the commands for each side.
 //!
 //! Invariant: the copy never takes back a token whose revocation is pending.
 
@@ -90,14 +93,15 @@ pub fn choose(
     let copies = context.view.copies();
     let names = &settlement.names;
     let mut chosen = BTreeSet::new();
-    let mut unknown: SortedSet<&String> = names.iter().collect();
-    let has_wildcard = unknown.remove(&ALL_ROWS.to_owned());
+    let mut unmatched_names: SortedSet<&String> = names.iter().collect();
+    let has_wildcard = unmatched_names.remove(&ALL_ROWS.to_owned());
     let is_for_all = has_wildcard || names.is_empty();
-    let takes_unnamed = settlement.keep == Side::Copy && names.is_empty();
-    let mut skipped = None;
+    // The operator keeps the local versions without naming any row, not even with `*`.
+    let keeps_unnamed_rows = settlement.keep == Side::Copy && names.is_empty();
+    let mut skipped_token_error = None;
 
     for (scope, stream) in copies.streams() {
-        let is_unrelated = takes_unnamed && may_be_promoted_early(context.view, scope);
+        let is_source_unrelated = keeps_unnamed_rows && may_be_promoted_early(context.view, scope);
         for (id, conflict) in copies.conflicts(scope) {
             // In `settlement.names`, the operator may identify a conflicting row as `kind/name`, or
             // by its name alone.
@@ -116,26 +120,26 @@ pub fn choose(
                 if is_named {
                     return Err(refusal);
                 }
-                skipped = Some(refusal);
+                skipped_token_error = Some(refusal);
                 continue;
             }
-            let is_deleted =
+            let is_deleted_by_source =
                 conflict.kind == ConflictKind::Replaced && context.view.copied_row(id).is_none();
-            if takes_unnamed && is_deleted {
+            if keeps_unnamed_rows && is_deleted_by_source {
                 return Err(SettleError::Deleted(label(context, id, conflict)));
             }
-            if is_unrelated {
+            if is_source_unrelated {
                 return Err(SettleError::Unrelated(stream.settings.source.clone()));
             }
-            unknown.retain(|name| **name != row_label && **name != row_name);
+            unmatched_names.retain(|name| **name != row_label && **name != row_name);
             chosen.insert(id.clone());
         }
     }
 
-    if let Some(name) = unknown.first() {
+    if let Some(name) = unmatched_names.first() {
         return Err(SettleError::Unknown((*name).clone()));
     }
-    match skipped {
+    match skipped_token_error {
         Some(refusal) if chosen.is_empty() => Err(refusal),
         _ => Ok(chosen),
     }
@@ -151,8 +155,9 @@ pub fn check_links(
     context: ServerContext<'_>,
     chosen: &BTreeSet<RowId>,
 ) -> Result<(), SettleError> {
-    for (id, conflict) in conflicts(context, &CopyScope::Access, chosen) {
-        let Some(CopiedRow::Acl(row)) = kept(context, id, conflict).map(|kept| kept.row) else {
+    for (id, conflict) in chosen_conflicts(context, &CopyScope::Access, chosen) {
+        let Some(CopiedRow::Acl(row)) = local_version(context, id, conflict).map(|local| local.row)
+        else {
             continue;
         };
         let missing = unchosen_links(context, row.grants(), chosen);
@@ -207,8 +212,8 @@ pub fn check_peer(
     (peer, head): (&str, &SourceHead),
 ) -> Result<(), SettleError> {
     let copies = context.view.copies();
-    let seen = copies.seen(scope);
-    if !head.lineage.is_related_to(&seen) {
+    let seen_here = copies.seen(scope);
+    if !head.lineage.is_related_to(&seen_here) {
         return Ok(());
     }
     let current_epoch = copies
@@ -217,7 +222,7 @@ pub fn check_peer(
         .and_then(|stream| stream.cursor)
         .map(|cursor| cursor.epoch);
 
-    for epoch in head.lineage.epochs_beyond(&seen) {
+    for epoch in head.lineage.epochs_beyond(&seen_here) {
         // Writes from the part of the source datacenter's log that we are still replicating are not
         // lost. They just have not arrived here yet.
         if Some(epoch) == current_epoch {
@@ -241,8 +246,8 @@ fn has_row_from_era(
     chosen: &BTreeSet<RowId>,
     era: Era,
 ) -> bool {
-    conflicts(context, scope, chosen)
-        .filter_map(|(id, conflict)| kept(context, id, conflict))
+    chosen_conflicts(context, scope, chosen)
+        .filter_map(|(id, conflict)| local_version(context, id, conflict))
         .any(|row| row.version.changed.era() == era)
 }
 
@@ -256,18 +261,20 @@ pub fn check_source(
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
     (source, head): (&str, &SourceHead),
 ) -> Result<(), SettleError> {
-    for (id, conflict) in conflicts(context, scope, chosen) {
-        let Some(write) = kept(context, id, conflict).map(|row| row.version.changed) else {
+    for (id, conflict) in chosen_conflicts(context, scope, chosen) {
+        let Some(write) = local_version(context, id, conflict).map(|row| row.version.changed)
+        else {
             continue;
         };
         // A restore can add permissions to a token without changing its version number. The token
         // then differs between the two datacenters, but ours is not outdated.
-        let is_same = conflict.kind != ConflictKind::Replaced
+        let has_same_version = conflict.kind != ConflictKind::Replaced
             && conflict
                 .other
                 .as_ref()
                 .is_some_and(|other| other.version.changed == write);
-        if !is_same && !head.is_own(write) && head.lineage.knows(id, write) {
+        let was_replicated_there = !head.is_own(write) && head.lineage.knows(id, write);
+        if !has_same_version && was_replicated_there {
             return Err(SettleError::Superseded(
                 source.to_owned(),
                 label(context, id, conflict),
@@ -292,23 +299,25 @@ pub fn check_users(
         .conflicts(&CopyScope::Access)
         .filter(|(id, _)| !chosen.contains(id))
     {
-        let Some(CopiedRow::Acl(row)) = kept(context, id, conflict).map(|kept| kept.row) else {
+        let Some(CopiedRow::Acl(row)) = local_version(context, id, conflict).map(|local| local.row)
+        else {
             continue;
         };
         for grant in row.grants() {
             let Grant::Link {
-                kind, id: linked, ..
+                kind, id: acl_id, ..
             } = grant
             else {
                 continue;
             };
-            let linked = RowId::acl(*kind, linked);
-            if chosen.contains(&linked)
-                && let Some(dropped) = copies.conflict(&linked)
-                && dropped.kind == ConflictKind::OnlyHere
+            let linked_id = RowId::acl(*kind, acl_id);
+            if chosen.contains(&linked_id)
+                && let Some(linked_conflict) = copies.conflict(&linked_id)
+                && linked_conflict.kind == ConflictKind::OnlyHere
             {
                 let user = label(context, id, conflict);
-                return Err(SettleError::InUse(label(context, &linked, dropped), user));
+                let linked = label(context, &linked_id, linked_conflict);
+                return Err(SettleError::InUse(linked, user));
             }
         }
     }
@@ -317,13 +326,18 @@ pub fn check_users(
 
 /// Returns this datacenter's side of a replication conflict: its own version of the row, even if
 /// that was since overwritten. Returns `None` if this datacenter deleted the row.
-fn kept(context: ServerContext<'_>, id: &RowId, conflict: &Conflict) -> Option<VersionedRow> {
+fn local_version(
+    context: ServerContext<'_>,
+    id: &RowId,
+    conflict: &Conflict,
+) -> Option<VersionedRow> {
     match conflict.kind {
         ConflictKind::Replaced => conflict.other.clone(),
         _ => context.view.copied_row(id),
     }
 }
 
+/// Returns `kind/name`, by which an operator identifies a conflicting row.
 fn label(context: ServerContext<'_>, id: &RowId, conflict: &Conflict) -> String {
     let (kind, name) = kind_and_name(context.view, id, conflict);
     format!("{kind}/{name}")
@@ -336,10 +350,10 @@ pub fn for_source(
     scope: &CopyScope,
     chosen: &BTreeSet<RowId>,
 ) -> Vec<Command> {
-    let mut rows: Vec<_> = conflicts(context, scope, chosen)
+    let mut rows: Vec<_> = chosen_conflicts(context, scope, chosen)
         .map(|(id, conflict)| {
-            let row =
-                kept(context, id, conflict).map(|kept| with_free_name(context, &kept.row, chosen));
+            let row = local_version(context, id, conflict)
+                .map(|local| with_free_name(context, &local.row, chosen));
             (id.clone(), row)
         })
         .collect();
@@ -347,11 +361,19 @@ pub fn for_source(
     // before another row takes it. Only tokens are deleted last, because the operator's token may
     // be among them and must authorize every batch.
     rows.order_by_key(|(id, row)| match (id, row) {
-        (RowId::Acl(AclKind::Token, _), None) => 2,
-        (_, None) => 0,
-        (_, Some(_)) => 1,
+        (RowId::Acl(AclKind::Token, _), None) => WriteStage::DeleteTokens,
+        (_, None) => WriteStage::DeleteOtherRows,
+        (_, Some(_)) => WriteStage::StoreRows,
     });
     batches(rows).into_iter().map(adopt_command).collect()
+}
+
+/// The order in which changes are written to the source datacenter.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum WriteStage {
+    DeleteOtherRows,
+    StoreRows,
+    DeleteTokens,
 }
 
 /// Returns a command for the datacenter that we replicate from. It stores the rows in `batch`
@@ -376,17 +398,19 @@ fn with_free_name(
     row: &CopiedRow,
     chosen: &BTreeSet<RowId>,
 ) -> CopiedRow {
-    let CopiedRow::Acl(lost) = row else {
+    let CopiedRow::Acl(acl_row) = row else {
         return row.clone();
     };
-    if lost.token().is_some() {
+    if acl_row.token().is_some() {
         return row.clone();
     }
-    let name_holder = context.view.acl().conflicting_row(lost);
-    if name_holder.is_none_or(|holder| chosen.contains(&RowId::acl(holder.kind(), &holder.id))) {
+    let name_holder = context.view.acl().conflicting_row(acl_row);
+    let is_name_free =
+        name_holder.is_none_or(|holder| chosen.contains(&RowId::acl(holder.kind(), &holder.id)));
+    if is_name_free {
         return row.clone();
     }
-    with_kept_name(lost)
+    with_kept_name(acl_row)
 }
 
 /// Checks that the primary datacenter's configuration entries will still be valid after it takes
@@ -406,8 +430,13 @@ pub fn check_entries(
         // and its own version of the rest. `conflict.other` is the version that is not in effect
         // here, which is ours in a `Replaced` conflict and the primary's otherwise.
         let is_chosen = chosen.contains(id);
-        let is_other_kept = is_chosen == (conflict.kind == ConflictKind::Replaced);
-        if is_other_kept {
+        let is_other_ours = conflict.kind == ConflictKind::Replaced;
+        let takes_other = if is_chosen {
+            is_other_ours
+        } else {
+            !is_other_ours
+        };
+        if takes_other {
             entries.remove(key);
             if let Some(CopiedRow::Entry(row)) = conflict.other.as_ref().map(|other| &other.row) {
                 entries.put(EntryRow::clone(row));
@@ -437,13 +466,14 @@ pub fn for_copy(
     keep: Side,
 ) -> Vec<Command> {
     let mut changes = Vec::new();
-    for (id, conflict) in conflicts(context, scope, chosen) {
+    for (id, conflict) in chosen_conflicts(context, scope, chosen) {
         // A token may have been revoked here since the operator selected it, and must not be
         // brought back.
         if awaits_primary(context.view.copies(), conflict) {
             continue;
         }
         match (conflict.kind, keep, &conflict.other) {
+            // The source's version is already in effect here, so only the record is removed.
             (ConflictKind::Replaced, ..) => {}
             (_, Side::Copy, _) => continue,
             (_, Side::Source, None) => changes.push(RowChange::Delete(id.clone())),
@@ -451,7 +481,8 @@ pub fn for_copy(
                 changes.push(RowChange::Put(other.row.clone(), other.version))
             }
         }
-        changes.push(RowChange::Conflict(id.clone(), None));
+        let no_conflict = None;
+        changes.push(RowChange::Conflict(id.clone(), no_conflict));
     }
     let mut parts = Parts::new(context, scope);
     if !changes.is_empty() {
@@ -460,7 +491,8 @@ pub fn for_copy(
     parts.commands
 }
 
-fn conflicts<'a>(
+/// Returns the conflicts in `scope` whose rows the operator has selected.
+fn chosen_conflicts<'a>(
     context: ServerContext<'a>,
     scope: &'a CopyScope,
     chosen: &'a BTreeSet<RowId>,

@@ -1,4 +1,5 @@
-//! Decides for one row whether a copy follows its source. The rule (ADR 34) is:
+//! Decides for one row whether the *copy* (this datacenter) follows the *source* (the datacenter
+//! that it replicates from). Each side records which writes it has *seen*. The rule (ADR 34) is:
 //!
 //! 1. If the source has seen the version that the copy holds, the copy follows the source.
 //! 2. Otherwise following would undo a write, so the copy keeps its row and records a conflict.
@@ -6,7 +7,7 @@
 //!    write of one from a trusted source, a stricter intention, or the deletion of an intention
 //!    that allows something.
 //! 4. Once a conflict is recorded, the copy takes a later change of that row as the operator's
-//!    decision, unless the source is foreign.
+//!    decision, unless the source is foreign (it has lost its data, or is another cluster).
 
 use std::sync::Arc;
 
@@ -82,8 +83,11 @@ pub(crate) enum Verdict {
 /// datacenter. It is the same for every row in the reply.
 pub(crate) struct Comparison<'a> {
     pub relation: SourceRelation,
+    /// This datacenter's replication records, such as the tokens and intentions it has deleted.
     pub copies: &'a CopyTables,
+    /// The writes that this datacenter has made or replicated.
     pub seen_by_copy: Lineage,
+    /// The writes that the source datacenter has made or replicated.
     pub seen_by_source: &'a Lineage,
     /// The intentions that the source datacenter has deleted, except for deletions that this
     /// datacenter has already replicated.
@@ -174,7 +178,7 @@ impl Comparison<'_> {
     }
 
     /// Decides whether to take, reject or merge `theirs`, the source datacenter's version of a row.
-    /// `is_later` is the result of `supersedes_copy`.
+    /// `is_later` is true if `theirs` is known to take the local version into account.
     fn for_write(&self, pair: &RowPair<'_>, theirs: &VersionedRow, is_later: bool) -> Verdict {
         let verdict = if !is_later {
             self.for_conflicting_write(pair, theirs)
@@ -185,25 +189,37 @@ impl Comparison<'_> {
             // version.
             Verdict::Overrule
         };
+        let applies_local_deletions = is_later || !self.is_incremental;
+        self.apply_intention_deletions(pair, theirs, verdict, applies_local_deletions)
+    }
 
-        // Writes are tracked per configuration entry, so the comparison above misses the deletion
-        // of a single intention within an entry. Whichever entry was chosen, an `allow` intention
-        // that either datacenter has deleted must stay deleted.
-        let Some(source_entry) = intentions(Some(theirs)) else {
+    /// Adjusts `verdict` so that a deleted `allow` intention stays deleted, whichever version of a
+    /// `service-intentions` entry was chosen. Writes are tracked per entry, so a comparison of
+    /// versions misses the deletion of a single intention.
+    ///
+    /// The source datacenter's deletions always apply, and this datacenter's only if
+    /// `applies_local_deletions` is true.
+    fn apply_intention_deletions(
+        &self,
+        pair: &RowPair<'_>,
+        source_row: &VersionedRow,
+        verdict: Verdict,
+        applies_local_deletions: bool,
+    ) -> Verdict {
+        let Some(source_entry) = intentions_entry(Some(source_row)) else {
             return verdict;
         };
-        let copy_entry = intentions(pair.copy);
+        let copy_entry = intentions_entry(pair.copy);
         let chosen_entry = match &verdict {
             Verdict::Follow | Verdict::Overrule => Some(source_entry),
             Verdict::Keep => copy_entry,
             Verdict::Merge(merged) => merged.as_ref(),
         };
-        let applies_local_deletions = is_later || !self.is_incremental;
         let was_deleted_here = |caller: &str, peer: &str| {
             applies_local_deletions
                 && self.source_missed_deletion(
                     pair,
-                    theirs,
+                    source_row,
                     &intention_id(source_entry, caller, peer),
                 )
         };
@@ -235,14 +251,14 @@ impl Comparison<'_> {
             return Verdict::Follow;
         }
 
-        if let Some(source_entry) = intentions(Some(source_row)) {
+        if let Some(source_entry) = intentions_entry(Some(source_row)) {
             let versions = Versions {
-                copy: intentions(pair.copy),
+                copy: intentions_entry(pair.copy),
                 source: Some(source_entry),
             };
             let merged = match pair.open_conflict {
                 Some(conflict) if is_trusted => {
-                    merge::with_changes(versions, intentions(conflict.other.as_ref()))
+                    merge::with_changes(versions, intentions_entry(conflict.other.as_ref()))
                 }
                 _ => merge::with_denies(versions),
             };
@@ -287,7 +303,7 @@ impl Comparison<'_> {
         }
 
         let has_intentions_from_source =
-            intentions(pair.copy).is_some() && self.source_has_seen_creation(pair);
+            intentions_entry(pair.copy).is_some() && self.source_has_seen_creation(pair);
         if is_new_deletion || has_intentions_from_source {
             return self.for_conflicting_deletion(pair);
         }
@@ -334,7 +350,7 @@ impl Comparison<'_> {
         let is_operator_decision =
             pair.open_conflict.is_some() && self.relation != SourceRelation::Foreign;
 
-        let Some(copy_entry) = intentions(pair.copy) else {
+        let Some(copy_entry) = intentions_entry(pair.copy) else {
             return if is_operator_decision {
                 Verdict::Follow
             } else {
@@ -348,7 +364,10 @@ impl Comparison<'_> {
                 copy: Some(copy_entry),
                 source: None,
             };
-            return Verdict::Merge(merge::with_changes(versions, intentions(previous_row)));
+            return Verdict::Merge(merge::with_changes(
+                versions,
+                intentions_entry(previous_row),
+            ));
         }
         Verdict::Merge(merge::only_denies(copy_entry))
     }
@@ -387,7 +406,7 @@ impl Comparison<'_> {
     fn apply_source_deletions(&self, pair: &RowPair<'_>, verdict: Verdict) -> Verdict {
         let kept_entry = match &verdict {
             Verdict::Follow | Verdict::Overrule => None,
-            Verdict::Keep => intentions(pair.copy),
+            Verdict::Keep => intentions_entry(pair.copy),
             Verdict::Merge(merged) => merged.as_ref(),
         };
         let remaining = kept_entry.and_then(|entry| self.without_source_deletions(entry, None));
@@ -470,8 +489,9 @@ fn has_same_details(row: &AclRow, other: &AclRow) -> bool {
 /// which later versions inherit. The number is 0 if that has never happened.
 fn is_other_branch(copy: Option<&VersionedRow>, source_row: &VersionedRow) -> bool {
     let source_branch = source_row.version.branch;
-    let copy_branch = copy.map_or(0, |copy| copy.version.branch);
-    source_branch != 0 && source_branch != copy_branch
+    let has_branched = source_branch != 0;
+    let is_copy_on_that_branch = copy.is_some_and(|copy| copy.version.branch == source_branch);
+    has_branched && !is_copy_on_that_branch
 }
 
 fn is_acl_row(id: &RowId) -> bool {
@@ -494,7 +514,7 @@ fn intention_id(entry: &EntryRow, caller: &str, peer: &str) -> IntentionId {
 }
 
 /// Returns the row's configuration entry, if the row is an entry that holds intentions.
-fn intentions(row: Option<&VersionedRow>) -> Option<&EntryRow> {
+fn intentions_entry(row: Option<&VersionedRow>) -> Option<&EntryRow> {
     match &row?.row {
         CopiedRow::Entry(entry) if entry.kind == kind::INTENTIONS => Some(Arc::as_ref(entry)),
         _ => None,

@@ -1,4 +1,9 @@
-//! Tracks the other datacenters that a CA must consider, and which roots each of them reports.
+//! Tracks the other datacenters that the mesh's CA must consider, and which root certificates each
+//! of them reports.
+//!
+//! The CA's *ledger* is replicated state that records what still depends on each root. It lists the
+//! other datacenters, each with the active root that it last *confirmed* having received. The
+//! functions here return the commands that keep this list up to date.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,13 +33,16 @@ pub type Reports = BTreeMap<String, RootReport>;
 pub struct RootReport {
     /// The ids of the roots that the datacenter's proxies trust.
     pub trusted: BTreeSet<String>,
+    /// The id of the datacenter's active root, if it has one.
     pub active: Option<String>,
     /// The ids of the roots on which the datacenter's service certificates may still depend.
     pub needed: BTreeSet<String>,
+    /// The other datacenters that it knows, each with the id of the root that it last confirmed.
     pub datacenters: Confirmations,
 }
 
 impl RootReport {
+    /// Builds this datacenter's own report, which is empty if the mesh is disabled.
     pub fn of(context: CaContext<'_>) -> RootReport {
         if !context.has_mesh {
             return RootReport::default();
@@ -85,11 +93,11 @@ impl RootReport {
 /// Returns every other datacenter that the CA has on record or that is in the WAN pool. Each comes
 /// with the id of the last active root that it is known to have received, if any.
 pub fn known(context: CaContext<'_>, wan: &WanDatacenters) -> Confirmations {
-    let mut known = context.ledger().datacenters.clone();
+    let mut datacenters = context.ledger().datacenters.clone();
     for name in &wan.all {
-        known.entry(name.clone()).or_default();
+        datacenters.entry(name.clone()).or_default();
     }
-    known
+    datacenters
 }
 
 /// Adds the datacenters of the WAN pool to the CA's replicated list of datacenters, where they stay
@@ -116,8 +124,12 @@ impl Enrollment {
         for name in &wan.all {
             if context.ledger().datacenters.contains_key(name) {
                 self.enrolled.insert(name.clone());
-            } else if wan.alive.contains(name) || !self.enrolled.contains(name) {
-                commands.push(put(name, None));
+                continue;
+            }
+            let was_removed_by_operator = self.enrolled.contains(name);
+            if wan.alive.contains(name) || !was_removed_by_operator {
+                let confirmed_root = None;
+                commands.push(put_datacenter(name, confirmed_root));
             }
         }
         commands
@@ -135,7 +147,7 @@ pub fn writes_to_confirm(context: CaContext<'_>, reports: &Reports) -> Vec<Comma
     for (name, report) in reports {
         let is_recorded = context.ledger().datacenters.get(name) == Some(&own_report.active);
         if !is_recorded && !report.lags_behind(&own_report) {
-            commands.push(put(name, own_report.active.clone()));
+            commands.push(put_datacenter(name, own_report.active.clone()));
         }
     }
     commands
@@ -173,13 +185,13 @@ pub fn writes_to_copy(
     }
     for (name, confirmed_root) in wanted {
         if recorded.get(&name) != Some(&confirmed_root) {
-            commands.push(put(&name, confirmed_root));
+            commands.push(put_datacenter(&name, confirmed_root));
         }
     }
     commands
 }
 
-fn put(name: &str, confirmed_root: Option<String>) -> Command {
+fn put_datacenter(name: &str, confirmed_root: Option<String>) -> Command {
     change_ledger(LedgerChange::PutDatacenter {
         name: name.to_owned(),
         confirmed_root,

@@ -9,16 +9,19 @@ const PAUSE_MS_MAX: u64 = 8000;
 /// The renewal schedule of one certificate. The default value is due immediately.
 #[derive(Clone, Debug, Default)]
 pub struct Renewal {
+    /// The wall-clock time at which the certificate is to be renewed.
     due_ms: u64,
     /// The wall-clock time at which the certificate's next renewal was scheduled.
     planned_at_ms: u64,
     /// The id of the CA root that was active when `due_ms` was chosen.
     root: String,
+    /// True if an attempt to renew the certificate has failed.
     has_failed: bool,
 }
 
 impl Renewal {
     /// Schedules the renewal of a new certificate at 60 to 90 percent of its remaining lifetime.
+    /// `end_s` is when the certificate expires, in seconds since 1970.
     pub fn after_signing(root: &str, end_s: u64, now_ms: u64, random: u64) -> Renewal {
         let life_ms = (end_s * 1000).saturating_sub(now_ms);
         let wait_ms = life_ms * 6 / 10 + below(random, life_ms * 3 / 10);
@@ -46,6 +49,7 @@ impl Renewal {
         self.due_ms
     }
 
+    /// Returns true if the schedule already takes this active CA root into account.
     pub fn knows_root(&self, active_root: &str) -> bool {
         self.root == active_root
     }
@@ -75,6 +79,7 @@ impl Renewal {
     }
 }
 
+/// Maps `random` to a number below `limit`, or to 0 if `limit` is 0.
 fn below(random: u64, limit: u64) -> u64 {
     random % limit.max(1)
 }

@@ -1,9 +1,11 @@
-//! The SPIFFE id in the certificate of a service.
+//! Parses and formats the SPIFFE id that identifies a service in its certificate:
+//! `spiffe://TRUST_DOMAIN/ns/default/dc/DATACENTER/svc/SERVICE`.
 
 use std::fmt;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
+/// The characters that are percent-encoded in a service's name: all but letters, digits and `-._~`.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -20,8 +22,9 @@ pub struct ServiceIdentity {
 impl ServiceIdentity {
     /// Parses the SPIFFE id of a service. Returns `None` for any other URI, such as an agent's.
     pub fn parse(uri: &str) -> Option<ServiceIdentity> {
+        // A valid id has seven parts. An eighth takes all the rest, and makes the pattern fail.
         let parts: Vec<_> = uri.strip_prefix("spiffe://")?.splitn(8, '/').collect();
-        let [domain, "ns", _, "dc", datacenter, "svc", service] = *parts.as_slice() else {
+        let [domain, "ns", _namespace, "dc", datacenter, "svc", service] = *parts.as_slice() else {
             return None;
         };
         let service = percent_decode_str(service)

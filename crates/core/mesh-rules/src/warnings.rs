@@ -1,6 +1,9 @@
 //! Warnings about the settings in a configuration entry or a proxy's registration that Tribune does
 //! not support.
 //!
+//! Most checks add the path of a field, such as `MeshGateway.Mode`, to one of the lists in
+//! `Findings`. Those lists are then turned into sentences for the user.
+//!
 //! Invariant: no setting is ignored silently. A test in `tribune-xds` tries every field.
 
 use std::collections::BTreeSet;
@@ -80,8 +83,9 @@ fn unsupported_parts(entry: &Entry) -> Vec<Warning> {
     }
 
     let mut findings = Findings::default();
-    findings.add_marked(entry.as_field(), "");
-    add_by_value(entry, &mut findings);
+    let path_prefix = "";
+    findings.add_marked(entry.as_field(), path_prefix);
+    add_unsupported_values(entry, &mut findings);
     let mut unknown_variables = BTreeSet::new();
     for part in header_values(entry).flat_map(|(_, value)| template::parse(value)) {
         match part {
@@ -94,22 +98,22 @@ fn unsupported_parts(entry: &Entry) -> Vec<Warning> {
     }
 
     let mut general = Vec::new();
-    general.extend(tiny_durations(entry));
+    general.extend(of_tiny_durations(entry));
     general.extend(unknown_variables.iter().map(|variable| {
         format!("{variable} is not a known variable, so the header gets this text as it is")
     }));
-    if findings
+    let uses_sds = findings
         .without_effect
         .iter()
-        .any(|path| path.ends_with("SDS"))
-    {
+        .any(|path| path.ends_with("SDS"));
+    if uses_sds {
         general.push("a listener that needs a certificate from SDS stays closed".to_owned());
     }
     if let Entry::ServiceIntentions(entry) = entry {
         general.extend(of_intentions(entry));
     }
 
-    let mut warnings = sentences(&findings);
+    let mut warnings = to_warnings(&findings);
     warnings.extend(general.into_iter().map(Warning::General));
     warnings
 }
@@ -129,9 +133,9 @@ pub fn of_service(service: &ServiceDefinition) -> Vec<String> {
         return Vec::new();
     };
 
-    let raw = proxy.config.clone().unwrap_or_default();
+    let raw_config = proxy.config.clone().unwrap_or_default();
     let mut findings = Findings::default();
-    let settings = ProxySettings::read(&raw, &mut findings);
+    let settings = ProxySettings::read(&raw_config, &mut findings);
     findings
         .without_effect
         .extend(of_other_kinds(kind, &settings.config));
@@ -142,10 +146,11 @@ pub fn of_service(service: &ServiceDefinition) -> Vec<String> {
         .into_iter()
         .map(Warning::into_text)
         .collect();
-    warnings.extend(only_for_own_proxy(&limit_paths(&raw)));
+    warnings.extend(only_for_own_proxy(&limit_paths(&raw_config)));
     warnings
 }
 
+/// Returns a warning if the entry has settings that only the built-in proxy applies.
 fn ignored_by_envoy(entry: &Entry) -> Option<String> {
     let mut paths = match entry {
         Entry::ProxyDefaults(entry) => limit_paths(&entry.raw_config()),
@@ -192,6 +197,7 @@ fn ineffective_field(entry: &Entry) -> Option<&'static str> {
     None
 }
 
+/// Returns the paths of the keys in `config` that set a timeout or limit of the built-in proxy.
 fn limit_paths(config: &RawConfig) -> Vec<String> {
     config
         .keys()
@@ -227,14 +233,14 @@ pub(crate) fn of_missing_sni(services: &[LinkedService]) -> Option<String> {
 
 /// Returns the warning about a missing `SNI`, if it concerns this service of the gateway.
 pub fn of_missing_sni_for(entry: &TerminatingGateway, service: &str) -> Option<String> {
-    let named = |name: &str| {
+    let find_named = |name: &str| {
         entry
             .services
             .iter()
             .find(|item| item.name.eq_ignore_ascii_case(name))
     };
-    let item = named(service).or_else(|| named(WILDCARD))?;
-    of_missing_sni(std::slice::from_ref(item))
+    let linked = find_named(service).or_else(|| find_named(WILDCARD))?;
+    of_missing_sni(std::slice::from_ref(linked))
 }
 
 /// Returns the kind of the other entries that [`of_hidden_protocols`] needs in order to check
@@ -253,17 +259,21 @@ pub fn of_hidden_protocols(
     entry: &Entry,
     related: impl IntoIterator<Item = Entry>,
 ) -> Option<String> {
-    let mut global = None;
-    let mut names = Vec::new();
-    for entry in related.into_iter().chain([entry.clone()]) {
-        match entry {
-            Entry::ProxyDefaults(entry) => global = entry.protocol().to_lowercase().known(),
-            Entry::ServiceDefaults(entry) if !entry.protocol.is_set() => names.push(entry.name),
+    let mut global_protocol = None;
+    let mut services_without_protocol = Vec::new();
+    for candidate in related.into_iter().chain([entry.clone()]) {
+        match candidate {
+            Entry::ProxyDefaults(defaults) => {
+                global_protocol = defaults.protocol().to_lowercase().known();
+            }
+            Entry::ServiceDefaults(defaults) if !defaults.protocol.is_set() => {
+                services_without_protocol.push(defaults.name);
+            }
             _ => {}
         }
     }
-    let protocol = global.filter(|known| known.is_http())?;
-    let (first, others) = names.split_first()?;
+    let protocol = global_protocol.filter(|protocol| protocol.is_http())?;
+    let (first, others) = services_without_protocol.split_first()?;
     let more = if others.is_empty() {
         String::new()
     } else {
@@ -277,7 +287,7 @@ pub fn of_hidden_protocols(
 
 /// Returns a warning for each duration below one millisecond. Such a value is almost certainly a
 /// mistake: a number without a unit is read as nanoseconds.
-fn tiny_durations(entry: &Entry) -> Vec<String> {
+fn of_tiny_durations(entry: &Entry) -> Vec<String> {
     let mut warnings = Vec::new();
     entry.as_field().visit_fields("", &mut |path, _, field| {
         if !matches!(field.shape(), Shape::Duration) {
@@ -293,6 +303,7 @@ fn tiny_durations(entry: &Entry) -> Vec<String> {
     warnings
 }
 
+/// If Tribune lacks the whole feature that this kind of entry configures, returns its name.
 fn missing_feature(entry: &Entry) -> Option<&'static str> {
     match entry {
         Entry::ExportedServices(_) | Entry::ExportResource(_) => Some("cluster peering"),
@@ -309,15 +320,15 @@ fn missing_feature(entry: &Entry) -> Option<&'static str> {
 }
 
 /// Adds findings for the fields that Tribune supports only with some of their values.
-fn add_by_value(entry: &Entry, findings: &mut Findings) {
+fn add_unsupported_values(entry: &Entry, findings: &mut Findings) {
     match entry {
         Entry::ServiceDefaults(entry) => {
-            add_modes(&entry.mode, &entry.mesh_gateway.mode, findings);
-            add_tls_mode(&entry.mutual_tls_mode, findings);
+            add_unsupported_modes(&entry.mode, &entry.mesh_gateway.mode, findings);
+            add_unsupported_tls_mode(&entry.mutual_tls_mode, findings);
             let defaults = entry
                 .upstream_config
                 .as_ref()
-                .and_then(|all| all.defaults.as_ref());
+                .and_then(|upstreams| upstreams.defaults.as_ref());
             if defaults.is_some_and(|defaults| defaults.name.is_set()) {
                 findings
                     .without_effect
@@ -325,8 +336,8 @@ fn add_by_value(entry: &Entry, findings: &mut Findings) {
             }
         }
         Entry::ProxyDefaults(entry) => {
-            add_modes(&entry.mode, &entry.mesh_gateway.mode, findings);
-            add_tls_mode(&entry.mutual_tls_mode, findings);
+            add_unsupported_modes(&entry.mode, &entry.mesh_gateway.mode, findings);
+            add_unsupported_tls_mode(&entry.mutual_tls_mode, findings);
             ProxySettings::read(&entry.raw_config(), findings);
         }
         Entry::ServiceResolver(entry) => {
@@ -351,7 +362,11 @@ fn add_by_value(entry: &Entry, findings: &mut Findings) {
     }
 }
 
-fn add_modes(proxy: &Keyword<ProxyMode>, gateway: &Keyword<GatewayMode>, findings: &mut Findings) {
+fn add_unsupported_modes(
+    proxy: &Keyword<ProxyMode>,
+    gateway: &Keyword<GatewayMode>,
+    findings: &mut Findings,
+) {
     if proxy.is_set() && *proxy != ProxyMode::Direct {
         findings.without_effect.push("Mode".to_owned());
     }
@@ -360,7 +375,7 @@ fn add_modes(proxy: &Keyword<ProxyMode>, gateway: &Keyword<GatewayMode>, finding
     }
 }
 
-fn add_tls_mode(mode: &Keyword<MutualTlsMode>, findings: &mut Findings) {
+fn add_unsupported_tls_mode(mode: &Keyword<MutualTlsMode>, findings: &mut Findings) {
     if mode.is_set() && *mode != MutualTlsMode::Strict {
         findings.without_effect.push("MutualTLSMode".to_owned());
     }
@@ -388,8 +403,9 @@ fn header_values(entry: &Entry) -> impl Iterator<Item = (&String, &String)> {
             .collect(),
         _ => Vec::new(),
     };
-    let edits = edits.into_iter().flatten().flatten();
-    edits.flat_map(|edits| edits.set.iter().chain(&edits.add))
+    let optional_edits = edits.into_iter().flatten();
+    let present_edits = optional_edits.flatten();
+    present_edits.flat_map(|edits| edits.set.iter().chain(&edits.add))
 }
 
 fn of_intentions(entry: &ServiceIntentions) -> Vec<String> {
@@ -414,16 +430,19 @@ fn of_intentions(entry: &ServiceIntentions) -> Vec<String> {
 /// in the `Config` of the proxy and of its upstreams.
 pub(crate) fn of_registration(proxy: &ConnectProxy, mut findings: Findings) -> Vec<Warning> {
     let gateway_mode = Keyword::parse(&proxy.mesh_gateway.mode);
-    add_modes(&Keyword::parse(&proxy.mode), &gateway_mode, &mut findings);
+    add_unsupported_modes(&Keyword::parse(&proxy.mode), &gateway_mode, &mut findings);
 
     let without_effect = &mut findings.without_effect;
-    if proxy.envoy_extensions.iter().flatten().next().is_some() {
+    let has_extensions = proxy.envoy_extensions.iter().flatten().next().is_some();
+    if has_extensions {
         without_effect.push("EnvoyExtensions".to_owned());
     }
-    if proxy.local_service_ports.iter().flatten().next().is_some() {
+    let has_local_ports = proxy.local_service_ports.iter().flatten().next().is_some();
+    if has_local_ports {
         without_effect.push("LocalServicePorts".to_owned());
     }
-    if proxy.transparent_proxy != Default::default() {
+    let has_transparent_settings = proxy.transparent_proxy != Default::default();
+    if has_transparent_settings {
         without_effect.push("TransparentProxy".to_owned());
     }
     for upstream in proxy.upstreams.iter().flatten() {
@@ -435,17 +454,21 @@ pub(crate) fn of_registration(proxy: &ConnectProxy, mut findings: Findings) -> V
         .only_for_envoy
         .retain(|path| path != "Config.envoy_stats_tags");
 
+    sort_and_deduplicate(&mut findings);
+    to_warnings(&findings)
+}
+
+fn sort_and_deduplicate(findings: &mut Findings) {
     let Findings {
         without_effect,
         only_for_envoy,
         invalid,
         adjusted,
-    } = &mut findings;
+    } = findings;
     for paths in [without_effect, only_for_envoy, invalid, adjusted] {
         paths.order();
         paths.dedup();
     }
-    sentences(&findings)
 }
 
 /// Adds the paths of the upstream's fields that are set, but have no effect.
@@ -496,7 +519,7 @@ fn applies_to_kind(key: &str, kind: ProxyKind) -> bool {
 }
 
 /// Turns findings into warnings for the user.
-fn sentences(findings: &Findings) -> Vec<Warning> {
+fn to_warnings(findings: &Findings) -> Vec<Warning> {
     let adjusted = findings.adjusted.iter().cloned();
     let mut warnings: Vec<Warning> = adjusted.map(Warning::General).collect();
     if !findings.without_effect.is_empty() {
@@ -575,10 +598,12 @@ impl Restriction {
     }
 
     fn of_extensions(extensions: &[EnvoyExtension]) -> Option<Restriction> {
-        let mut all = extensions.iter();
-        all.find_map(|extension| Restriction::of_extension(&extension.name, extension.required))
+        extensions
+            .iter()
+            .find_map(|extension| Restriction::of_extension(&extension.name, extension.required))
     }
 
+    /// An Envoy extension counts as a restriction if it is required, or if it authorizes requests.
     fn of_extension(name: &str, is_required: bool) -> Option<Restriction> {
         if is_required || name == "builtin/ext-authz" {
             Some(Restriction::Extension(name.to_owned()))

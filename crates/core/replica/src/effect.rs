@@ -1,4 +1,6 @@
-//! The effects that a replica returns. The driver must carry them out in order.
+//! The effects that a replica returns. The *replica* is the core of a server (Raft and the state),
+//! and does no I/O itself. An *effect* asks its *driver*, the code that owns the sockets and the
+//! disk, to do something. The driver must carry out the effects in order.
 
 use std::time::Duration;
 
@@ -220,9 +222,11 @@ impl Role {
     /// True if a read should go to the leader because `view`, this server's state, is too old. Even
     /// a stale read must show what its client has written through this server.
     pub(crate) fn leader_has_newer(&self, view: &View) -> bool {
-        if self.leader == 0 {
+        let has_leader = self.leader != 0;
+        if !has_leader {
             return false;
         }
-        self.is_stuck() || view.at().0 < self.answered_at
+        let lacks_answered_write = view.at().0 < self.answered_at;
+        self.is_stuck() || lacks_answered_write
     }
 }

@@ -1,10 +1,22 @@
 //! Estimates quantiles of an instance's response times over the last two minutes. Threads record
 //! samples without taking a lock.
+//!
+//! There are two histograms, one for even and one for odd minutes. Each is cleared when it gets its
+//! first sample in a new minute. The buckets grow with the times that they count:
+//!
+//! - buckets 0 to 15 are 1 µs wide, and cover 0 to 16 µs;
+//! - buckets 16 to 23 are 2 µs wide, and cover 16 to 32 µs;
+//! - each further group of eight buckets is twice as wide as the group before it.
 
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
+
+/// This many histogram buckets cover response times of up to two minutes.
+const BUCKETS: usize = 200;
+/// The number of histogram buckets between a response time and twice that time.
+const BUCKETS_PER_DOUBLING: u64 = 8;
 
 /// Histograms of the response times in the current and the previous minute. The histograms take
 /// 1.6 kB, so they are only allocated when the first sample arrives.
@@ -28,20 +40,34 @@ impl Default for Minute {
     }
 }
 
+impl Minute {
+    fn clear(&self) {
+        for bucket in &self.buckets {
+            bucket.store(0, Relaxed);
+        }
+    }
+
+    /// Adds this minute's samples to `counts`, bucket by bucket.
+    fn add_to(&self, counts: &mut [u64; BUCKETS]) {
+        for (count, bucket) in counts.iter_mut().zip(&self.buckets) {
+            *count += u64::from(bucket.load(Relaxed));
+        }
+    }
+}
+
 impl Latencies {
     /// Records one response time. `now` is the time since the balancer started.
     pub fn add(&self, time: Duration, now: Duration) {
         let number = now.as_secs() / 60;
-        let [even, odd] = &**self.0.get_or_init(Box::default);
+        let minutes = self.0.get_or_init(Box::default);
+        let [even, odd] = &**minutes;
         let minute = if number.is_multiple_of(2) { even } else { odd };
         // The first thread to see a new minute clears the histogram. A sample that another thread
         // records at the same moment may be lost.
         if minute.number.load(Relaxed) != number {
             let previous_number = minute.number.swap(number, Relaxed);
             if previous_number != number {
-                for bucket in &minute.buckets {
-                    bucket.store(0, Relaxed);
-                }
+                minute.clear();
             }
         }
         if let Some(bucket) = minute.buckets.get(bucket_of(time)) {
@@ -52,12 +78,14 @@ impl Latencies {
     /// Returns the median and the 99th percentile of the response times. Each may be up to an
     /// eighth too high, and both are zero if there are no recent samples.
     pub fn p50_and_p99(&self, now: Duration) -> [Duration; 2] {
-        let is_recent = |minute: &&Minute| minute.number.load(Relaxed) + 1 >= now.as_secs() / 60;
+        let current_number = now.as_secs() / 60;
         let mut counts = [0_u64; BUCKETS];
-        let minutes = self.0.get().into_iter().flat_map(|minutes| minutes.iter());
-        for minute in minutes.filter(is_recent) {
-            for (count, bucket) in counts.iter_mut().zip(&minute.buckets) {
-                *count += u64::from(bucket.load(Relaxed));
+        if let Some(minutes) = self.0.get() {
+            for minute in minutes.as_slice() {
+                let is_recent = minute.number.load(Relaxed) + 1 >= current_number;
+                if is_recent {
+                    minute.add_to(&mut counts);
+                }
             }
         }
         [50, 99].map(|percent| percentile(&counts, percent))
@@ -84,20 +112,21 @@ fn percentile(counts: &[u64; BUCKETS], percent: u64) -> Duration {
 /// bucket. Above that, each doubling of the time is divided into eight buckets.
 fn bucket_of(time: Duration) -> usize {
     let us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-    let doublings = us.max(8).ilog2() - 3;
-    let bucket = u64::from(doublings) * 8 + (us >> doublings);
+    // How often the width of the buckets has doubled, from 1 µs, by the time they reach `us`.
+    let doublings = (us / BUCKETS_PER_DOUBLING).max(1).ilog2();
+    let width_us = 1_u64 << doublings;
+    let bucket = u64::from(doublings) * BUCKETS_PER_DOUBLING + us / width_us;
     usize::try_from(bucket).unwrap_or(BUCKETS).min(BUCKETS - 1)
 }
 
 /// Returns the exclusive upper bound of a histogram bucket.
 fn end_of(bucket: usize) -> Duration {
-    let bucket = u64::try_from(bucket).unwrap_or_default() + 1;
-    let doublings = (bucket / 8).saturating_sub(1);
-    Duration::from_micros((bucket - doublings * 8) << doublings)
+    // A bucket ends where the next one starts, so invert `bucket_of` for the next one.
+    let next_bucket = u64::try_from(bucket).unwrap_or_default() + 1;
+    let doublings = (next_bucket / BUCKETS_PER_DOUBLING).saturating_sub(1);
+    let width_us = 1_u64 << doublings;
+    Duration::from_micros((next_bucket - doublings * BUCKETS_PER_DOUBLING) * width_us)
 }
-
-/// This many histogram buckets cover response times of up to two minutes.
-const BUCKETS: usize = 200;
 
 #[cfg(test)]
 mod tests {

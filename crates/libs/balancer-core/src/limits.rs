@@ -59,70 +59,101 @@ pub enum LimitError {
 #[error("{0:?} is not a network, such as 10.0.0.0/8")]
 pub struct InvalidNetwork(String);
 
+/// A function that selects one field of `Limits`.
 type Field<T> = fn(&mut Limits) -> &mut T;
 
-/// The timeout settings. Each row has the name, the field, and whether the value may be zero.
-const TIMES: [(&str, Field<Duration>, bool); 8] = [
-    ("idle_timeout", |limits| &mut limits.idle_timeout, false),
-    (
-        "instance_idle_timeout",
-        |limits| &mut limits.instance_idle_timeout,
-        true,
-    ),
-    (
-        "dead_peer_timeout",
-        |limits| &mut limits.dead_peer_timeout,
-        false,
-    ),
-    ("send_timeout", |limits| &mut limits.send_timeout, true),
-    (
-        "half_close_timeout",
-        |limits| &mut limits.half_close_timeout,
-        true,
-    ),
-    (
-        "continue_timeout",
-        |limits| &mut limits.continue_timeout,
-        true,
-    ),
-    (
-        "handshake_timeout",
-        |limits| &mut limits.handshake_timeout,
-        false,
-    ),
-    (
-        "discard_timeout",
-        |limits| &mut limits.discard_timeout,
-        true,
-    ),
+/// A timeout that can be set by name.
+struct TimeSetting {
+    name: &'static str,
+    field: Field<Duration>,
+    may_be_zero: bool,
+}
+
+/// A numeric limit that can be set by name.
+struct CountSetting {
+    name: &'static str,
+    field: Field<u32>,
+    valid: RangeInclusive<u32>,
+}
+
+const TIMES: [TimeSetting; 8] = [
+    TimeSetting {
+        name: "idle_timeout",
+        field: |limits| &mut limits.idle_timeout,
+        may_be_zero: false,
+    },
+    TimeSetting {
+        name: "instance_idle_timeout",
+        field: |limits| &mut limits.instance_idle_timeout,
+        may_be_zero: true,
+    },
+    TimeSetting {
+        name: "dead_peer_timeout",
+        field: |limits| &mut limits.dead_peer_timeout,
+        may_be_zero: false,
+    },
+    TimeSetting {
+        name: "send_timeout",
+        field: |limits| &mut limits.send_timeout,
+        may_be_zero: true,
+    },
+    TimeSetting {
+        name: "half_close_timeout",
+        field: |limits| &mut limits.half_close_timeout,
+        may_be_zero: true,
+    },
+    TimeSetting {
+        name: "continue_timeout",
+        field: |limits| &mut limits.continue_timeout,
+        may_be_zero: true,
+    },
+    TimeSetting {
+        name: "handshake_timeout",
+        field: |limits| &mut limits.handshake_timeout,
+        may_be_zero: false,
+    },
+    TimeSetting {
+        name: "discard_timeout",
+        field: |limits| &mut limits.discard_timeout,
+        may_be_zero: true,
+    },
 ];
 
-/// The numeric settings. Each row has the name, the field, and the range of valid values.
-const COUNTS: [(&str, Field<u32>, RangeInclusive<u32>); 6] = [
-    (
-        "max_connections",
-        |limits| &mut limits.max_connections,
-        1..=10_000_000,
-    ),
-    ("max_streams", |limits| &mut limits.max_streams, 1..=16_384),
-    ("max_headers", |limits| &mut limits.max_headers, 10..=10_000),
-    (
-        "max_header_bytes",
-        |limits| &mut limits.max_header_bytes,
-        8 << 10..=8 << 20,
-    ),
-    (
-        "max_retry_bytes",
-        |limits| &mut limits.max_retry_bytes,
-        0..=64 << 20,
-    ),
-    (
-        "stream_window_bytes",
-        |limits| &mut limits.stream_window_bytes,
-        65_535..=16 << 20,
-    ),
+const COUNTS: [CountSetting; 6] = [
+    CountSetting {
+        name: "max_connections",
+        field: |limits| &mut limits.max_connections,
+        valid: 1..=10_000_000,
+    },
+    CountSetting {
+        name: "max_streams",
+        field: |limits| &mut limits.max_streams,
+        valid: 1..=16_384,
+    },
+    CountSetting {
+        name: "max_headers",
+        field: |limits| &mut limits.max_headers,
+        valid: 10..=10_000,
+    },
+    CountSetting {
+        name: "max_header_bytes",
+        field: |limits| &mut limits.max_header_bytes,
+        valid: 8 * KIB..=8 * MIB,
+    },
+    CountSetting {
+        name: "max_retry_bytes",
+        field: |limits| &mut limits.max_retry_bytes,
+        valid: 0..=64 * MIB,
+    },
+    CountSetting {
+        name: "stream_window_bytes",
+        field: |limits| &mut limits.stream_window_bytes,
+        valid: 65_535..=16 * MIB,
+    },
 ];
 
+const KIB: u32 = 1024;
+const MIB: u32 = 1024 * KIB;
 /// The largest flow-control window that HTTP/2 allows. Source: RFC 9113, section 6.9.1.
 const WINDOW_BYTES_MAX: u32 = (1 << 31) - 1;
 const TIME_MAX: Duration = Duration::from_secs(366 * 86_400);
@@ -145,20 +176,20 @@ impl Default for Limits {
             max_connections: 10_000,
             max_streams: 1024,
             max_headers: 100,
-            max_header_bytes: 64 << 10,
-            max_retry_bytes: 64 << 10,
-            stream_window_bytes: 256 << 10,
+            max_header_bytes: 64 * KIB,
+            max_retry_bytes: 64 * KIB,
+            stream_window_bytes: 256 * KIB,
         }
     }
 }
 
 impl Limits {
     pub fn time_names() -> impl Iterator<Item = &'static str> {
-        TIMES.into_iter().map(|(name, ..)| name)
+        TIMES.into_iter().map(|setting| setting.name)
     }
 
     pub fn count_names() -> impl Iterator<Item = &'static str> {
-        COUNTS.into_iter().map(|(name, ..)| name)
+        COUNTS.into_iter().map(|setting| setting.name)
     }
 
     /// Sets a timeout by name. Pass `None` if the configured value is not a duration.
@@ -166,15 +197,16 @@ impl Limits {
     /// # Errors
     /// Fails if there is no timeout with this name, or if the value is not valid for it.
     pub fn set_time(&mut self, name: &str, time: Option<Duration>) -> Result<(), LimitError> {
-        let found = TIMES.into_iter().find(|(known, ..)| *known == name);
-        let (_, field, may_be_zero) = found.ok_or(LimitError::Unknown)?;
+        let found = TIMES.into_iter().find(|setting| setting.name == name);
+        let setting = found.ok_or(LimitError::Unknown)?;
         let time = time
             .filter(|time| *time <= TIME_MAX)
             .ok_or(LimitError::Time)?;
-        if time.is_zero() && !may_be_zero {
+        if time.is_zero() && !setting.may_be_zero {
             return Err(LimitError::Zero);
         }
-        *field(self) = time;
+        let field = (setting.field)(self);
+        *field = time;
         Ok(())
     }
 
@@ -183,12 +215,14 @@ impl Limits {
     /// # Errors
     /// Fails if there is no limit with this name, or if the value is not valid for it.
     pub fn set_count(&mut self, name: &str, count: Option<u64>) -> Result<(), LimitError> {
-        let found = COUNTS.into_iter().find(|(known, ..)| *known == name);
-        let (_, field, range) = found.ok_or(LimitError::Unknown)?;
-        let count = count.and_then(|count| u32::try_from(count).ok());
-        *field(self) = count
-            .filter(|count| range.contains(count))
-            .ok_or(LimitError::Count(range))?;
+        let found = COUNTS.into_iter().find(|setting| setting.name == name);
+        let setting = found.ok_or(LimitError::Unknown)?;
+        let count = count
+            .and_then(|count| u32::try_from(count).ok())
+            .filter(|count| setting.valid.contains(count))
+            .ok_or(LimitError::Count(setting.valid))?;
+        let field = (setting.field)(self);
+        *field = count;
         Ok(())
     }
 

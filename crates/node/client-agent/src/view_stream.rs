@@ -1,5 +1,7 @@
-//! Streams the change feed from a server, for one local view or for the permissions of a token.
-//! After a lost connection, the stream resumes on the next server from the position it had reached.
+//! Keeps a client agent's cache up to date with a stream of changes from a server. A stream serves
+//! either one *local view* (the agent's copy of some data, such as one service's instances) or the
+//! permissions of one token. After a lost connection, the stream resumes on the next server from
+//! the position it had reached.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +22,7 @@ use super::store::{CacheStore, StoreState};
 
 /// The pause before a stream restarts, so that one that keeps ending cannot keep a server busy.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
+/// The pause, before jitter is added, if the server was too busy for the stream.
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(10);
 
 /// Runs the stream `id`, on which a server sends changes to some of the agent's cached data.
@@ -27,20 +30,21 @@ const OVERLOAD_PAUSE: Duration = Duration::from_secs(10);
 pub(super) async fn run(store: Arc<CacheStore>, id: StreamId) {
     while let Some((query, caller)) = store.step(|state, _| state.cache.views.subscription(&id)) {
         let topic = query.topics.first().cloned();
-        let ended = follow(&store, &id, query, &caller).await;
+        let result = follow(&store, &id, query, &caller).await;
         let is_overloaded = matches!(
-            ended,
+            result,
             Err(ClusterError::Overloaded | ClusterError::TooManyWait)
         );
         store.step(|StoreState { cache, .. }, context| {
             cache.views.lose(&id, context.heard);
-            match ended {
+            match result {
                 Ok(()) | Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}
                 Err(_) if is_overloaded => cache.views.delay(&id),
                 // If the server does not know the token, the token loses access to all cached data,
                 // and not only to the data that this stream updates.
                 Err(ClusterError::Denied(denial)) if denial.is_unknown_token() => {
-                    cache.revoke(None, &caller)
+                    let all_topics = None;
+                    cache.revoke(all_topics, &caller)
                 }
                 Err(ClusterError::Denied(_)) => cache.revoke(topic.as_ref(), &caller),
                 Err(error) => {
@@ -71,13 +75,17 @@ async fn follow(
     caller: &Caller,
 ) -> Result<(), ClusterError> {
     let query = encode_query(&Query::Feed(Box::new(query)), caller);
+    // A keeper stores services for other agents to use while no server is reachable. It needs
+    // seals, which are lists of a service's instances that a server has signed.
     let wants_seals = store.config.is_keeper;
-    let (mut answers, _active) = store.link.stream(&AgentWork::Follow { query, wants_seals });
+    let (mut answers, _active_request) =
+        store.link.stream(&AgentWork::Follow { query, wants_seals });
+    let may_be_applied_elsewhere = false;
     while let Some(answer) = answers.recv().await {
-        match answer.into_result(false)? {
+        match answer.into_result(may_be_applied_elsewhere)? {
             ReceivedAnswer::Rows(rows) => {
                 let batch = batch_of(rows.decode().await?)?;
-                let at = batch.shared().answer().at;
+                let log_position = batch.shared().answer().at;
                 let has_changed_permissions = store
                     .lock()
                     .cache
@@ -90,12 +98,13 @@ async fn follow(
                     state
                         .cache
                         .views
-                        .receive(received_at, id, caller, &batch, at)
+                        .receive(received_at, id, caller, &batch, log_position)
                 });
                 if !may_continue {
                     break;
                 }
                 if has_changed_permissions {
+                    // Fetch the token's permissions again, so that the cache has the new ones.
                     let _ = Box::pin(store.permissions(caller, Consistency::Stale)).await;
                 }
             }

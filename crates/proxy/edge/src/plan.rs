@@ -1,5 +1,6 @@
-//! A plan is a route in the form in which requests execute it, with the state of its limits. A plan
-//! lasts as long as its route does not change.
+//! Prepares a route of the load balancer for use by requests. The result, a *plan*, holds the
+//! route's backends and the state of its steps, such as the counters of its limits. A plan lasts as
+//! long as its route does not change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,17 +22,22 @@ use crate::sticky::Sticky;
 pub(crate) struct Plan {
     /// The name of the route in the access log and in spans.
     pub name: Box<str>,
+    /// The route's middlewares, such as authentication and rate limits, in order.
     pub steps: Vec<PlannedStep>,
     /// The backends among which the route splits its requests. Empty if the route does not forward.
     pub splits: SmallVec<[PlannedSplit; 1]>,
+    /// The cookie that keeps a client with the same instance, if the route has one.
     pub sticky: Option<Box<Sticky>>,
 }
 
+/// One of the backends among which a route splits its requests.
 pub(crate) struct PlannedSplit {
+    /// The handle to the backend, which stays valid when a reload replaces the backend.
     pub slot: Arc<Slot>,
     /// The value that replaces the request's `Host` header.
     pub host: Option<HeaderValue>,
     pub rewrites: Box<[Rewrite]>,
+    /// When this split was created, on the balancer's monotonic clock.
     pub planned_at: Duration,
 }
 
@@ -46,31 +52,13 @@ impl Plan {
             PlannedStep::new(step, route, position, backends, user_files, counters)
         });
         let steps = steps.collect();
-        let splits = match &route.action {
-            Action::ForwardByHost(_) => [PlannedSplit::new(backends.by_host(), &[])].into(),
-            Action::Forward(forward) => forward
-                .splits
-                .iter()
-                .map(|split| {
-                    let slot = backends.slot(&split.backend, route.transport.is_tcp());
-                    PlannedSplit::new(slot, &split.rewrites)
-                })
-                .collect(),
-            Action::Redirect(_) | Action::Respond { .. } | Action::Closed(_) => SmallVec::new(),
-        };
+        let splits = splits_of(route, backends);
         let sticky = match &route.action {
             Action::Forward(forward) => Sticky::new(forward).map(Box::new),
             _ => None,
         };
-        let name = match &route.origin {
-            Origin::Settings { position } => format!("routes[{position}]").into(),
-            Origin::Fabio { prefix: name, .. } | Origin::Traefik { router: name, .. } => {
-                name.as_str().into()
-            }
-            Origin::Fallback => "service".into(),
-        };
         Plan {
-            name,
+            name: name_of(route),
             steps,
             splits,
             sticky,
@@ -99,6 +87,34 @@ impl PlannedSplit {
             rewrites: rewrites.into(),
             planned_at: now(),
         }
+    }
+}
+
+fn splits_of(route: &Route, backends: &mut Backends) -> SmallVec<[PlannedSplit; 1]> {
+    match &route.action {
+        Action::ForwardByHost(_) => {
+            let no_rewrites = &[];
+            [PlannedSplit::new(backends.by_host(), no_rewrites)].into()
+        }
+        Action::Forward(forward) => forward
+            .splits
+            .iter()
+            .map(|split| {
+                let slot = backends.slot(&split.backend, route.transport.is_tcp());
+                PlannedSplit::new(slot, &split.rewrites)
+            })
+            .collect(),
+        Action::Redirect(_) | Action::Respond { .. } | Action::Closed(_) => SmallVec::new(),
+    }
+}
+
+/// Names a route after the setting or the service tag that defines it.
+fn name_of(route: &Route) -> Box<str> {
+    match &route.origin {
+        Origin::Settings { position } => format!("routes[{position}]").into(),
+        Origin::Fabio { prefix, .. } => prefix.as_str().into(),
+        Origin::Traefik { router, .. } => router.as_str().into(),
+        Origin::Fallback => "service".into(),
     }
 }
 

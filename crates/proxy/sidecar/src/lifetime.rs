@@ -48,24 +48,26 @@ impl Handshake<'_> {
     /// since 1970. From then on the monotonic clock counts, so setting the wall clock closes no
     /// connection.
     pub fn lifetime(self, wall_ms: u64) -> Lifetime {
-        let mut own = self.own.0.subscribe();
-        let own_key = own.borrow_and_update().clone();
+        let mut own_certificate = self.own.0.subscribe();
+        let own_key = own_certificate.borrow_and_update().clone();
         let own_leaf = own_key.as_ref().and_then(|key| key.cert.first());
-        let leaves = self.peer_chain.first().into_iter().chain(own_leaf);
-        let expiry_ms = leaves.map(expiry_ms).min().unwrap_or_default();
-        let time_left = Duration::from_millis(expiry_ms.saturating_sub(wall_ms));
+        let peer_leaf = self.peer_chain.first();
+        let leaves = peer_leaf.into_iter().chain(own_leaf);
+        let first_expiry_ms = leaves.map(expiry_ms).min().unwrap_or_default();
+        let time_left = Duration::from_millis(first_expiry_ms.saturating_sub(wall_ms));
         let began = Instant::now();
 
         let retirement = async move {
             sleep_until(began + USE_TIME_MIN).await;
             // The connection stops taking new requests halfway to the certificates' expiry, or
             // earlier if this proxy's certificate is renewed.
-            let _ = timeout_at(began + time_left / 2, renewal(own)).await;
+            let _ = timeout_at(began + time_left / 2, wait_for_renewal(own_certificate)).await;
         };
         let peer_chain = self.peer_chain.to_vec();
         let trust = self.trust;
         let end = async move {
-            let why = match timeout_at(began + time_left, loss_of_trust(trust, &peer_chain)).await {
+            let expires_at = began + time_left;
+            let why = match timeout_at(expires_at, wait_for_distrust(trust, &peer_chain)).await {
                 Ok(()) => "its peer's root is no longer trusted",
                 Err(_) => "a certificate of its handshake has expired",
             };
@@ -98,28 +100,33 @@ fn expiry_ms(certificate: &CertificateDer<'_>) -> u64 {
     u64::try_from(info.not_after_s).map_or(0, |last_second| (last_second + 1) * 1000)
 }
 
-async fn renewal(mut own: watch::Receiver<Option<Arc<CertifiedKey>>>) {
+/// Completes when this proxy's certificate is replaced, and never if it can no longer change.
+async fn wait_for_renewal(mut own: watch::Receiver<Option<Arc<CertifiedKey>>>) {
     if own.changed().await.is_err() {
         pending::<()>().await;
     }
 }
 
-async fn loss_of_trust(trust: Option<PeerTrust>, peer_chain: &[CertificateDer<'static>]) {
+/// Completes when a change of the roots makes the peer's chain invalid, or at once if the chain is
+/// empty. Never completes if `trust` is `None`.
+async fn wait_for_distrust(trust: Option<PeerTrust>, peer_chain: &[CertificateDer<'static>]) {
     let Some(PeerTrust { mut roots, role }) = trust else {
         return pending().await;
     };
-    let Some((leaf, others)) = peer_chain.split_first() else {
+    let Some((leaf, intermediates)) = peer_chain.split_first() else {
         return;
     };
     while roots.changed().await.is_ok() {
-        if chain::verify(leaf, others, &roots.borrow(), role, UnixTime::now()).is_err() {
+        if chain::verify(leaf, intermediates, &roots.borrow(), role, UnixTime::now()).is_err() {
             return;
         }
     }
     pending::<()>().await;
 }
 
+/// Logs why a connection was closed, at most once per `WARNING_INTERVAL_S` in the whole process.
 fn warn_of_end(peer_chain: &[CertificateDer<'_>], why: &str) {
+    // Time is divided into numbered intervals. This is the one that had the last warning.
     static LAST_INTERVAL: AtomicI64 = AtomicI64::new(0);
     let interval = now_s() / WARNING_INTERVAL_S;
     let last_interval = LAST_INTERVAL.swap(interval, Relaxed);

@@ -1,4 +1,8 @@
-//! What a proxy says about its traffic: warnings, metrics, and reports for the graph of services.
+//! What a mesh proxy says about its traffic: warnings, metrics, and reports for the graph of
+//! services.
+//!
+//! Connections count their calls in shared counters, which they get from the `Monitor`. Once per
+//! second, `Monitor::tick` turns the counts that are due into reports for the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,6 +32,7 @@ const REPORTED_PAIRS_MAX: usize = 100;
 const WARNINGS_MAX: usize = 20;
 
 pub(crate) struct Monitor {
+    /// The proxy's name in log messages.
     pub proxy: String,
     /// Records the spans of requests, or is `None` if tracing is off.
     pub recorder: Option<Arc<Recorder>>,
@@ -36,11 +41,17 @@ pub(crate) struct Monitor {
 
 #[derive(Default)]
 struct State {
+    /// The number of calls of `Monitor::tick`, which runs once per second.
     seconds: u64,
+    /// The calls that the proxy has received, for each pair of a calling and a called service.
     pairs: BTreeMap<PairKey, Incoming>,
+    /// The calls that the proxy has sent, for each target.
     callees: Vec<Callee>,
+    /// The warnings logged in the current period, each as its message followed by its details.
     warned: BTreeSet<String>,
+    /// The backends whose instances the metrics describe.
     backends: Vec<Arc<Planned>>,
+    /// The proxy's own certificates, one for each service that it represents.
     identities: Vec<Arc<Identity>>,
 }
 
@@ -54,6 +65,7 @@ struct PairKey {
 
 /// A target in the mesh that the proxy calls.
 struct Callee {
+    /// The calling service.
     source: String,
     /// Holds the name of the service that is called. For a prepared query, the name can change with
     /// the query's result.
@@ -82,6 +94,8 @@ impl Monitor {
         state.identities = identities;
     }
 
+    /// Returns the counters for calls from `source` to `destination` on a listener with this role.
+    /// Calls to the metrics listener get counters that nobody reads.
     pub fn counters(&self, role: Role, destination: &str, source: &str) -> Arc<Counters> {
         if role == Role::Metrics {
             return Arc::default();
@@ -145,7 +159,7 @@ impl Monitor {
         let warned = &mut self.state().warned;
         let count = warned
             .iter()
-            .filter(|known| known.starts_with(message))
+            .filter(|warning| warning.starts_with(message))
             .count();
         if count >= WARNINGS_MAX {
             return false;
@@ -153,12 +167,15 @@ impl Monitor {
         warned.insert(format!("{message}{details:?}"))
     }
 
+    /// Logs the warning `what`, unless it has been logged too often in this period.
     pub fn warn(&self, what: &str, subject: &str, why: &str) {
         if self.admit_warning(what, &[subject, why]) {
             tracing::warn!(proxy = self.proxy, subject, why, "{what}");
         }
     }
 
+    /// Logs that `intention` has denied a call, unless that has been logged too often in this
+    /// period.
     pub fn denied(&self, what: &str, call: Call<'_>, intention: &str) {
         let Call {
             source,
@@ -174,42 +191,8 @@ impl Monitor {
         let state = &mut *self.state();
         state.seconds += 1;
         let mut by_service = SortedMap::<String, CallReport>::new();
-        for (key, pair) in state
-            .pairs
-            .iter_mut()
-            .filter(|(key, _)| !key.source.is_empty())
-        {
-            if let Some(calls) = pair.report(state.seconds, &key.source) {
-                by_service
-                    .entry(key.destination.clone())
-                    .or_default()
-                    .received
-                    .push(calls);
-            }
-        }
-
-        for Callee {
-            source,
-            expected,
-            datacenter,
-            calls,
-        } in &mut state.callees
-        {
-            let Some(calls) = calls.report(state.seconds) else {
-                continue;
-            };
-            let destination = expected.service.borrow().clone();
-            // Until a prepared query has been answered, its destination may be the query's id. That
-            // id must not be reported, because anybody who knows it can run the query.
-            if !is_uuid(&destination) {
-                let sent = &mut by_service.entry(source.clone()).or_default().sent;
-                sent.push(SentCalls {
-                    destination,
-                    datacenter: datacenter.clone(),
-                    ..calls
-                });
-            }
-        }
+        state.collect_received_calls(&mut by_service);
+        state.collect_sent_calls(&mut by_service);
         state.callees.retain(|callee| !callee.calls.has_ended());
 
         if state.seconds.is_multiple_of(PERIOD_S) {
@@ -221,10 +204,10 @@ impl Monitor {
             }
         }
 
-        let named = by_service
+        by_service
             .into_iter()
-            .map(|(service, calls)| CallReport { service, ..calls });
-        named.flat_map(reports).collect()
+            .flat_map(|(service, calls)| split_into_reports(CallReport { service, ..calls }))
+            .collect()
     }
 
     /// Returns the proxy's metrics in the Prometheus text format.
@@ -254,50 +237,82 @@ impl Monitor {
             }
         }
         for identity in &state.identities {
-            let end_s = identity
+            let expires_at_s = identity
                 .info()
                 .map_or(0, |info| info.not_after_s.unsigned_abs());
             metrics.add(
                 "certificate_expiry_timestamp_seconds",
                 &[("service", &identity.service)],
-                end_s,
+                expires_at_s,
             );
         }
         metrics.to_text()
     }
 }
 
+impl State {
+    /// Adds the received calls that are due to the report of the called service. Callers without a
+    /// certificate are left out.
+    fn collect_received_calls(&mut self, by_service: &mut SortedMap<String, CallReport>) {
+        for (key, incoming) in &mut self.pairs {
+            let has_certificate = !key.source.is_empty();
+            if has_certificate && let Some(calls) = incoming.report(self.seconds, &key.source) {
+                let report = by_service.entry(key.destination.clone()).or_default();
+                report.received.push(calls);
+            }
+        }
+    }
+
+    /// Adds the sent calls that are due to the report of the calling service.
+    fn collect_sent_calls(&mut self, by_service: &mut SortedMap<String, CallReport>) {
+        for callee in &mut self.callees {
+            let Some(calls) = callee.calls.report(self.seconds) else {
+                continue;
+            };
+            let destination = callee.expected.service.borrow().clone();
+            // Until a prepared query has been answered, its destination may be the query's id. That
+            // id must not be reported, because anybody who knows it can run the query.
+            if !is_uuid(&destination) {
+                let report = by_service.entry(callee.source.clone()).or_default();
+                report.sent.push(SentCalls {
+                    destination,
+                    datacenter: callee.datacenter.clone(),
+                    ..calls
+                });
+            }
+        }
+    }
+}
+
 /// Turns the calls of one service into reports of limited size. If there are only numbers of
 /// received calls, without errors or latencies, the older `Report::Calls` is used. Older agents and
 /// servers refuse `Report::Traffic`, which would cost a second request.
-fn reports(mut rest: CallReport) -> Vec<Report> {
-    let is_plain =
+fn split_into_reports(mut calls: CallReport) -> Vec<Report> {
+    let has_only_counts =
         |received: &ReceivedCalls| received.latencies.is_empty() && received.calls.errors == 0;
-    if rest.sent.is_empty() && rest.received.iter().all(is_plain) {
-        let counts = rest.counts();
-        return vec![Report::Calls(rest.service, counts)];
+    if calls.sent.is_empty() && calls.received.iter().all(has_only_counts) {
+        let counts = calls.counts();
+        return vec![Report::Calls(calls.service, counts)];
     }
-    let mut parts = Vec::new();
-    while !rest.received.is_empty() || !rest.sent.is_empty() {
-        parts.push(Report::Traffic(Box::new(CallReport {
-            service: rest.service.clone(),
-            received: rest
-                .received
-                .drain(..rest.received.len().min(REPORTED_PAIRS_MAX))
-                .collect(),
-            sent: rest
-                .sent
-                .drain(..rest.sent.len().min(REPORTED_PAIRS_MAX))
-                .collect(),
+    let mut reports = Vec::new();
+    while !calls.received.is_empty() || !calls.sent.is_empty() {
+        let received_count = calls.received.len().min(REPORTED_PAIRS_MAX);
+        let sent_count = calls.sent.len().min(REPORTED_PAIRS_MAX);
+        reports.push(Report::Traffic(Box::new(CallReport {
+            service: calls.service.clone(),
+            received: calls.received.drain(..received_count).collect(),
+            sent: calls.sent.drain(..sent_count).collect(),
         })));
     }
-    parts
+    reports
 }
 
+/// Logs an error if less than a twentieth of a certificate's lifetime is left.
 fn warn_of_expiry(identity: &Identity) {
     let Some(info) = identity.info() else { return };
     let left_s = info.not_after_s - (wall_ms() / 1000).cast_signed();
-    if left_s < (info.not_after_s - info.not_before_s) / 20 {
+    let lifetime_s = info.not_after_s - info.not_before_s;
+    if left_s < lifetime_s / 20 {
         tracing::error!(
             service = identity.service,
             left_s,

@@ -1,4 +1,4 @@
-//! A serde serializer that writes what Go's decoder expects.
+//! A serde serializer that writes MessagePack in the form that Consul's Go decoder expects.
 //!
 //! `GoDuration`, `GoTime` and `Base64` get Go's binary forms in place of their text. A field that
 //! JSON leaves out is written as nil, since Consul sends every field. The generic methods are
@@ -54,14 +54,6 @@ impl<'a> Encoder<'a> {
     }
 }
 
-macro_rules! numbers {
-    ($($write:ident: $($method:ident $number:ty),*;)*) => {$($(
-        fn $method(self, number: $number) -> Result<(), CodecError> {
-            written(encode::$write(self.out, number.into()))
-        }
-    )*)*};
-}
-
 impl<'a> Serializer for Encoder<'a> {
     type Ok = ();
     type Error = CodecError;
@@ -73,12 +65,48 @@ impl<'a> Serializer for Encoder<'a> {
     type SerializeTupleVariant = Impossible<(), CodecError>;
     type SerializeStructVariant = Impossible<(), CodecError>;
 
-    numbers! {
-        write_bool: serialize_bool bool;
-        write_sint: serialize_i8 i8, serialize_i16 i16, serialize_i32 i32, serialize_i64 i64;
-        write_uint: serialize_u8 u8, serialize_u16 u16, serialize_u32 u32, serialize_u64 u64;
-        write_f32: serialize_f32 f32;
-        write_f64: serialize_f64 f64;
+    fn serialize_bool(self, value: bool) -> Result<(), CodecError> {
+        written(encode::write_bool(self.out, value))
+    }
+
+    fn serialize_i8(self, number: i8) -> Result<(), CodecError> {
+        written(encode::write_sint(self.out, number.into()))
+    }
+
+    fn serialize_i16(self, number: i16) -> Result<(), CodecError> {
+        written(encode::write_sint(self.out, number.into()))
+    }
+
+    fn serialize_i32(self, number: i32) -> Result<(), CodecError> {
+        written(encode::write_sint(self.out, number.into()))
+    }
+
+    fn serialize_i64(self, number: i64) -> Result<(), CodecError> {
+        written(encode::write_sint(self.out, number))
+    }
+
+    fn serialize_u8(self, number: u8) -> Result<(), CodecError> {
+        written(encode::write_uint(self.out, number.into()))
+    }
+
+    fn serialize_u16(self, number: u16) -> Result<(), CodecError> {
+        written(encode::write_uint(self.out, number.into()))
+    }
+
+    fn serialize_u32(self, number: u32) -> Result<(), CodecError> {
+        written(encode::write_uint(self.out, number.into()))
+    }
+
+    fn serialize_u64(self, number: u64) -> Result<(), CodecError> {
+        written(encode::write_uint(self.out, number))
+    }
+
+    fn serialize_f32(self, number: f32) -> Result<(), CodecError> {
+        written(encode::write_f32(self.out, number))
+    }
+
+    fn serialize_f64(self, number: f64) -> Result<(), CodecError> {
+        written(encode::write_f64(self.out, number))
     }
 
     fn serialize_char(self, character: char) -> Result<(), CodecError> {
@@ -247,6 +275,7 @@ pub(super) struct Compound<'a> {
     encoder: Encoder<'a>,
     /// The offset of the first item in the output. The four bytes before it hold the length.
     items_at: usize,
+    /// The number of items, or of pairs in a map, written so far.
     length: u32,
     /// True for the `Variables` of a templated policy. Its only field is called `name` in JSON, but
     /// `Name` in MessagePack.
@@ -274,11 +303,9 @@ impl Compound<'_> {
 
     /// Writes the number of items into the four bytes that `Encoder::begin` has reserved.
     fn finish(self) -> Result<(), CodecError> {
-        let length_bytes = self
-            .encoder
-            .out
-            .get_mut(..self.items_at)
-            .and_then(<[u8]>::last_chunk_mut)
+        let before_items = self.encoder.out.get_mut(..self.items_at);
+        let length_bytes = before_items
+            .and_then(|bytes| bytes.last_chunk_mut::<4>())
             .ok_or(CodecError::Truncated)?;
         *length_bytes = self.length.to_be_bytes();
         Ok(())
@@ -350,6 +377,7 @@ impl ser::SerializeStruct for Compound<'_> {
     }
 }
 
+/// Converts the result of one of `rmp`'s write functions, and discards its value.
 fn written<T>(result: Result<T, impl Display>) -> Result<(), CodecError> {
     result.map(drop).map_err(CodecError::custom)
 }

@@ -1,5 +1,5 @@
-//! `PUT /v1/catalog/register` and `deregister`: rows that other programs write directly. Agents
-//! write their own services with `Local`.
+//! `PUT /v1/catalog/register` and `deregister`, with which other programs write nodes, services and
+//! checks directly to the catalog. An agent does not use them for its own services.
 
 use std::sync::Arc;
 
@@ -28,8 +28,8 @@ pub async fn register(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         call.notes.name("service", &service.service);
     }
     let api = in_datacenter(api, &body.datacenter).await?;
-    let command = checked_registration(&api, &call.caller, body).await?;
-    let command = CatalogCommand::Register(Box::new(command));
+    let registration = checked_registration(&api, &call.caller, body).await?;
+    let command = CatalogCommand::Register(Box::new(registration));
     let write = Write {
         caller: call.caller,
         client: Some(call.transfer.client),
@@ -53,6 +53,8 @@ pub async fn deregister(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     propose(&api, &call.notes, command, write, layout).await
 }
 
+/// Writes `command`, and replies with `true`. The command may end sessions and so delete their
+/// keys, which are then named in `notes`, the request's notes for the audit log.
 async fn propose(
     api: &Api,
     notes: &AuditNotes,
@@ -60,9 +62,10 @@ async fn propose(
     write: Write,
     layout: Layout,
 ) -> Result<Reply, HttpError> {
-    let ending = EndingSessions::before(api, notes, &write.caller, || end_cause(&command)).await;
+    let ending_sessions =
+        EndingSessions::before(api, notes, &write.caller, || end_cause(&command)).await;
     let outcome = api.cluster.propose(Command::Catalog(command), write).await;
-    ending.name_keys(api).await;
+    ending_sessions.name_keys(api).await;
     match api.explain(outcome.map_err(HttpError::from)).await? {
         Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
         _ => Ok(Reply::flag(true, layout)),
@@ -78,7 +81,8 @@ fn end_cause(command: &CatalogCommand) -> Option<EndCause> {
                 .checks
                 .iter()
                 .any(|check| check.status == CheckStatus::Critical);
-            if !has_critical_check && register.node.id.is_empty() {
+            let may_rename_node = !register.node.id.is_empty();
+            if !has_critical_check && !may_rename_node {
                 return None;
             }
             &register.node.node

@@ -1,4 +1,8 @@
-//! Writes the batches of the feed as server-sent events.
+//! Writes the feed, the stream of changes to rows, as server-sent events.
+//!
+//! A *batch* from the feed holds either changes, or a *snapshot* of all rows. A snapshot is sent as
+//! a `reset` event, one event for each row, and a `ready` event. An event's id is the position in
+//! the feed from which a reader can resume.
 //!
 //! Invariant: a reader that disconnects after any event misses nothing if it resumes from the last
 //! event id.
@@ -25,51 +29,56 @@ pub const PART_BYTES: usize = 64 << 10;
 
 /// The number of rows or changes in a batch.
 pub fn count(batch: &Batch) -> usize {
-    batch
-        .snapshot
-        .as_ref()
-        .map_or(batch.changes.len(), |(_, rows)| rows.len())
+    match &batch.snapshot {
+        Some((_, rows)) => rows.len(),
+        None => batch.changes.len(),
+    }
 }
 
-/// Encodes one part of a batch, starting with the row or change at position `first`. Returns the
-/// bytes, and the position at which the next part starts.
+/// Encodes one part of a batch, starting with the row or change number `first`. Returns the bytes,
+/// and the number at which the next part starts.
 pub fn part(batch: &Batch, first: usize, values: Values, contact: Contact) -> (Vec<u8>, usize) {
     let mut out = Vec::new();
     let mut number = first;
-    if first == 0
-        && let Some((cause, _)) = &batch.snapshot
-    {
-        reset(&mut out, *cause);
+    let is_first_part = first == 0;
+    if is_first_part && let Some((cause, _)) = &batch.snapshot {
+        put_reset(&mut out, *cause);
     }
     while number < count(batch) && out.len() < PART_BYTES {
         if let Some((_, rows)) = &batch.snapshot {
-            let change = Change {
+            let creation = Change {
                 index: batch.end.index,
                 place: 0,
                 before: None,
                 after: rows.get(number).cloned(),
             };
-            put_change(&mut out, &change, None, values);
+            let no_position = None;
+            put_change(&mut out, &creation, no_position, values);
         } else if let Some(change) = batch.changes.get(number) {
-            let has_more = batch
-                .changes
-                .get(number + 1)
-                .is_some_and(|next| next.index == change.index);
-            let position = Position {
-                index: change.index,
-                place: has_more.then_some(change.place),
-                ..batch.end
-            };
+            let position = position_after(batch, change, batch.changes.get(number + 1));
             put_change(&mut out, change, Some(position), values);
         }
         number += 1;
     }
-    if batch.snapshot.is_some() && number == count(batch) {
+    let is_snapshot_complete = batch.snapshot.is_some() && number == count(batch);
+    if is_snapshot_complete {
         put_position(&mut out, "ready", batch.end, contact);
     }
     (out, number)
 }
 
+/// Returns the position of a reader that has received `change`, but not `next`. One write can make
+/// several changes at the same index, and `place` is set only in the middle of such a write.
+fn position_after(batch: &Batch, change: &Change, next: Option<&Change>) -> Position {
+    let is_write_unfinished = next.is_some_and(|next| next.index == change.index);
+    Position {
+        index: change.index,
+        place: is_write_unfinished.then_some(change.place),
+        ..batch.end
+    }
+}
+
+/// Encodes an event that carries no change, and only tells the reader its position.
 pub fn bookmark(position: Position, contact: Contact) -> Vec<u8> {
     let mut out = Vec::new();
     put_position(&mut out, "bookmark", position, contact);
@@ -81,13 +90,14 @@ pub fn bookmark(position: Position, contact: Contact) -> Vec<u8> {
 pub fn error(error: &HttpError) -> Vec<u8> {
     let mut out = Vec::new();
     if error.denial.is_some() {
-        reset(&mut out, ResetCause::Permissions);
+        put_reset(&mut out, ResetCause::Permissions);
     }
     let data = StreamError {
         status: error.status.as_u16(),
         message: error.text.to_string(),
     };
-    put(&mut out, "error", None, &data);
+    let no_id = None;
+    put_event(&mut out, "error", no_id, &data);
     out
 }
 
@@ -97,30 +107,18 @@ pub fn error(error: &HttpError) -> Vec<u8> {
 /// Fails if evaluating the filters takes too many steps.
 pub fn filtered(batch: &Batch, filters: &Filters) -> Result<Batch, HttpError> {
     let budget = Budget::default();
-    let passes = |row: &Row| match row {
-        Row::Entry(_) | Row::CaRoot(_) | Row::Key(_) => true,
-        Row::Instance(row) => filters
-            .instances
-            .iter()
-            .all(|filter| filter.matches(row, &budget)),
-        Row::Node(row) => filters
-            .nodes
-            .iter()
-            .all(|filter| filter.matches(row, &budget)),
-        Row::Check(row) => filters
-            .checks
-            .iter()
-            .all(|filter| filter.matches(row, &budget)),
-    };
+    let passes = |row: &Row| passes_filters(row, filters, &budget);
     let mut batch = batch.clone();
     if let Some((_, rows)) = &mut batch.snapshot {
         rows.retain(passes);
     }
     batch.changes.retain_mut(|change| {
+        // A row that starts or stops passing the filters appears as created or deleted.
         change.before.take_if(|row| !passes(row));
         change.after.take_if(|row| !passes(row));
         change.before.is_some() || change.after.is_some()
     });
+    // Free the compiled filters, which can be large. They are compiled again on their next use.
     for filter in filters
         .instances
         .iter()
@@ -136,7 +134,25 @@ pub fn filtered(batch: &Batch, filters: &Filters) -> Result<Batch, HttpError> {
     }
 }
 
-fn reset(out: &mut Vec<u8>, cause: ResetCause) {
+fn passes_filters(row: &Row, filters: &Filters, budget: &Budget) -> bool {
+    match row {
+        Row::Entry(_) | Row::CaRoot(_) | Row::Key(_) => true,
+        Row::Instance(row) => filters
+            .instances
+            .as_ref()
+            .is_none_or(|filter| filter.matches(row, budget)),
+        Row::Node(row) => filters
+            .nodes
+            .as_ref()
+            .is_none_or(|filter| filter.matches(row, budget)),
+        Row::Check(row) => filters
+            .checks
+            .as_ref()
+            .is_none_or(|filter| filter.matches(row, budget)),
+    }
+}
+
+fn put_reset(out: &mut Vec<u8>, cause: ResetCause) {
     let reason = match cause {
         ResetCause::Start => "start",
         ResetCause::TooOld => "too-old",
@@ -145,7 +161,7 @@ fn reset(out: &mut Vec<u8>, cause: ResetCause) {
     };
     // The event id is reset to 0, so that a reader that disconnects in the middle of the snapshot
     // gets a new snapshot when it resumes.
-    put(
+    put_event(
         out,
         "reset",
         Some("0"),
@@ -165,7 +181,7 @@ fn put_position(out: &mut Vec<u8>, name: &str, position: Position, contact: Cont
         known_leader,
         last_contact,
     };
-    put(out, name, Some(&id(position)), &data);
+    put_event(out, name, Some(&id(position)), &data);
 }
 
 /// Writes the event for one change. `position` becomes the event id, and is `None` for the rows of
@@ -174,40 +190,18 @@ fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, va
     let Some(row) = change.after.as_ref().or(change.before.as_ref()) else {
         return;
     };
-    let (kind, node, name, service) = match row {
-        Row::Key(row) => ("key", None, key_name(row.key()), ""),
-        Row::Instance(row) => (
-            "instance",
-            Some(&row.node.node),
-            row.service.id.to_string(),
-            row.service.service.as_str(),
-        ),
-        Row::Entry(row) => (
-            "config",
-            None,
-            format!("{}/{}", row.kind, row.key().name),
-            "",
-        ),
-        Row::CaRoot(row) => ("ca-root", None, row.id.clone(), ""),
-        Row::Node(row) => ("node", None, row.node.folded().to_string(), ""),
-        Row::Check(row) => (
-            "check",
-            Some(&row.node),
-            row.id.to_string(),
-            row.service_name.as_str(),
-        ),
-    };
+    let label = RowLabel::of(row);
     let before = change.before.as_ref().map(Json);
     let after = change.after.as_ref().map(Json);
+    // More events follow within a snapshot, and in the middle of a write.
+    let has_more = position.is_none_or(|position| position.place.is_some());
     let data = wire::Change {
         index: change.index.0,
-        node: node
-            .map(|node| node.folded().to_string())
-            .unwrap_or_default(),
-        name,
-        service: service.to_owned(),
+        node: label.node,
+        name: label.name,
+        service: label.service,
         deleted: after.is_none(),
-        more: position.is_none_or(|position| position.place.is_some()),
+        more: has_more,
         hash: match &after {
             Some(after) if values == Values::Hash => hash(after),
             _ => String::new(),
@@ -215,7 +209,45 @@ fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, va
         before: if values == Values::Both { before } else { None },
         after: if values == Values::Hash { None } else { after },
     };
-    put(out, kind, position.map(id).as_deref(), &data);
+    put_event(out, label.event, position.map(id).as_deref(), &data);
+}
+
+/// How an event identifies its row. `node` and `service` are empty if the row has none.
+#[derive(Default)]
+struct RowLabel {
+    /// The name of the event, which is the kind of the row.
+    event: &'static str,
+    node: String,
+    name: String,
+    service: String,
+}
+
+impl RowLabel {
+    fn of(row: &Row) -> RowLabel {
+        let plain = |event: &'static str, name: String| RowLabel {
+            event,
+            name,
+            ..RowLabel::default()
+        };
+        match row {
+            Row::Key(row) => plain("key", key_name(row.key())),
+            Row::Entry(row) => plain("config", format!("{}/{}", row.kind, row.key().name)),
+            Row::CaRoot(row) => plain("ca-root", row.id.clone()),
+            Row::Node(row) => plain("node", row.node.folded().to_string()),
+            Row::Instance(row) => RowLabel {
+                event: "instance",
+                node: row.node.node.folded().to_string(),
+                name: row.service.id.to_string(),
+                service: row.service.service.as_str().to_owned(),
+            },
+            Row::Check(row) => RowLabel {
+                event: "check",
+                node: row.node.folded().to_string(),
+                name: row.id.to_string(),
+                service: row.service_name.as_str().to_owned(),
+            },
+        }
+    }
 }
 
 /// Converts a KV key to a string. Valid UTF-8 is returned unchanged, because clients use the string
@@ -235,13 +267,14 @@ fn key_name(key: &[u8]) -> String {
     name
 }
 
-fn put(out: &mut Vec<u8>, name: &str, id: Option<&str>, data: &impl Serialize) {
+fn put_event(out: &mut Vec<u8>, name: &str, id: Option<&str>, data: &impl Serialize) {
     let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
     out.extend_from_slice(format!("event: {name}\n{id}data: ").as_bytes());
     out.extend_from_slice(&to_json(data, Layout::Compact));
     out.extend_from_slice(b"\n\n");
 }
 
+/// Returns the SHA-256 of a row's JSON, in hexadecimal.
 fn hash(row: &Json<'_>) -> String {
     let hash = digest(&SHA256, &to_json(row, Layout::Compact));
     let mut hex = String::new();

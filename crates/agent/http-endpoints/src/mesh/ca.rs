@@ -1,4 +1,5 @@
-//! The built-in CA: its roots, its settings, and the certificates of services.
+//! The HTTP endpoints of the mesh's built-in CA: its roots, its settings, and the certificates of
+//! services (*leaves*).
 //!
 //! Invariant: a private key that a server has generated never leaves the replicated state.
 //!
@@ -29,6 +30,8 @@ use tribune_state::Secret;
 use super::{reply, sent};
 
 const TYPE_PEM: HeaderValue = HeaderValue::from_static("application/pem-certificate-chain");
+/// The value of the `Age` header, in seconds, for a reply whose data is current.
+const CURRENT_AGE_S: u64 = 0;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -47,6 +50,7 @@ struct LeafResponse<'a> {
     modify_index: u64,
 }
 
+/// Returns the CA roots as JSON or, with the parameter `pem`, as a chain of PEM certificates.
 pub async fn roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     api.mesh()
@@ -81,9 +85,11 @@ pub async fn agent_roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     let stored = StoredRoots::read(&api, options).await?;
     let roots = stored.shown(&api);
     let meta = stored.meta;
-    Ok(Cached::Hit.put(meta.put(Reply::json(&roots, api.layout(&call.params))), 0))
+    let response = meta.put(Reply::json(&roots, api.layout(&call.params)));
+    Ok(Cached::Hit.put(response, CURRENT_AGE_S))
 }
 
+/// Returns the CA's configuration.
 pub async fn configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     api.mesh().require_enabled()?;
@@ -99,20 +105,23 @@ pub async fn configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError
     Ok(reply(&api, &call, &Opaque(configuration)))
 }
 
+/// Replaces the CA's configuration.
 pub async fn configure(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
-    let sent: CaConfiguration = sent(&mut call).await?;
+    let request: CaConfiguration = sent(&mut call).await?;
     options::own_datacenter(&call.params, &api.config)?;
     api.mesh().require_enabled()?;
-    let test_state = sent
+    // The built-in provider has no state, but reports the setting `test_state` as its state.
+    let test_state = request
         .config
         .as_ref()
         .and_then(|config| config.get("test_state"));
-    if sent.state.is_set() && Some(&sent.state.0) != test_state {
+    let changes_state = request.state.is_set() && Some(&request.state.0) != test_state;
+    if changes_state {
         return Err(HttpError::bad(
             "Provider State is read-only. It must be omitted or identical to the current value",
         ));
     }
-    match &*sent.provider {
+    match &*request.provider {
         "consul" => {}
         name @ ("vault" | "aws-pca") => {
             return Err(HttpError::not_yet(&format!("the CA provider {name}")));
@@ -123,9 +132,9 @@ pub async fn configure(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
             )));
         }
     }
-    let warning = sent.config.as_ref().and_then(CaSettings::warning);
+    let warning = request.config.as_ref().and_then(CaSettings::warning);
     api.mesh()
-        .call(&call.caller, MeshCall::SetCaConfig(sorted_json(sent)))
+        .call(&call.caller, MeshCall::SetCaConfig(sorted_json(request)))
         .await?;
     match warning {
         Some(warning) => Ok(access::with_warning(Reply::done(), &warning)),
@@ -133,36 +142,41 @@ pub async fn configure(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
     }
 }
 
-fn sorted_json(sent: CaConfiguration) -> Secret<String> {
-    let mut config = serde_json::json!(sent.config);
+/// Returns the request's `Config` object as JSON with sorted keys.
+fn sorted_json(request: CaConfiguration) -> Secret<String> {
+    let mut config = serde_json::json!(request.config);
     config.sort_all_objects();
     Secret::new(config.to_string())
 }
 
+/// Returns the certificate and the private key of a service. A blocking query waits until the
+/// certificate differs from the one that the client has.
 pub async fn leaf(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let wait = Options::parse(&call, &api.config)?.read.wait;
     let service = call.rest_text();
     let control = api.mesh();
     control.require_enabled()?;
-    let until = Instant::now() + wait.map(|wait| wait.max).unwrap_or_default();
+    let no_host_names: &[String] = &[];
+    let deadline = Instant::now() + wait.map(|wait| wait.max).unwrap_or_default();
     let (leaf, is_new) = loop {
         let CurrentLeaf {
             leaf,
             is_new,
             change,
             ..
-        } = leaves::current(&control, &call.caller, &service, &[]).await?;
-        let is_wait_over = Instant::now() >= until || api.lifecycle.ending.is_cancelled();
-        if is_wait_over || is_new || wait.is_none_or(|wait| wait.index.0 != leaf.index) {
+        } = leaves::current(&control, &call.caller, &service, no_host_names).await?;
+        let is_wait_over = Instant::now() >= deadline || api.lifecycle.ending.is_cancelled();
+        let client_has_leaf = wait.is_some_and(|wait| wait.index.0 == leaf.index);
+        if is_wait_over || is_new || !client_has_leaf {
             break (leaf, is_new);
         }
         tokio::select! {
             () = change => {}
-            () = sleep_until(until) => {}
+            () = sleep_until(deadline) => {}
             () = api.lifecycle.ending.cancelled() => {}
         }
     };
-    let shown = LeafResponse {
+    let body = LeafResponse {
         serial_number: &leaf.info.serial,
         cert_pem: &leaf.chain,
         private_key_pem: leaf.key.expose(),
@@ -178,5 +192,6 @@ pub async fn leaf(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         index: leaf.index,
         ..Meta::default()
     };
-    Ok(cached.put(meta.put(reply(&api, &call, &shown)), 0))
+    let response = meta.put(reply(&api, &call, &body));
+    Ok(cached.put(response, CURRENT_AGE_S))
 }

@@ -16,46 +16,50 @@ use tribune_pki::CertificateInfo;
 use tribune_replica::agents::CERTIFICATE_END;
 use tribune_state::{Caller, query};
 
+/// Lists this agent's certificates, and the other nodes that have one which expires soon. A server
+/// that signs the certificates of agents also lists the roots of the built-in CA.
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let mut used = api.security.tls.certificates();
-    let mut signing_root = None;
+    let mut in_use = api.security.tls.certificates();
+    let mut signing_root_serial = None;
     if api.config.role.server && api.config.security.signs_certificates {
         let roots = lookup::ask(&api, &Caller::Anonymous, query::ca_roots()).await?;
-        let active = roots.iter().find(|root| root.active);
-        let active =
-            active.and_then(|root| CertificateInfo::parse_pem(root.root_cert.as_bytes()).pop());
-        signing_root = active.map(|root| root.serial);
-        let roots = roots
+        if let Some(active_root) = roots.iter().find(|root| root.active) {
+            let certificate = CertificateInfo::parse_pem(active_root.root_cert.as_bytes()).pop();
+            signing_root_serial = certificate.map(|info| info.serial);
+        }
+        let root_certificates = roots
             .iter()
             .flat_map(|root| CertificateInfo::parse_pem(root.root_cert.as_bytes()));
-        used.extend(roots.map(|info| UsedCertificate {
+        in_use.extend(root_certificates.map(|info| UsedCertificate {
             usage: "auto_encrypt",
             is_ca: true,
             file: String::new(),
             info,
         }));
     }
-    let mut others = api.membership.lan.members();
-    others.retain(|member| {
+
+    let mut other_members = api.membership.lan.members();
+    other_members.retain(|member| {
         member.status != MemberStatus::Left && *member.name != *api.config.node.name
     });
-    let expiring = others.iter().filter_map(|member| {
-        Some((
-            member.name.to_string(),
-            member.tags.get(CERTIFICATE_END)?.to_owned(),
-        ))
+    // A member has the gossip tag `CERTIFICATE_END` only while a certificate is about to expire.
+    let expiring_nodes = other_members.iter().filter_map(|member| {
+        let expiry_date = member.tags.get(CERTIFICATE_END)?;
+        Some((member.name.to_string(), expiry_date.to_owned()))
     });
-    let certificates = used.into_iter().map(shown).collect();
+
     let list = Certificates {
-        certificates,
-        expiring_nodes: expiring.collect_map(),
+        certificates: in_use.into_iter().map(to_api_certificate).collect(),
+        expiring_nodes: expiring_nodes.collect_map(),
     };
-    let answer = CertificateListing::new(list, signing_root);
+    let answer = CertificateListing::new(list, signing_root_serial);
     Ok(Reply::json(&answer, api.layout(&call.params)))
 }
 
-fn shown(used: UsedCertificate) -> Certificate {
-    let status = match used.warning_days(now_s()) {
+fn to_api_certificate(used: UsedCertificate) -> Certificate {
+    // The days until expiry, or `None` if it is too early for a warning.
+    let days_left = used.warning_days(now_s());
+    let status = match days_left {
         None => "ok",
         Some(0) => "expired",
         Some(_) => "expires soon",
@@ -72,6 +76,7 @@ fn shown(used: UsedCertificate) -> Certificate {
     }
 }
 
+/// Replaces the root of the built-in CA.
 pub async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     match api

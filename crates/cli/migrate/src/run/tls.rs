@@ -1,4 +1,4 @@
-//! Before a move: tests that Consul's agents and the new servers will accept each other's
+//! Tests, before a migration, that Consul's agents and the new servers will accept each other's
 //! certificates on the server port.
 //!
 //! This machine need not have the CA. The agents accept the certificate of Consul's leader, so
@@ -31,7 +31,7 @@ use crate::plan::findings::Finding;
 use crate::servers::{ServerApis, Servers};
 
 /// The byte that a client sends first on the server port to announce that a TLS handshake follows.
-const TLS: u8 = 3;
+const TLS_MARKER: u8 = 3;
 /// The timeout for connecting and for the TLS handshake together. It allows for a busy server.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -74,6 +74,7 @@ enum Mismatch {
 struct ServerCertificate {
     /// The issuers of the certificate, and of the intermediates that came with it.
     issuers: Vec<Issuer>,
+    /// True if the certificate is valid for the name `server.DATACENTER.consul`.
     has_server_name: bool,
     is_valid_now: bool,
 }
@@ -86,6 +87,8 @@ struct Issuer {
     key_id: Option<Vec<u8>>,
 }
 
+/// Returns a finding for each new server whose TLS setup is unusable or could not be checked. There
+/// are none if Consul's leader does not offer TLS.
 pub(super) async fn check(
     leader: &Member,
     datacenter: &str,
@@ -98,18 +101,18 @@ pub(super) async fn check(
     let Some(address) = leader.raft_address() else {
         return Vec::new();
     };
-    let old = match fetch(address, datacenter).await {
+    let old = match fetch_certificate(address, datacenter).await {
         Ok(certificate) => certificate,
         Err(error) => return vec![not_compared(&leader.name, &error)],
     };
-    let checks =
-        new_servers.iter().map(
-            async |(name, address)| match fetch(*address, datacenter).await {
-                Ok(new) => check_server(name, &old, &new, apis.get(name)).await,
-                Err(error @ HandshakeError::NoCertificate) => Some(unusable(name, &error)),
-                Err(error) => Some(not_compared(name, &error)),
-            },
-        );
+    let checks = new_servers.iter().map(async |(name, new_address)| {
+        let fetched = fetch_certificate(*new_address, datacenter).await;
+        match fetched {
+            Ok(new) => check_server(name, &old, &new, apis.get(name)).await,
+            Err(error @ HandshakeError::NoCertificate) => Some(unusable(name, &error)),
+            Err(error) => Some(not_compared(name, &error)),
+        }
+    });
     join_some(checks).await
 }
 
@@ -126,7 +129,9 @@ async fn check_server(
     if let Err(mismatch) = compare(old, new, trusted.as_deref().unwrap_or(&[])) {
         return Some(unusable(name, &mismatch));
     }
-    let error = trusted.err()?;
+    let Err(error) = trusted else {
+        return None;
+    };
     Some(Finding::unchecked(format!(
         "The CAs that {name} trusts are unknown, because {error}. Check that it trusts the CA of \
          Consul's servers."
@@ -166,8 +171,12 @@ fn compare(
     new: &ServerCertificate,
     trusted_cas: &[String],
 ) -> Result<(), Mismatch> {
-    let is_known = |issuer: &Issuer| old.issuers.iter().any(|known| known.may_be(issuer));
-    if !new.issuers.iter().any(is_known) {
+    let is_old_issuer = |issuer: &Issuer| {
+        old.issuers
+            .iter()
+            .any(|old_issuer| old_issuer.may_be(issuer))
+    };
+    if !new.issuers.iter().any(is_old_issuer) {
         return Err(Mismatch::OtherCa);
     }
     if old.has_server_name && !new.has_server_name {
@@ -187,6 +196,7 @@ fn compare(
 }
 
 impl Issuer {
+    /// Returns the issuer of a DER-encoded certificate, or `None` if it cannot be parsed.
     fn of(der: &[u8]) -> Option<Issuer> {
         let (_, certificate) = parse_x509_certificate(der).ok()?;
         let key_id = certificate.iter_extensions().find_map(|extension| {
@@ -202,6 +212,7 @@ impl Issuer {
         })
     }
 
+    /// Returns true if both may be the same CA. Names are compared only if a key id is missing.
     fn may_be(&self, other: &Issuer) -> bool {
         match (&self.key_id, &other.key_id) {
             (Some(own_id), Some(other_id)) => own_id == other_id,
@@ -224,7 +235,11 @@ impl ServerCertificate {
     }
 }
 
-async fn fetch(address: SocketAddr, datacenter: &str) -> Result<ServerCertificate, HandshakeError> {
+/// Returns the certificate that the server at `address` presents in a TLS handshake.
+async fn fetch_certificate(
+    address: SocketAddr,
+    datacenter: &str,
+) -> Result<ServerCertificate, HandshakeError> {
     let name = ServerName::try_from(format!("server.{datacenter}.consul"))?;
     let verifier = Arc::new(AnyServer::default());
     let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
@@ -234,7 +249,7 @@ async fn fetch(address: SocketAddr, datacenter: &str) -> Result<ServerCertificat
         .with_no_client_auth();
     let handshake = async {
         let mut socket = TcpStream::connect(address).await?;
-        socket.write_u8(TLS).await?;
+        socket.write_u8(TLS_MARKER).await?;
         // The result of the handshake is ignored. A server may refuse a client that has no
         // certificate, but by then the verifier has recorded the server's certificate.
         let _ = TlsConnector::from(Arc::new(config))

@@ -16,6 +16,7 @@ use self::timer_queue::{Timer, TimerQueue};
 #[derive(Debug)]
 pub(crate) struct Schedule {
     pub timers: TimerQueue,
+    /// Limits how many probes (runs of health checks) are in progress at once.
     pub limiter: ProbeLimiter,
     rng: ChaCha8Rng,
 }
@@ -29,22 +30,23 @@ impl Schedule {
         }
     }
 
-    /// A random span in [0, `span`).
+    /// Returns a random duration that is shorter than `span`.
     pub fn random(&mut self, span: Duration) -> Duration {
         random(&mut self.rng, span)
     }
 
     /// Clears all timers of a check.
     pub fn forget_check(&mut self, id: &CheckId) {
-        for timer in TIMERS_OF_CHECK {
-            self.timers.remove(&timer(id.clone()));
+        for make_timer in TIMERS_OF_CHECK {
+            self.timers.remove(&make_timer(id.clone()));
         }
     }
 }
 
-/// A random span in [0, `span`).
+/// Returns a random duration that is shorter than `span`.
 pub(crate) fn random(rng: &mut ChaCha8Rng, span: Duration) -> Duration {
-    span.mul_f64(f64::from(rng.next_u32()) / (f64::from(u32::MAX) + 1.0))
+    let fraction_below_one = f64::from(rng.next_u32()) / (f64::from(u32::MAX) + 1.0);
+    span.mul_f64(fraction_below_one)
 }
 
 /// The constructors of all timers that belong to one check.

@@ -4,6 +4,9 @@
 //! Consul 1.8.7 adds a member to its servers when the member's tags change, but removes one only
 //! when it fails with the tags of a server. So a server that withdraws is absent for a moment: it
 //! reports its own failure, and then returns with its new tags.
+//!
+//! An *intent* is a message that says that a member is joining or leaving. Its Lamport time decides
+//! which of two intents about the same member is the later one.
 
 use std::time::Duration;
 
@@ -52,10 +55,11 @@ pub(crate) fn continue_absence(state: &mut State) {
     if !state.local.stage.is_member() {
         return;
     }
-    let Some(reports_left) = reports_left.checked_sub(1) else {
+    if reports_left == 0 {
         replace_tags(state, tags);
-        return announce(state);
-    };
+        announce(state);
+        return;
+    }
     let incarnation = state.local.incarnation;
     let name = state.local.name.clone();
     let failure = Message::Dead(Accusation {
@@ -64,7 +68,10 @@ pub(crate) fn continue_absence(state: &mut State) {
         from: ABSENCE,
     });
     send_to_all(state, vec![failure.encode()]);
-    state.local.absence = Some(FeignedFailure { tags, reports_left });
+    state.local.absence = Some(FeignedFailure {
+        tags,
+        reports_left: reports_left - 1,
+    });
     state.start_timer(Timer::Absence, REPORT_INTERVAL);
 }
 
@@ -78,7 +85,8 @@ pub(crate) fn replace_tags(state: &mut State, tags: Tags) {
 
 /// Sends this node's alive message, which contains its tags, directly to every node.
 pub(crate) fn announce(state: &mut State) {
-    if state.local.stage.is_member() && state.local.absence.is_none() {
+    let is_feigning_failure = state.local.absence.is_some();
+    if state.local.stage.is_member() && !is_feigning_failure {
         let alive = Message::Alive(state.local.describe()).encode();
         send_to_all(state, vec![alive]);
     }
@@ -87,11 +95,12 @@ pub(crate) fn announce(state: &mut State) {
 /// Tells every node that the member `name` has stopped permanently. If that member is in fact still
 /// running, it refutes the report.
 pub(crate) fn report_stopped(state: &mut State, name: &str) {
-    let from = state.local.name.clone();
-    if *name == *from {
+    let own_name = state.local.name.clone();
+    if *name == *own_name {
         return;
     }
-    let time = state.members.clock.advance(true);
+    let is_leaving = true;
+    let time = state.members.clock.advance(is_leaving);
     let intent = LeaveIntent {
         time,
         node: name,
@@ -107,7 +116,7 @@ pub(crate) fn report_stopped(state: &mut State, name: &str) {
         let accusation = Accusation {
             incarnation,
             node: name,
-            from: &from,
+            from: &own_name,
         };
         liveness::on_dead(state, &accusation);
         messages.push(Message::Dead(accusation).encode());
@@ -126,8 +135,9 @@ pub(crate) fn vouch_for(state: &mut State, name: &str) {
     }
     let clock = &mut state.members.clock;
     clock.observe(clock.now().saturating_add(VOUCH_AHEAD));
+    let is_leaving = false;
     let intent = JoinIntent {
-        time: clock.advance(false),
+        time: clock.advance(is_leaving),
         node: name,
     };
     let encoded = intent.encode();

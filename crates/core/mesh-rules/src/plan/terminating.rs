@@ -1,4 +1,7 @@
-//! The listener of a terminating gateway, which accepts calls to services outside the mesh.
+//! Builds the listener of a terminating gateway, which accepts calls to services outside the mesh.
+//!
+//! The listener has one *site* for each service, and for each subset of a service. A site holds the
+//! intentions and routes for the callers that ask for its TLS server name.
 
 use std::sync::Arc;
 
@@ -15,6 +18,8 @@ use super::routes::{in_catalog, target};
 use crate::chain::{ChainTarget, protocol_of};
 use crate::{gateway, or, warnings};
 
+/// Adds the gateway's listener to the plan. Services that the gateway's ACL token may not access
+/// are left out.
 pub(super) fn add_listener(builder: &mut Builder<'_>) {
     let inputs = builder.inputs;
     let name = &builder.registration.service;
@@ -33,13 +38,13 @@ pub(super) fn add_listener(builder: &mut Builder<'_>) {
 
     let forbidden = inputs.forbidden.iter().map(String::as_str).collect_set();
     let mut sites = Vec::new();
-    for (service, item) in gateway::expand(&entry.services, inputs.wildcard) {
+    for (service, linked) in gateway::expand(&entry.services, inputs.wildcard) {
         if builder.routing.is_full() {
             break;
         }
         if !forbidden.contains(service) {
             builder.plan.identities.push(service.to_owned());
-            sites.extend(sites_of(builder, service, item));
+            sites.extend(sites_of(builder, service, linked));
         }
     }
     builder.add_inbound(sites);
@@ -48,10 +53,10 @@ pub(super) fn add_listener(builder: &mut Builder<'_>) {
 /// Returns the intentions and routes with which the gateway serves `service`: one `Site` for the
 /// whole service, and one for each subset. The list is cut short if the gateway's configuration
 /// reaches its memory limit.
-fn sites_of(builder: &mut Builder<'_>, service: &str, item: &LinkedService) -> Vec<Site> {
+fn sites_of(builder: &mut Builder<'_>, service: &str, linked: &LinkedService) -> Vec<Site> {
     let inputs = builder.inputs;
     let resolver = Arc::new(inputs.entries.find_or_empty::<ServiceResolver>(service));
-    let whole = ChainTarget {
+    let whole_service = ChainTarget {
         service: service.to_owned(),
         datacenter: inputs.datacenter.to_owned(),
         connect_timeout: if resolver.connect_timeout.is_set() {
@@ -64,15 +69,15 @@ fn sites_of(builder: &mut Builder<'_>, service: &str, item: &LinkedService) -> V
     };
     let protocol = protocol_of(inputs.entries, service);
     let intentions = builder.intentions(service);
-    let given = |path: &String| path.is_set().then(|| path.clone());
+    let if_set = |path: &String| path.is_set().then(|| path.clone());
     let files = TlsFiles {
-        ca: given(&item.ca_file),
-        cert: given(&item.cert_file),
-        key: given(&item.key_file),
+        ca: if_set(&linked.ca_file),
+        cert: if_set(&linked.cert_file),
+        key: if_set(&linked.key_file),
     };
     let with_subset = |name: &str| ChainTarget {
         subset: name.to_owned(),
-        ..whole.clone()
+        ..whole_service.clone()
     };
 
     // The empty subset name stands for the service as a whole.
@@ -82,11 +87,13 @@ fn sites_of(builder: &mut Builder<'_>, service: &str, item: &LinkedService) -> V
         if builder.reserve_site(&intentions).is_err() {
             break;
         }
-        let instances = with_subset(or(subset, &resolver.default_subset));
+        // A call to the service as a whole goes to the instances of its default subset.
+        let effective_subset = or(subset, &resolver.default_subset);
+        let instances = with_subset(effective_subset);
         let route = builder.routing.route_to(Target {
-            server_name: item.sni.clone(),
+            server_name: linked.sni.clone(),
             files: files.clone(),
-            rewrites_host: !item.disable_auto_host_rewrite,
+            rewrites_host: !linked.disable_auto_host_rewrite,
             ..target(&instances, protocol, in_catalog())
         });
         sites.push(Site {

@@ -1,4 +1,5 @@
-//! Requests about the data that only the leader holds in memory. They need no entry in the log.
+//! *Signals*, and their outcomes. A signal is a request about data that only the leader holds in
+//! memory, such as the timers of sessions or the reports of agents. It needs no entry in the log.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -18,6 +19,7 @@ use super::relay::{Relay, RelayedAnswer, RelayedRequest};
 /// A request that changes or reads data which only the leader holds in memory.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum Signal {
+    /// Restarts the TTL of a session.
     SessionRenew(SessionId),
     /// Updates the network coordinate of a node.
     Coordinate(Box<CoordinateRow>),
@@ -47,18 +49,16 @@ pub enum Signal {
     Report(Box<NodeReport>),
     /// Returns one page of the reports in which nodes state which version of the keys under
     /// `prefix` they have synced. The page starts after the node `after`.
-    Reports {
-        prefix: Key,
-        after: NodeName,
-    },
+    Reports { prefix: Key, after: NodeName },
     /// Returns the nodes' reports that contain an error.
     Failures,
-    /// Stores the fingerprints of the ACL tokens that an agent uses, so that restoring a backup can
-    /// keep the tokens that are still in use.
+    /// Stores the fingerprints of the ACL tokens that the agent of this node uses, so that
+    /// restoring a backup can keep the tokens that are still in use.
     ReportTokens(NodeName, Vec<u64>),
     /// Returns the fingerprints of the ACL tokens that any agent has reported using.
     Tokens,
-    /// Stores the calls that a proxy of this service has received since its last report, by source.
+    /// Stores the calls that a proxy has received since its last report. The fields are the name of
+    /// the proxy's service, and the calls by the name of the calling service.
     ReportTraffic(String, Vec<(String, Calls)>),
     /// Returns which services call which other services.
     Traffic,
@@ -144,10 +144,12 @@ pub enum SignalOutcome {
     /// One page of the reports in which nodes state which version of the KV keys they have synced.
     /// If there are more pages, the second field is the node after which to continue.
     Reports(Vec<HeldReport>, Option<NodeName>),
+    /// The fingerprints of the ACL tokens that agents have reported using.
     Tokens(Vec<u64>),
-    /// The calls of the last minute, for each pair of a destination and a source service.
+    /// The calls of the last minute, as `(destination service, source service, calls)`.
     Traffic(Vec<(String, String, Calls)>),
     TokenReports(TokenReports),
+    /// The call statistics of the selected pairs of a calling and a called service.
     Calls(Box<PairList>),
 }
 
@@ -172,6 +174,7 @@ pub struct Election {
     pub cause: ElectionCause,
 }
 
+/// Why an election was held.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum ElectionCause {
     /// This server has known no leader since its start.

@@ -18,6 +18,7 @@ const PEM_END: &str = "-----END CERTIFICATE-----\n";
 pub(crate) struct MeshTables {
     pub entries: EntryTables,
     pub ca: MeshCa,
+    /// Records what still depends on each CA root, so that no root is retired too early.
     pub ledger: CaLedger,
 }
 
@@ -48,6 +49,8 @@ pub struct Trust {
 }
 
 impl Trust {
+    /// Returns what this datacenter's proxies trust: the primary's roots in a secondary datacenter,
+    /// and otherwise its own.
     pub(crate) fn of(tables: &ConnectTables) -> Trust {
         match &tables.mesh.ca.primary {
             Some(primary) => primary.clone(),
@@ -60,7 +63,8 @@ impl Trust {
     /// agents.
     pub fn of_own_roots(tables: &ConnectTables) -> Trust {
         let roots = tables.public_roots();
-        let cross_signed = if roots.len() > 1 {
+        let has_earlier_roots = roots.len() > 1;
+        let cross_signed = if has_earlier_roots {
             tables.mesh.ca.cross_signed.as_str()
         } else {
             ""
@@ -75,10 +79,7 @@ impl Trust {
     }
 
     pub fn active(&self) -> Option<&PublicCaRoot> {
-        self.roots
-            .iter()
-            .find(|root| root.active)
-            .map(|root| &**root)
+        self.roots.iter().find(|root| root.active).map(Arc::as_ref)
     }
 }
 

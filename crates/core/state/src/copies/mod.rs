@@ -3,7 +3,8 @@
 //!
 //! Every row has a version: the epoch and the index at which it was written, in whichever
 //! datacenter that was. Every datacenter knows which versions it has seen. So when two differ, each
-//! can tell a row that the other has deleted from one that the other never had.
+//! can tell a row that the other has deleted from one that the other never had. An *epoch* is a
+//! stretch of one cluster's log, which begins with an election, a restore or a recovery.
 //!
 //! A *stream* copies one set of rows from a *source* datacenter into a *copy*.
 //! Invariant: once a stream is guarded (`CopyTables::guarded`), only that stream changes its rows.

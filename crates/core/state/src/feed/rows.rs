@@ -1,4 +1,5 @@
-//! A reader's copy of the rows of one topic, which answers that topic's queries as the state does.
+//! A subscriber's copy of the rows that it follows in the feed, the stream of changes from the
+//! servers. The copy answers queries about those rows in the same way as a server does.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,12 +10,17 @@ use crate::kv::{self, KvBody, KvQuery};
 use crate::query::{Body, Query};
 use crate::table::HotTable;
 
+/// Identifies and orders a row: first its node, then its own name or id. A part that the row lacks
+/// is empty. A configuration entry has its kind in place of the node.
+type SortKey = (NodeName, Key);
+
 /// A subscriber's copy of the rows that it follows, such as the instances of one service. They are
 /// in the same order as on the servers. Clones share their memory.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "Vec<Row>", into = "Vec<Row>")]
 pub struct TopicRows {
-    rows: HotTable<(NodeName, Key), Row>,
+    rows: HotTable<SortKey, Row>,
+    /// The total size of the rows.
     bytes: usize,
 }
 
@@ -24,16 +30,20 @@ impl TopicRows {
     }
 
     pub fn apply(&mut self, change: &Change) {
-        let old = match (&change.before, &change.after) {
-            (_, Some(row)) => self.put(row.clone()),
-            (before, None) => before.as_ref().and_then(|row| self.rows.remove(&id(row))),
+        let old_row = match (&change.before, &change.after) {
+            (_, Some(written)) => self.put(written.clone()),
+            (Some(deleted), None) => self.rows.remove(&sort_key(deleted)),
+            (None, None) => None,
         };
-        self.bytes -= old.map_or(0, |row| row.bytes());
+        if let Some(old_row) = old_row {
+            self.bytes -= old_row.bytes();
+        }
     }
 
+    /// Stores `row`, and returns the row that it replaces, whose size is still counted in `bytes`.
     fn put(&mut self, row: Row) -> Option<Row> {
         self.bytes += row.bytes();
-        self.rows.insert(id(&row), row)
+        self.rows.insert(sort_key(&row), row)
     }
 
     /// Answers `query` from these rows, which must be the ones that the query reads. Returns `None`
@@ -70,21 +80,21 @@ impl TopicRows {
 
 impl From<Vec<Row>> for TopicRows {
     fn from(rows: Vec<Row>) -> TopicRows {
-        let mut all = TopicRows::default();
+        let mut topic_rows = TopicRows::default();
         for row in rows {
-            all.put(row);
+            topic_rows.put(row);
         }
-        all
+        topic_rows
     }
 }
 
 impl From<TopicRows> for Vec<Row> {
-    fn from(all: TopicRows) -> Vec<Row> {
-        all.rows.values().cloned().collect()
+    fn from(topic_rows: TopicRows) -> Vec<Row> {
+        topic_rows.rows.values().cloned().collect()
     }
 }
 
-fn id(row: &Row) -> (NodeName, Key) {
+fn sort_key(row: &Row) -> SortKey {
     match row {
         Row::Key(row) => (NodeName::default(), row.key_owned()),
         Row::Instance(row) => (row.node.node.folded(), row.service.id.as_str().into()),

@@ -1,5 +1,10 @@
-//! Runs the `OwnershipReconciler`, which decides which datacenter is the primary and what this one
-//! copies, and one follower task for each scope of rows that this server copies.
+//! The loop that keeps this datacenter's replication from other datacenters set up correctly.
+//!
+//! The `OwnershipReconciler` decides which datacenter is the primary, and what this one copies. It
+//! does no I/O, so this file carries out its steps: asking the other datacenters for their status
+//! (a *survey*), fetching their last changes before a promotion (*catching up*), and writing.
+//!
+//! The loop also runs one *follower* task for each *scope*, a set of rows that is copied together.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -32,26 +37,25 @@ pub(super) const ATTEMPTS_MAX: usize = 8;
 pub(super) async fn run(server: Server) {
     let mut followers = Followers::default();
     let mut logger = ChangeLogger::default();
-    let mut living = HashSet::new();
-    let mut pool = wan(&server).map(|pool| pool.watch());
+    let mut previously_alive = HashSet::new();
+    let mut pool_changes = wan(&server).map(|pool| pool.watch());
     loop {
         let current = CurrentContext::of(&server);
         followers.update(&server, current.context());
         announce(&server, current.context());
-        let others = other_members(&server);
-        let alive = others
+
+        let mut alive_members = other_members(&server);
+        alive_members.retain(|member| member.status == MemberStatus::Alive);
+        let alive_names: HashSet<NodeName> = alive_members
             .iter()
-            .filter(|member| member.status == MemberStatus::Alive);
-        let names: HashSet<NodeName> = alive.clone().map(|member| member.name.clone()).collect();
-        let has_new_members = !names.is_subset(&living);
-        living = names;
-        let announced = alive.filter_map(|member| {
-            let (term, primary) = member.tags.get(PROMOTION)?.split_once('/')?;
-            Some((term.parse().ok()?, primary))
-        });
+            .map(|member| member.name.clone())
+            .collect();
+        let has_new_members = !alive_names.is_subset(&previously_alive);
+        previously_alive = alive_names;
+
         let step = lock(&state(&server).reconciler).step(
             current.context(),
-            announced.max(),
+            newest_promotion(&alive_members),
             has_new_members,
         );
         logger.report(&server, current.context());
@@ -62,18 +66,35 @@ pub(super) async fn run(server: Server) {
             continue;
         }
 
-        let pool_change = async {
-            match &mut pool {
-                Some(pool) if is_quiet => pool.changed().await.is_ok(),
+        // While this datacenter is alone, the pause is long, and a change of the WAN pool ends it.
+        // Otherwise `has_pool_changed` yields false, which `select!` ignores.
+        let pause = if is_quiet {
+            ALONE_INTERVAL
+        } else {
+            POLL_INTERVAL
+        };
+        let has_pool_changed = async {
+            match &mut pool_changes {
+                Some(changes) if is_quiet => changes.changed().await.is_ok(),
                 _ => false,
             }
         };
         tokio::select! {
-            () = sleep(if is_quiet { ALONE_INTERVAL } else { POLL_INTERVAL }) => {}
+            () = sleep(pause) => {}
             () = state(&server).changed.notified() => {}
-            true = pool_change => {}
+            true = has_pool_changed => {}
         }
     }
+}
+
+/// Returns the newest promotion that one of `members` announces in its gossip tags: its term, and
+/// the name of the datacenter that became the primary.
+fn newest_promotion(members: &[Member]) -> Option<(u64, &str)> {
+    let promotions = members.iter().filter_map(|member| {
+        let (term, primary) = member.tags.get(PROMOTION)?.split_once('/')?;
+        Some((term.parse::<u64>().ok()?, primary))
+    });
+    promotions.max()
 }
 
 /// Performs `step`, and then each further action that the `OwnershipReconciler` asks for. Stops
@@ -84,7 +105,8 @@ async fn carry_out(server: &Server, mut step: ReconcileStep) -> bool {
         step = match step {
             ReconcileStep::Idle => return false,
             ReconcileStep::Write(command) => {
-                let stored = store(server, "", vec![command]).await;
+                let no_source = "";
+                let stored = store(server, no_source, vec![command]).await;
                 if let Err(error) = &stored {
                     tracing::debug!(why = %error, "cannot record what this datacenter copies");
                 }
@@ -124,12 +146,13 @@ pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> boo
     // domain.
     let current = CurrentContext::of(server);
     let context = current.context();
-    let has_roots = !context.settings.has_mesh
-        || context.was_primary()
-        || context.view.mesh_ca().primary.is_some();
+    let has_primary_roots = context.view.mesh_ca().primary.is_some();
+    let has_roots = !context.settings.has_mesh || context.was_primary() || has_primary_roots;
     has_roots && results.iter().all(Result::is_ok)
 }
 
+/// Fetches and stores the last changes of one set of rows from the datacenter `peer`. Starts over
+/// if a concurrent write gets in between.
 async fn catch_up_scope(
     server: &Server,
     peer: &str,
@@ -138,8 +161,9 @@ async fn catch_up_scope(
 ) -> Result<(), CatchUpError> {
     for _ in 0..ATTEMPTS_MAX {
         let query = promotion::query(CurrentContext::of(server).context(), &scope, peer);
-        let answer = follow::changes(server, peer, query.clone(), token, None).await;
-        let answer = answer
+        let no_wait = None;
+        let fetched = follow::changes(server, peer, query.clone(), token, no_wait).await;
+        let answer = fetched
             .map_err(super::source_error)?
             .ok_or(CatchUpError::EarlierVersion)?;
         let commands = promotion::catch_up(
@@ -265,29 +289,41 @@ fn announce(server: &Server, context: ServerContext<'_>) {
             .claim()
             .map(|claim| format!("{}/{}", claim.term, claim.primary)),
     };
-    state(server).announcement.send_if_modified(|known| {
-        let is_new = *known != announcement;
-        *known = announcement;
+    state(server).announcement.send_if_modified(|published| {
+        let is_new = *published != announcement;
+        *published = announcement;
         is_new
     });
 }
 
-/// The running replication tasks, one for each set of rows. Each is stored with the name of the
-/// datacenter that it replicates from.
+/// The running replication tasks, one for each set of rows.
 #[derive(Default)]
-struct Followers(HashMap<CopyScope, (String, AbortOnDropHandle<()>)>);
+struct Followers {
+    by_scope: HashMap<CopyScope, Follower>,
+}
+
+struct Follower {
+    /// The datacenter that the task replicates from.
+    source: String,
+    /// Stops the task when it is dropped.
+    _task: AbortOnDropHandle<()>,
+}
 
 impl Followers {
+    /// Stops the tasks whose source has changed or is gone, and starts those that are missing.
     fn update(&mut self, server: &Server, context: ServerContext<'_>) {
         let sources = context.sources();
-        self.0
-            .retain(|scope, (source, _)| sources.get(scope) == Some(source));
+        self.by_scope
+            .retain(|scope, follower| sources.get(scope) == Some(&follower.source));
         let mut statuses = lock(&state(server).statuses);
         statuses.retain(|scope, status| sources.get(scope) == Some(&status.source));
         for (scope, source) in sources {
-            self.0.entry(scope.clone()).or_insert_with(|| {
+            self.by_scope.entry(scope.clone()).or_insert_with(|| {
                 let task = boxed(follow::run(server.clone(), scope, source.clone()));
-                (source, AbortOnDropHandle::new(tokio::spawn(task)))
+                Follower {
+                    source,
+                    _task: AbortOnDropHandle::new(tokio::spawn(task)),
+                }
             });
         }
     }
@@ -297,15 +333,22 @@ impl Followers {
 #[derive(Default)]
 struct ChangeLogger {
     primary: Option<String>,
+    /// The reason why this datacenter does not become the primary.
     obstacle: Option<String>,
 }
 
 impl ChangeLogger {
     fn report(&mut self, server: &Server, context: ServerContext<'_>) {
+        self.report_primary(context);
+        self.report_obstacle(server, context);
+    }
+
+    fn report_primary(&mut self, context: ServerContext<'_>) {
         let primary = context.primary();
         let configured = &context.settings.primary;
         if self.primary.as_deref() != Some(primary) {
-            if context.claim().is_some() && primary != configured {
+            let is_moved_by_promotion = context.claim().is_some() && primary != configured;
+            if is_moved_by_promotion {
                 tracing::info!(
                     primary,
                     configured,
@@ -324,6 +367,9 @@ impl ChangeLogger {
             }
             self.primary = Some(primary.to_owned());
         }
+    }
+
+    fn report_obstacle(&mut self, server: &Server, context: ServerContext<'_>) {
         let obstacle = lock(&state(server).reconciler)
             .obstacle()
             .map(str::to_owned);

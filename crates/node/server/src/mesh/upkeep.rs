@@ -20,8 +20,11 @@ use crate::Server;
 /// server is not the leader.
 #[derive(Default)]
 struct RootMaintenance {
+    /// Adds the datacenters of the WAN pool to the CA's list of datacenters.
     enrollment: Enrollment,
+    /// Counts down how much longer each root must stay trusted.
     countdown: Countdown,
+    /// Decides when the active root is replaced.
     renewal: RootRenewal,
     /// The datacenters that the last warning listed as not answering. The warning is repeated only
     /// if this list changes.
@@ -34,13 +37,13 @@ struct RootMaintenance {
 pub fn run(server: Server) -> Task {
     boxed(async move {
         let clock = Clock::start();
-        let mut upkeep = RootMaintenance::default();
+        let mut maintenance = RootMaintenance::default();
         loop {
             let interval = renewal::interval(ca::context(&server, &server.view()));
             sleep(interval).await;
             if !server.status().is_leader {
-                upkeep = RootMaintenance::default();
-            } else if let Err(error) = upkeep.step(&server, clock).await {
+                maintenance = RootMaintenance::default();
+            } else if let Err(error) = maintenance.step(&server, clock).await {
                 tracing::debug!(%error, "cannot change the roots of the built-in CA");
             }
         }
@@ -56,6 +59,7 @@ pub(crate) fn awaited_datacenters(server: &Server) -> Vec<String> {
 }
 
 impl RootMaintenance {
+    /// Updates the CA's records, retires unneeded roots, and replaces the active root if it is due.
     async fn step(&mut self, server: &Server, clock: Clock) -> Result<(), ClusterError> {
         let view = server.view();
         self.report_invalid_config(server, &view);
@@ -88,25 +92,26 @@ impl RootMaintenance {
         self.has_reported_config = checked.is_err();
     }
 
+    /// Asks the other datacenters which roots they still need, and retires those that nobody needs.
     async fn retire_roots(&mut self, server: &Server) -> Result<(), ClusterError> {
         let wan = server.wan_datacenters();
-        let surveyed = retirement::datacenters_to_ask(ca::context(server, &server.view()), &wan);
-        let reports = ledger::survey(server, surveyed.clone()).await?;
-        let mut decided = retirement::decide(ca::context(server, &server.view()), &wan, &reports);
-        // `decided.silent` lists the datacenters whose answer is missing. If the state changed
+        let asked = retirement::datacenters_to_ask(ca::context(server, &server.view()), &wan);
+        let reports = ledger::survey(server, asked.clone()).await?;
+        let mut decision = retirement::decide(ca::context(server, &server.view()), &wan, &reports);
+        // `decision.silent` lists the datacenters whose answer is missing. If the state changed
         // while they were being asked, it may include one that was never asked. Do not warn about
         // that one.
-        decided.silent.retain(|name| surveyed.contains(name));
-        if !decided.silent.is_empty() && decided.silent != self.reported_silent {
+        decision.silent.retain(|name| asked.contains(name));
+        if !decision.silent.is_empty() && decision.silent != self.reported_silent {
             tracing::warn!(
-                datacenters = decided.silent.join(", "),
+                datacenters = decision.silent.join(", "),
                 "an old root of the built-in CA stays trusted until these datacenters answer: \
                  remove one that is lost with `tribune operator remove-datacenter`"
             );
         }
-        self.reported_silent = decided.silent;
-        let count = decided.commands.len();
-        ledger::write(server, decided.commands).await?;
+        self.reported_silent = decision.silent;
+        let count = decision.commands.len();
+        ledger::write(server, decision.commands).await?;
         if count > 0 {
             tracing::info!(
                 count,

@@ -1,5 +1,9 @@
 //! Reads and writes the PROXY protocol header, in which a proxy reports a TCP connection's client.
 //!
+//! Version 1 is a line of text, such as `PROXY TCP4 192.0.2.1 192.0.2.2 50000 443`. Version 2 is
+//! binary: a signature, a command byte, a byte for the address family, the length of the body in
+//! two bytes, and the body. The body has both IP addresses, both ports, and optional fields (TLVs).
+//!
 //! Invariant: a header is read to its exact end, so the client's own bytes are never taken for one.
 //! Source: HAProxy, "The PROXY protocol, versions 1 & 2", revision of 2020-03-05.
 
@@ -8,11 +12,35 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use tribune_balancer::proxy::router::Addresses;
 use tribune_routes::model::ProxyProtocol;
 
+const SIGNATURE_V1: &[u8] = b"PROXY ";
+const SIGNATURE_V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
+/// The maximum length of a version 1 header, as defined by the specification.
+const V1_BYTES_MAX: usize = 107;
+/// The maximum accepted length of a version 2 header. Cloud load balancers add about 100 bytes of
+/// TLVs, and HAProxy can add a whole client certificate.
+const V2_BYTES_MAX: usize = 16 << 10;
+/// The bytes between the signature and the body in version 2: command, family and length.
+const V2_FIXED_FIELDS_BYTES: usize = 4;
+/// The size of two IPv4 addresses and two ports.
+const IPV4_BODY_BYTES: u16 = 12;
+/// The size of two IPv6 addresses and two ports.
+const IPV6_BODY_BYTES: u16 = 36;
+/// The command byte of a connection that the proxy has opened for itself. The high four bits are
+/// the protocol version, and the low four the command.
+const COMMAND_LOCAL: u8 = 0x20;
+/// The command byte of a connection that the proxy relays for a client.
+const COMMAND_PROXY: u8 = 0x21;
+const TCP_IPV4: u8 = 0x11;
+const TCP_IPV6: u8 = 0x21;
+/// The valid address families that carry no TCP addresses: unspecified, UDP, and Unix sockets.
+const OTHER_FAMILIES: [u8; 5] = [0x00, 0x12, 0x22, 0x31, 0x32];
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Header {
     /// The addresses of the original connection. This is `None` for the proxy's own connection,
     /// such as a health check, and for a client without an IP address.
     pub addresses: Option<Addresses>,
+    /// The length of the whole header.
     pub bytes: usize,
 }
 
@@ -48,11 +76,11 @@ pub(crate) fn writer(version: ProxyProtocol) -> fn(Addresses) -> Vec<u8> {
 }
 
 fn parse_v1(received: &[u8]) -> Result<Option<Header>, HeaderError> {
-    let Some(end) = received
+    let line_end = received
         .iter()
         .take(V1_BYTES_MAX)
-        .position(|byte| *byte == b'\n')
-    else {
+        .position(|byte| *byte == b'\n');
+    let Some(line_end) = line_end else {
         return if received.len() < V1_BYTES_MAX {
             Ok(None)
         } else {
@@ -60,15 +88,17 @@ fn parse_v1(received: &[u8]) -> Result<Option<Header>, HeaderError> {
         };
     };
     let line = received
-        .get(SIGNATURE_V1.len()..end)
-        .and_then(|line| line.strip_suffix(b"\r"));
-    let addresses = match line.ok_or(HeaderError::Malformed)? {
-        line if line.starts_with(b"UNKNOWN") => None,
-        line => Some(addresses_v1(line).ok_or(HeaderError::Malformed)?),
+        .get(SIGNATURE_V1.len()..line_end)
+        .and_then(|line| line.strip_suffix(b"\r"))
+        .ok_or(HeaderError::Malformed)?;
+    let addresses = if line.starts_with(b"UNKNOWN") {
+        None
+    } else {
+        Some(addresses_v1(line).ok_or(HeaderError::Malformed)?)
     };
     Ok(Some(Header {
         addresses,
-        bytes: end + 1,
+        bytes: line_end + 1,
     }))
 }
 
@@ -99,14 +129,15 @@ fn address_v1(family: &str, ip: &str, port: &str) -> Option<SocketAddr> {
 /// Parses a version 2 header from the bytes that follow its signature. The optional fields after
 /// the addresses (TLVs) are skipped.
 fn parse_v2(received: &[u8]) -> Result<Option<Header>, HeaderError> {
-    let Some((&[command, family, high, low], rest)) = received.split_first_chunk() else {
+    let Some((&[command, family, length_high, length_low], rest)) = received.split_first_chunk()
+    else {
         return Ok(None);
     };
     if ![COMMAND_LOCAL, COMMAND_PROXY].contains(&command) {
         return Err(HeaderError::Malformed);
     }
-    let body_bytes = usize::from(u16::from_be_bytes([high, low]));
-    let bytes = SIGNATURE_V2.len() + 4 + body_bytes;
+    let body_bytes = usize::from(u16::from_be_bytes([length_high, length_low]));
+    let bytes = SIGNATURE_V2.len() + V2_FIXED_FIELDS_BYTES + body_bytes;
     if bytes > V2_BYTES_MAX {
         return Err(HeaderError::TooLong);
     }
@@ -130,12 +161,13 @@ where
     let (client, rest) = body.split_first_chunk::<IP_BYTES>()?;
     let (local, rest) = rest.split_first_chunk::<IP_BYTES>()?;
     let (client_port, rest) = rest.split_first_chunk()?;
+    let local_port = rest.first_chunk::<2>()?;
     let address = |ip: &[u8; IP_BYTES], port: &[u8; 2]| {
         SocketAddr::new(IpAddr::from(*ip).to_canonical(), u16::from_be_bytes(*port))
     };
     Some(Addresses {
         client: address(client, client_port),
-        local: address(local, rest.first_chunk()?),
+        local: address(local, local_port),
     })
 }
 
@@ -149,19 +181,22 @@ fn write_v1(Addresses { client, local }: Addresses) -> Vec<u8> {
 
 fn write_v2(Addresses { client, local }: Addresses) -> Vec<u8> {
     let (family, body_bytes, ips) = match (client.ip(), local.ip()) {
-        (IpAddr::V4(client), IpAddr::V4(local)) => {
-            (TCP_IPV4, 12, [client.octets(), local.octets()].concat())
-        }
+        (IpAddr::V4(client), IpAddr::V4(local)) => (
+            TCP_IPV4,
+            IPV4_BODY_BYTES,
+            [client.octets(), local.octets()].concat(),
+        ),
         (client, local) => (
             TCP_IPV6,
-            36,
+            IPV6_BODY_BYTES,
             [client, local].map(|ip| as_ipv6(ip).octets()).concat(),
         ),
     };
+    let [length_high, length_low] = body_bytes.to_be_bytes();
     let ports = [client.port(), local.port()].map(u16::to_be_bytes);
     [
         SIGNATURE_V2,
-        &[COMMAND_PROXY, family, 0, body_bytes],
+        &[COMMAND_PROXY, family, length_high, length_low],
         &ips,
         ports.as_flattened(),
     ]
@@ -175,21 +210,6 @@ fn as_ipv6(ip: IpAddr) -> Ipv6Addr {
         IpAddr::V6(ip) => ip,
     }
 }
-
-const SIGNATURE_V1: &[u8] = b"PROXY ";
-const SIGNATURE_V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
-/// The maximum length of a version 1 header, as defined by the specification.
-const V1_BYTES_MAX: usize = 107;
-/// The maximum accepted length of a version 2 header. Cloud load balancers add about 100 bytes of
-/// TLVs, and HAProxy can add a whole client certificate.
-const V2_BYTES_MAX: usize = 16 << 10;
-/// In a command byte, the high four bits are the protocol version, and the low four the command.
-const COMMAND_LOCAL: u8 = 0x20;
-const COMMAND_PROXY: u8 = 0x21;
-const TCP_IPV4: u8 = 0x11;
-const TCP_IPV6: u8 = 0x21;
-/// The valid address families that carry no TCP addresses: unspecified, UDP, and Unix sockets.
-const OTHER_FAMILIES: [u8; 5] = [0x00, 0x12, 0x22, 0x31, 0x32];
 
 #[cfg(test)]
 mod tests {

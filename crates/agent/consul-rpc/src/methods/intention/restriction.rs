@@ -1,5 +1,8 @@
-//! Defaults may protect a service with something that Tribune cannot pass on to Consul's agents,
-//! such as an Envoy extension. Tribune refuses to write such an entry, but a restore can bring one.
+//! Finds the services for which Consul's agents must get a "deny all" intention.
+//!
+//! A `service-defaults` or `proxy-defaults` entry may protect a service with something that Tribune
+//! cannot pass on to Consul's agents, such as an Envoy extension. Tribune refuses to write such an
+//! entry, but a restore can bring one.
 //!
 //! Invariant: Consul's sidecars then deny all callers, as Tribune's own do.
 
@@ -17,7 +20,7 @@ use tribune_mesh_rules::plan::{self, PlanInputs};
 /// contain a security setting that Tribune cannot pass on to Consul's agents, such as an Envoy
 /// extension. The result replaces the destination's stored intentions.
 pub(super) fn denial(entries: &EntryTables, destination: &str) -> Option<Vec<Intention>> {
-    let description = reason(entries, destination)?;
+    let description = denial_reason(entries, destination)?;
     let source = IntentionSource {
         name: WILDCARD.to_owned(),
         action: Action::Deny.into(),
@@ -33,7 +36,7 @@ pub(super) fn denial(entries: &EntryTables, destination: &str) -> Option<Vec<Int
 /// To find out, this computes the configuration of an imaginary sidecar that has no intentions and
 /// allows connections by default. If the result still has a deny rule, a `service-defaults` or
 /// `proxy-defaults` entry has caused it. The name of that rule describes the reason.
-fn reason(entries: &EntryTables, service: &str) -> Option<String> {
+fn denial_reason(entries: &EntryTables, service: &str) -> Option<String> {
     let sidecar = Registration {
         id: String::new(),
         kind: ProxyKind::Sidecar,
@@ -58,8 +61,8 @@ fn reason(entries: &EntryTables, service: &str) -> Option<String> {
     };
     for listener in plan::build(&sidecar, inputs).listeners {
         for site in listener.sites {
-            if let Some(denial) = site.intentions.into_iter().find(|rule| !rule.allows) {
-                return Some(denial.name);
+            if let Some(deny_rule) = site.intentions.into_iter().find(|rule| !rule.allows) {
+                return Some(deny_rule.name);
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Tells an exchange how many bytes a client sends and receives through a tunnel.
+//! Counts the bytes that a client sends and receives through a tunnel, and reports them to the
+//! `Exchange`, the observer of that connection.
 
 use std::io;
 use std::pin::Pin;
@@ -8,6 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Exchange;
 
+/// Wraps a client's stream, and reports each read and write to `exchange`, if there is one.
 pub struct MeteredClient<'a, S> {
     pub stream: S,
     pub exchange: Option<&'a dyn Exchange>,

@@ -1,8 +1,10 @@
 //! Answers the call that asks what is wrong with the cluster, and keeps the gauge `problems` up to
 //! date. See ADR 36.
 //!
-//! Facts are gathered in rounds. All callers share one round, and callers with equal permissions
-//! share the answer. A round never waits for another datacenter, and only briefly for the leader.
+//! A *round* gathers the facts about the cluster's health once. All callers share a round while it
+//! is fresh, and callers with equal permissions share the answer. The lock on `Memory` is held for
+//! a whole round, so callers that arrive meanwhile wait for that round instead of starting another.
+//! A round never waits for another datacenter, and only briefly for the leader.
 
 mod calls;
 mod gather;
@@ -79,21 +81,24 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     }
 
     let began = Instant::now();
-    let basis = basis(server);
-    let before = server.shared.role().term;
-    let mut leader = gather::leader_facts(server, memory.was_leaderless).await;
+    let basis = current_basis(server);
+    let term_before = server.shared.role().term;
+    let mut leader_facts = gather::leader_facts(server, memory.was_leaderless).await;
     let terms = Terms {
-        before,
+        before: term_before,
         after: server.shared.role().term,
     };
-    memory.handover.complete(&mut leader, terms, wall_ms());
-    let was_leaderless = leader.absence.is_some();
+    // A new leader knows little at first, so fill in what earlier leaders have reported.
+    memory
+        .handover
+        .complete(&mut leader_facts, terms, wall_ms());
+    let was_leaderless = leader_facts.absence.is_some();
 
     let server = server.clone();
     let mut checks = memory.checks.clone();
     let mut history = memory.history.clone();
     let work = move || {
-        let facts = gather::facts(&server, leader, &mut checks);
+        let facts = gather::facts(&server, leader_facts, &mut checks);
         Arc::make_mut(&mut history).observe(&facts);
         let diagnosis = diagnose(&facts, &history, Viewer::unlimited());
         diagnosis_state(&server)
@@ -145,12 +150,14 @@ pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
             drop(memory.round.take_if(|round| !is_fresh(round, server)));
             drop(memory);
 
+            // Wait until the next round is due, or until the leader changes.
             drop(timeout(IDLE_INTERVAL - ROUND_AGE_MAX, leader_changes.changed()).await);
         }
     };
     tokio::join!(make_rounds, probes::run(server));
 }
 
+/// Returns the series of the gauge `problems`: the number of problems of each kind and severity.
 fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
     let gauge = |kind: &str, severity: &str, count: usize| ComputedGauge {
         name: "problems",
@@ -173,16 +180,20 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
     gauges
 }
 
+/// Returns true if the facts of `round` may be reused for another request.
 fn is_fresh(round: &Round, server: &Server) -> bool {
     let age = round.made_at.elapsed();
-    let current = basis(server);
-    if age >= ROUND_AGE_MAX || round.basis.mode != current.mode {
+    let basis = current_basis(server);
+    if age >= ROUND_AGE_MAX || round.basis.mode != basis.mode {
         return false;
     }
-    age < round.took * OUTDATED_ROUND_FACTOR || round.basis == current
+    let is_too_soon_to_repeat = age < round.took * OUTDATED_ROUND_FACTOR;
+    let is_cluster_unchanged = round.basis == basis;
+    is_too_soon_to_repeat || is_cluster_unchanged
 }
 
-fn basis(server: &Server) -> Basis {
+/// Returns the values of the cluster whose change makes a diagnosis outdated.
+fn current_basis(server: &Server) -> Basis {
     let role = server.shared.role();
     let view = server.view();
     let catalog_index = view.catalog_index();
