@@ -155,7 +155,7 @@ fn wire_member(member: &Member) -> wire::Member {
         delegate_cur,
     ] = member.versions;
     // Hide Tribune's own gossip tags, so that clients see only the tags that Consul agents have.
-    let tags = known
+    let tags = member
         .tags
         .iter()
         .filter(|(name, _)| !agents::is_own_tag(name));
