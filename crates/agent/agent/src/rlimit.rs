@@ -1,11 +1,12 @@
 //! Divides the files that this process may open between connections, probes and everything else.
+//! A probe is one run of a health check.
 
 use tribune_agent_core::ProbesMax;
 use tribune_http_server::server::CONNECTIONS_MAX;
 use tribune_os::process::limits::open_files_max;
 
 /// The file descriptors that are reserved for the log, snapshots, DNS, probes and the listeners.
-const DESCRIPTORS_KEPT: u64 = 256;
+const DESCRIPTORS_RESERVED: u64 = 256;
 
 /// Returns how many connections the agent can accept and still have file descriptors for the rest
 /// of its work, such as the log.
@@ -13,16 +14,17 @@ pub fn connections_max() -> usize {
     connections_within(open_files_max())
 }
 
+/// `descriptors` is the limit on open files, or `None` if there is no limit.
 fn connections_within(descriptors: Option<u64>) -> usize {
     let Some(descriptors) = descriptors else {
         return CONNECTIONS_MAX;
     };
-    // Set `DESCRIPTORS_KEPT` file descriptors aside for other work, but always leave at least half
-    // of all descriptors for connections.
-    let left = descriptors
-        .saturating_sub(DESCRIPTORS_KEPT)
+    // Set `DESCRIPTORS_RESERVED` file descriptors aside for other work, but always leave at least
+    // half of all descriptors for connections.
+    let for_connections = descriptors
+        .saturating_sub(DESCRIPTORS_RESERVED)
         .max(descriptors / 2);
-    usize::try_from(left)
+    usize::try_from(for_connections)
         .unwrap_or(usize::MAX)
         .min(CONNECTIONS_MAX)
 }
@@ -38,6 +40,7 @@ fn probes_within(descriptors: Option<u64>) -> ProbesMax {
     let Some(descriptors) = descriptors else {
         return default;
     };
+    // Each of the three kinds of probes may use a sixteenth of the descriptors.
     let share = usize::try_from(descriptors / 16)
         .unwrap_or(usize::MAX)
         .max(PROBES_MIN);

@@ -1,5 +1,8 @@
 //! The backup of the data that a restore is about to replace. A server writes it into its data
 //! directory: the file contains all secrets, so it must not stay on a client agent.
+//!
+//! `start` runs on the server, and saves the backups. `request` runs on the agent that restores,
+//! and polls the server until the backup is saved.
 
 use std::path::absolute;
 use std::time::Duration;
@@ -22,12 +25,13 @@ use super::{destination, save};
 const DIRECTORY: &str = "before-restore";
 /// How many of the backups that are saved automatically before a restore are kept. An operator may
 /// try several restores before going back to the original state.
-const KEPT: u32 = 5;
+const BACKUPS_KEPT: u32 = 5;
 const SAVE_TIME_MAX: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Starts the task that saves a backup before each restore. The task stops when the returned sender
-/// is dropped. Returns `None` if the server keeps no data on disk.
+/// is dropped. Returns `None` if the server keeps no data on disk. `long_work` is the runtime for
+/// slow jobs.
 pub fn start(config: &RuntimeConfig, long_work: Handle) -> Option<mpsc::Sender<BackupRequest>> {
     if config.dev {
         return None;
@@ -37,21 +41,21 @@ pub fn start(config: &RuntimeConfig, long_work: Handle) -> Option<mpsc::Sender<B
     let node = config.node.name.clone();
     let settings = BackupConfig {
         directory: Some(directory.clone()),
-        keep: KEPT,
+        keep: BACKUPS_KEPT,
         keep_for: Duration::ZERO,
         ..config.backup.clone()
     };
     let (sender, mut requests) = mpsc::channel::<BackupRequest>(1);
     tokio::spawn(boxed(async move {
         let mut last_id = None;
-        let mut outcome = CallOutcome::Pending;
+        let mut last_outcome = CallOutcome::Pending;
         while let Some((id, server, reply)) = requests.recv().await {
             // A restore repeats its request, with the same `id`, until it learns whether the backup
             // was saved. Only the first request saves one, and repeats get the same outcome.
             if last_id != Some(id) {
                 last_id = Some(id);
                 destination::prepare(&settings).await;
-                outcome = match save(&server, &settings, long_work.clone()).await {
+                last_outcome = match save(&server, &settings, long_work.clone()).await {
                     Ok(file) => {
                         let path = directory.join(file).display().to_string();
                         tracing::info!(
@@ -63,7 +67,7 @@ pub fn start(config: &RuntimeConfig, long_work: Handle) -> Option<mpsc::Sender<B
                     Err(error) => CallOutcome::Failed(format!("{node}: {error}")),
                 };
             }
-            let _ = reply.send(outcome.clone());
+            let _ = reply.send(last_outcome.clone());
         }
     }));
     Some(sender)
@@ -77,7 +81,7 @@ pub(super) async fn request(
     id: u64,
 ) -> Result<Option<SavedBackup>, RestoreError> {
     let began = Instant::now();
-    let reason = loop {
+    let failure = loop {
         match cluster
             .call(ServerCall::SaveBackup(id), caller.clone())
             .await
@@ -86,13 +90,13 @@ pub(super) async fn request(
             Ok(CallOutcome::Pending) | Err(ClusterError::RateLimited) => sleep(POLL_INTERVAL).await,
             Ok(CallOutcome::Failed(reason)) => break reason,
             Ok(_) | Err(ClusterError::UnknownRequest) => return Ok(None),
-            Err(reason) => return Err(RestoreError::Unchanged(reason.to_string())),
+            Err(error) => return Err(RestoreError::Unchanged(error.to_string())),
         }
         if began.elapsed() > SAVE_TIME_MAX {
             break "it takes more than an hour".to_owned();
         }
     };
     Err(RestoreError::Unchanged(format!(
-        "cannot save the current data first (-save=false skips that): {reason}"
+        "cannot save the current data first (-save=false skips that): {failure}"
     )))
 }

@@ -66,14 +66,12 @@ pub struct Loaded {
 /// # Errors
 /// Returns every mistake in the configuration.
 pub fn load(args: &AgentArgs, environment: &dyn Environment) -> Result<Loaded, ConfigErrors> {
-    load_for(
-        args,
-        Host {
-            environment,
-            is_local: true,
-            running: None,
-        },
-    )
+    let host = Host {
+        environment,
+        is_local: true,
+        running: None,
+    };
+    load_for(args, host)
 }
 
 /// Expands the templates in an address, such as `{{ GetPrivateIP }}`, for this machine.
@@ -177,6 +175,8 @@ pub fn reload(
     })
 }
 
+/// Reads and merges all sources, and builds the configuration for `host`. `Findings` collects the
+/// errors and warnings of every stage, so that the user sees them all at once.
 fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
     let mut findings = Findings::default();
     let mut settings = sources::read(args, host.environment, &mut findings);
@@ -195,6 +195,7 @@ fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
     let remarks = std::mem::take(&mut findings.remarks);
     let warnings = findings.finish()?;
 
+    // Each row of the settings table describes one key, and says whether the agent uses it.
     let unused = settings
         .rows()
         .filter(|(row, value)| !row.used && row.asks_for_change(value))

@@ -1,4 +1,5 @@
-//! Wraps a connection for use by yamux.
+//! Wraps a connection for use by yamux, the protocol with which Consul's agents run many streams
+//! over one connection.
 //!
 //! yamux flushes after every frame, and queues frames however full the socket is. This wrapper
 //! batches frames into few writes, and tells the streams when they may queue more.
@@ -27,9 +28,11 @@ const PING_START: [u8; 4] = [0, 2, 0, 1];
 
 pub struct Socket {
     stream: BufReader<Stream>,
+    /// The frames that yamux has written, and that have not been passed to `stream` yet.
     unsent: Vec<u8>,
     /// True from a write until the next complete flush.
     needs_flush: bool,
+    /// True until yamux has written its first frame.
     is_first_frame: bool,
     /// A stream takes one permit for each byte that it queues. `poll_write` returns the permits.
     pub send_credit: Arc<Semaphore>,
@@ -49,12 +52,14 @@ impl Socket {
         }
     }
 
+    /// Writes all of `unsent` to the connection, and flushes it.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.unsent.is_empty() {
-            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.unsent))? {
-                0 => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
-                bytes => drop(self.unsent.drain(..bytes)),
+            let written = ready!(Pin::new(&mut self.stream).poll_write(context, &self.unsent))?;
+            if written == 0 {
+                return Poll::Ready(Err(ErrorKind::WriteZero.into()));
             }
+            self.unsent.drain(..written);
         }
         if self.needs_flush {
             ready!(Pin::new(&mut self.stream).poll_flush(context))?;
@@ -70,7 +75,8 @@ impl futures_util::AsyncRead for Socket {
         context: &mut Context<'_>,
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        if self.poll_send(context)?.is_ready() {
+        let is_all_sent = self.poll_send(context)?.is_ready();
+        if is_all_sent {
             // Free the write buffer, so that the next connection can reuse the memory while it is
             // still in the processor's cache.
             self.unsent = Vec::new();
@@ -109,6 +115,7 @@ impl futures_util::AsyncWrite for Socket {
         Poll::Ready(Ok(bytes.len()))
     }
 
+    /// Does nothing, so that frames are batched. The next `poll_read` sends them.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }

@@ -1,5 +1,9 @@
 //! Parses the name in a question: the forms of names in the agent's domain, and reverse names.
 //!
+//! A name in the agent's domain has the form `SUBJECT.KIND[.DATACENTER[.dc]].DOMAIN`, as in
+//! `db.service.west.consul`. The *kind* is a label such as `service` or `node`. A service may also
+//! be named without a kind, as `_SERVICE._TAG[.DATACENTER].DOMAIN` (RFC 2782).
+//!
 //! Source: Consul 2.1 documentation, "Query services with Consul DNS"; transcripts dns/basic,
 //! dns/service.
 
@@ -49,12 +53,12 @@ pub struct LocalName {
 
 /// Parses a name that the agent is authoritative for. Returns `None` for any other name.
 pub fn local_name(name: &Name, config: &RuntimeConfig) -> Option<LocalName> {
-    let folded: Vec<String> = name
+    let lowercase: Vec<String> = name
         .labels()
         .map(|label| String::from_utf8_lossy(label).to_lowercase())
         .collect();
-    let folded: Vec<&str> = folded.iter().map(String::as_str).collect();
-    if let Some(lookup) = reverse(&folded) {
+    let labels: Vec<&str> = lowercase.iter().map(String::as_str).collect();
+    if let Some(lookup) = reverse(&labels) {
         let domain = config.dns.domain.trim_end_matches('.').to_owned();
         return Some(LocalName {
             lookup,
@@ -64,18 +68,21 @@ pub fn local_name(name: &Name, config: &RuntimeConfig) -> Option<LocalName> {
     }
     let alt_domain = Some(&config.dns.alt_domain).filter(|domain| !domain.is_empty());
     let domains = std::iter::once(&config.dns.domain).chain(alt_domain);
-    let rest_len = domains.filter_map(|domain| before(&folded, domain)).min()?;
-    let spelled: Vec<_> = name
+    // If the name is in both domains, the longer domain wins.
+    let prefix_len = domains
+        .filter_map(|domain| labels_before(&labels, domain))
+        .min()?;
+    let domain_labels: Vec<_> = name
         .labels()
-        .skip(rest_len)
+        .skip(prefix_len)
         .map(String::from_utf8_lossy)
         .collect();
-    let domain = spelled.join(".");
-    let rest = folded.get(..rest_len).unwrap_or_default();
+    let domain = domain_labels.join(".");
+    let prefix = labels.get(..prefix_len).unwrap_or_default();
     // A label that contains a dot would be mistaken for two labels, so such a name is unknown.
-    let is_plain = rest.iter().all(|label| !label.contains('.'));
+    let is_plain = prefix.iter().all(|label| !label.contains('.'));
     let lookup = if is_plain {
-        forward(rest, config)
+        forward(prefix, config)
     } else {
         None
     };
@@ -99,10 +106,10 @@ pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Op
         return Some(name);
     }
     let labels: Vec<_> = name.labels().map(String::from_utf8_lossy).collect();
-    let rest = labels.get(..labels.len().checked_sub(domain.split('.').count())?)?;
-    let rest = rest.join(".");
-    let folded = rest.to_lowercase();
-    if !has_no_datacenter(&folded.split('.').collect::<Vec<_>>()) {
+    let prefix_len = labels.len().checked_sub(domain.split('.').count())?;
+    let prefix = labels.get(..prefix_len)?.join(".");
+    let lowercase = prefix.to_lowercase();
+    if has_datacenter(&lowercase.split('.').collect::<Vec<_>>()) {
         return Some(name);
     }
     let wanted = Lookup::Elsewhere(datacenter.to_lowercase(), lookup.into());
@@ -116,18 +123,23 @@ pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Op
     ];
     let mut names = forms
         .iter()
-        .filter_map(|form| Name::parse(&format!("{rest}.{form}.{domain}")));
+        .filter_map(|form| Name::parse(&format!("{prefix}.{form}.{domain}")));
     names.find(|name| local_name(name, config).is_some_and(|local| local.lookup == wanted))
 }
 
-/// Whether a name lacks a datacenter label. `labels` are the labels before the domain, and must
+/// Whether a name has a datacenter label. `labels` are the labels before the domain, and must
 /// form a valid name according to the parser [`forward`].
-fn has_no_datacenter(labels: &[&str]) -> bool {
-    labels.len() == 2 || labels.last().is_some_and(|last| KINDS.contains(last))
+fn has_datacenter(labels: &[&str]) -> bool {
+    // Two labels are either `SUBJECT.KIND` or `_SERVICE._TAG`.
+    labels.len() != 2 && !ends_with_kind(labels)
+}
+
+fn ends_with_kind(labels: &[&str]) -> bool {
+    labels.last().is_some_and(|last| KINDS.contains(last))
 }
 
 /// Returns how many labels come before `domain`, or `None` if the name is not in that domain.
-fn before(labels: &[&str], domain: &str) -> Option<usize> {
+fn labels_before(labels: &[&str], domain: &str) -> Option<usize> {
     let mut rest = labels;
     for wanted in domain.rsplit('.').filter(|label| !label.is_empty()) {
         let (last, before) = rest.split_last()?;
@@ -142,23 +154,23 @@ fn before(labels: &[&str], domain: &str) -> Option<usize> {
 /// Parses a name that is not a reverse name. `labels` are in lower case, without the domain.
 fn forward(labels: &[&str], config: &RuntimeConfig) -> Option<Lookup> {
     let is_local = |name: &str| is_same_datacenter(name, &config.node.datacenter);
-    let is_kind = |label: Option<&&str>| label.is_some_and(|label| KINDS.contains(label));
+    let elsewhere =
+        |datacenter: &str, lookup: Lookup| Lookup::Elsewhere(datacenter.to_owned(), lookup.into());
     match labels {
-        [.., last] if is_kind(Some(last)) => of_kind(labels),
+        _ if ends_with_kind(labels) => of_kind(labels),
+        // A kind, followed by this datacenter.
         [rest @ .., datacenter, "dc"] | [rest @ .., datacenter]
-            if is_kind(rest.last()) && is_local(datacenter) =>
+            if ends_with_kind(rest) && is_local(datacenter) =>
         {
             of_kind(rest)
         }
-        [rest @ .., datacenter, "dc"] | [rest @ .., datacenter] if is_kind(rest.last()) => {
-            of_kind(rest).map(|there| Lookup::Elsewhere((*datacenter).to_owned(), there.into()))
+        // A kind, followed by another datacenter.
+        [rest @ .., datacenter, "dc"] | [rest @ .., datacenter] if ends_with_kind(rest) => {
+            Some(elsewhere(datacenter, of_kind(rest)?))
         }
         [service, tag] => rfc2782(service, tag),
         [service, tag, datacenter] if is_local(datacenter) => rfc2782(service, tag),
-        [service, tag, datacenter] => {
-            let there = rfc2782(service, tag)?;
-            Some(Lookup::Elsewhere((*datacenter).to_owned(), there.into()))
-        }
+        [service, tag, datacenter] => Some(elsewhere(datacenter, rfc2782(service, tag)?)),
         _ => None,
     }
 }
@@ -232,6 +244,7 @@ pub fn address_label(address: IpAddr) -> String {
     }
 }
 
+/// Parses a name under `in-addr.arpa` or `ip6.arpa`. Returns `None` for any other name.
 fn reverse(labels: &[&str]) -> Option<Lookup> {
     let found = match labels {
         [rest @ .., "in-addr", "arpa"] => reverse_v4(rest).map(IpAddr::V4),

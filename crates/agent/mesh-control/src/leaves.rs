@@ -1,5 +1,9 @@
 //! The leaf certificates of this agent's services. A certificate is renewed only while somebody
-//! asks or waits for it.
+//! asks or waits for it. A *leaf* is the certificate with which a service identifies itself in the
+//! mesh, and a `Trust` is the set of CA roots that verify leaves.
+//!
+//! Each certificate is cached in a `Slot`. Requests for it take turns at the slot's `renewal` lock,
+//! so only one of them has a new certificate signed. The others learn of it from a watch channel.
 //!
 //! Invariants: the agent makes the key, and no server sees it. A certificate that is not valid
 //! by the agent's clock never replaces one that has not expired.
@@ -30,8 +34,10 @@ const BUSY_TIME_MAX: Duration = Duration::from_secs(60);
 /// capacity filled, which is still enough for all services of one machine.
 const LEAVES_MAX: usize = 8192;
 
+/// The certificate that a service should use now, and the CA roots that it should trust.
 pub struct CurrentLeaf {
     pub leaf: Arc<Leaf>,
+    /// True if this request has just renewed the certificate.
     pub is_new: bool,
     pub trust: Trust,
     /// Completes when the leaf certificate or the CA roots may have changed.
@@ -39,9 +45,11 @@ pub struct CurrentLeaf {
 }
 
 pub struct Leaf {
+    /// The certificate and the intermediate certificates above it, in PEM.
     pub chain: String,
     pub key: Secret<String>,
     pub info: CertificateInfo,
+    /// The index for blocking queries. It rises with each renewal.
     pub index: u64,
     validity: Validity,
     /// The CA roots at the time of signing. `signed_at` is the Raft index of that moment.
@@ -58,7 +66,7 @@ struct LeafKey {
     host_names: Vec<String>,
     /// The digest of the caller's token, set only on an agent without ACLs. Such an agent cannot
     /// tell which tokens the servers would refuse, so each token gets its own certificate.
-    token: Option<[u8; 32]>,
+    token_digest: Option<[u8; 32]>,
 }
 
 #[derive(Default)]
@@ -66,6 +74,7 @@ struct Slot {
     leaf: watch::Sender<Option<Arc<Leaf>>>,
     /// The renewal schedule. Only the holder of this lock may renew the certificate.
     renewal: tokio::sync::Mutex<Renewal>,
+    /// Holds a newly signed certificate that is not valid yet by this machine's clock.
     early: Mutex<EarlyCertificate<Arc<Leaf>>>,
 }
 
@@ -85,11 +94,12 @@ pub fn current<'a>(
             |permissions: &Permissions| permissions.allows(Resource::Service.write(service));
         let permissions = control.permissions_renewed_unless(caller, may_act).await?;
         permissions.require(Resource::Service.write(service))?;
-        let token = (permissions == Permissions::All).then(|| caller.digest());
+        let are_acls_off = permissions == Permissions::All;
+        let token_digest = are_acls_off.then(|| caller.digest());
         let key = LeafKey {
             service: service.to_owned(),
             host_names: host_names.to_vec(),
-            token,
+            token_digest,
         };
         let slot = control.memory.leaves.slot(&key);
         let roots = control.read(&Caller::Anonymous, query::trust()).await?;
@@ -103,24 +113,23 @@ pub fn current<'a>(
             Some(old) if !renewal.is_due(wall_ms()) => (old, false),
             old => match sign(control, caller, &key, &slot).await {
                 Ok(leaf) => {
-                    let root = active_id(&leaf.signed_under);
-                    *renewal = Renewal::after_signing(root, leaf.end_s(), wall_ms(), random_u64());
-                    if !leaf.validity.contains(now_s()) {
-                        ask_again_soon(&mut renewal, service);
-                    }
+                    schedule_next_renewal(&mut renewal, service, &leaf);
                     (leaf, true)
                 }
-                Err(error) => (keep_old_leaf(&mut renewal, service, old, error)?, false),
+                Err(error) => {
+                    let kept = keep_old_leaf(&mut renewal, service, old, error)?;
+                    (kept, false)
+                }
             },
         };
 
         let new_roots = control.change(&Caller::Anonymous, Query::Trust, roots.shared());
-        let due = sleep_during(renewal.waiting_period_ms());
+        let renewal_due = sleep_during(renewal.waiting_period_ms());
         let mut renewed_by_others = slot.leaf.subscribe();
         let change = boxed(async move {
             tokio::select! {
                 () = new_roots => {}
-                () = due => {}
+                () = renewal_due => {}
                 Ok(()) = renewed_by_others.changed() => {}
             }
         });
@@ -136,16 +145,25 @@ pub fn current<'a>(
 /// Brings the renewal forward if the active CA root has changed. If the root that signed the
 /// certificate is no longer trusted at all, the certificate is renewed at once.
 async fn follow_root(renewal: &mut Renewal, control: &MeshControl, leaf: &Leaf, trust: &Trust) {
-    if !renewal.knows_root(active_id(trust)) {
+    if !renewal.knows_root(active_root_id(trust)) {
         let is_trusted = trust
             .roots
             .iter()
-            .any(|root| root.id == active_id(&leaf.signed_under));
+            .any(|root| root.id == active_root_id(&leaf.signed_under));
+        // Agents renew at random times within this period, so that they do not all ask at once.
         let spread_ms = match control.server_status().await {
             Ok(status) if is_trusted => whole_ms(status.rotation_spread),
             _ => 0,
         };
-        renewal.follow_root(active_id(trust), spread_ms, wall_ms(), random_u64());
+        renewal.follow_root(active_root_id(trust), spread_ms, wall_ms(), random_u64());
+    }
+}
+
+fn schedule_next_renewal(renewal: &mut Renewal, service: &str, new_leaf: &Leaf) {
+    let root_id = active_root_id(&new_leaf.signed_under);
+    *renewal = Renewal::after_signing(root_id, new_leaf.end_s(), wall_ms(), random_u64());
+    if !new_leaf.validity.contains(now_s()) {
+        ask_again_soon(renewal, service);
     }
 }
 
@@ -184,6 +202,7 @@ fn keep_old_leaf(
     Ok(old)
 }
 
+/// Creates a key, has a server sign a certificate for it, and offers the result to `slot`.
 async fn sign(
     control: &MeshControl,
     caller: &Caller,
@@ -225,6 +244,7 @@ async fn sign(
         })
 }
 
+/// Returns the validity of `leaf`, which starts no earlier than that of its intermediate signer.
 fn validity_of(leaf: &CertificateInfo, trust: &Trust) -> Validity {
     let signer = trust
         .chain
@@ -274,7 +294,7 @@ pub async fn await_signature<F: Future<Output = Result<MeshOutcome, ControlError
     Err(ControlError::SigningLimit)
 }
 
-fn active_id(trust: &Trust) -> &str {
+fn active_root_id(trust: &Trust) -> &str {
     trust.active().map_or("", |root| &root.id)
 }
 
@@ -321,17 +341,20 @@ impl Slot {
 }
 
 impl Leaves {
+    /// Returns the slot for `key`, and creates an empty one if there is none.
     fn slot(&self, key: &LeafKey) -> Arc<Slot> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.find(key, |slot| Some(slot.clone())).unwrap_or_else(|| {
-            let slot = Arc::<Slot>::default();
-            // Each KiB of host names counts as one more entry towards the cache's capacity. A
-            // gateway with many hosts has a large certificate, and gets a new one after each change
-            // of its hosts.
-            let host_bytes: usize = key.host_names.iter().map(String::len).sum();
-            all.insert(key.clone(), slot.clone(), 1 + (host_bytes >> 10));
-            slot
-        })
+        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(slot) = cache.find(key, |slot| Some(slot.clone())) {
+            return slot;
+        }
+        let slot = Arc::<Slot>::default();
+        // Each KiB of host names counts as one more entry towards the cache's capacity. A gateway
+        // with many hosts has a large certificate, and gets a new one after each change of its
+        // hosts.
+        let host_bytes: usize = key.host_names.iter().map(String::len).sum();
+        let weight = 1 + host_bytes / 1024;
+        cache.insert(key.clone(), slot.clone(), weight);
+        slot
     }
 }
 

@@ -7,6 +7,7 @@ use tribune_membership::LanPool;
 use tribune_replica::agents::{ROLE, ROLE_SERVER};
 use tribune_replica::consul_members::is_consul;
 
+/// The error for a datacenter whose servers all run Consul. It holds their names.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the servers of this datacenter are Consul's ({}), and Tribune's agents cannot use them. Start \
@@ -27,19 +28,15 @@ pub async fn verify(pool: &LanPool) -> Result<(), ConsulServers> {
 }
 
 fn check_members(members: &Members) -> Result<(), ConsulServers> {
-    let is_server = |member: &&Member| {
+    let is_live_server = |member: &&Member| {
         member.status == MemberStatus::Alive && member.tags.get(ROLE) == Some(ROLE_SERVER)
     };
-    let servers: Vec<&Member> = members.values().filter(is_server).collect();
+    let servers: Vec<&Member> = members.values().filter(is_live_server).collect();
     if servers.is_empty() || !servers.iter().all(|server| is_consul(server)) {
         return Ok(());
     }
-    Err(ConsulServers(
-        servers
-            .iter()
-            .map(|server| server.name.to_string())
-            .collect(),
-    ))
+    let names = servers.iter().map(|server| server.name.to_string());
+    Err(ConsulServers(names.collect()))
 }
 
 #[cfg(test)]

@@ -67,6 +67,25 @@ command exits, and while Kubernetes does not answer.
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let options = sync_options(flags)?;
+    let failed = |error: &dyn std::fmt::Display| Failure::text(format!("Error: {error}"));
+    let kubernetes = Kubernetes::new(flags.given("kubeconfig")).map_err(|error| failed(&error))?;
+    let syncing = catalog_sync::run(kubernetes, console.client(flags)?, options);
+    let (log, _) = install_log(flags.text_or("log-level", "info"), flags.bool("log-json"))?;
+    let outcome = runtime()?.block_on(async {
+        let mut signals = Ends::listen().map_err(|error| failed(&error))?;
+        // The sync runs until it fails, or until a signal asks the command to stop.
+        tokio::select! {
+            Err(error) = syncing => Err(failed(&error)),
+            () = signals.next() => Ok(()),
+        }
+    });
+    log.flush();
+    outcome
+}
+
+/// Reads and validates the flags that say which services are synced, and how.
+fn sync_options(flags: &Parsed) -> Result<catalog_sync::Options, Failure> {
     if flags.given("namespace").is_some() {
         return Err(Failure::text(
             "To choose a namespace of Kubernetes, use -k8s-namespace",
@@ -100,24 +119,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "-service-prefix may contain only letters, digits, - and _",
         ));
     }
-
-    let failed = |error: &dyn std::fmt::Display| Failure::text(format!("Error: {error}"));
-    let kubernetes = Kubernetes::new(flags.given("kubeconfig")).map_err(|error| failed(&error))?;
-    let syncing = catalog_sync::run(kubernetes, console.client(flags)?, options);
-    let (log, _) = install_log(flags.text_or("log-level", "info"), flags.bool("log-json"))?;
-    let outcome = runtime()?.block_on(async {
-        let mut signals = Ends::listen().map_err(|error| failed(&error))?;
-        tokio::select! {
-            Err(error) = syncing => Err(failed(&error)),
-            () = signals.next() => Ok(()),
-        }
-    });
-    log.flush();
-    outcome
+    Ok(options)
 }
 
+/// Reads the flags `-addresses` and `-node-address`.
 fn addresses(flags: &Parsed) -> Result<Addresses, Failure> {
-    let choice = match flags.given("node-address") {
+    let node_address = match flags.given("node-address") {
         None | Some("ExternalFirst") => NodeAddressChoice::ExternalFirst,
         Some("ExternalOnly") => NodeAddressChoice::ExternalOnly,
         Some("InternalOnly") => NodeAddressChoice::InternalOnly,
@@ -127,7 +134,7 @@ fn addresses(flags: &Parsed) -> Result<Addresses, Failure> {
         }
     };
     match flags.given("addresses") {
-        Some("consul") => Ok(Addresses::Consul(choice)),
+        Some("consul") => Ok(Addresses::Consul(node_address)),
         None | Some("pods") if flags.given("node-address").is_some() => {
             Err(Failure::text("-node-address needs -addresses=consul"))
         }

@@ -1,5 +1,8 @@
-//! Splits the changes of a copy into entries of the Raft log. Rows that changed together in the
-//! source take effect together here, as long as they are no larger than one push of keys.
+//! Splits the changes that are replicated from another datacenter into entries of the Raft log.
+//!
+//! Each entry is one *part*. Parts that end with `PartEnd::Hold` are set aside, and take effect
+//! together with the next part that does not; such a run of parts is a *group*. So rows that
+//! changed together in the source take effect together here, unless they exceed a group's limits.
 
 use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
 use tribune_state::codec::encoded_bytes;
@@ -19,9 +22,13 @@ const GROUP_BYTES_MAX: usize = 2 * PUSH_BYTES_MAX;
 /// The sequence of Raft commands that stores one set of replicated changes. If one command fails,
 /// the remaining ones must be dropped.
 pub(crate) struct Parts {
+    /// Which rows are replicated.
     scope: CopyScope,
+    /// The revision of the local copy for which the changes were computed.
     revision: Index,
+    /// A random id that all of these parts share.
     plan_id: u64,
+    /// The position of the next part in the sequence, from 0.
     next_number: u64,
     pub commands: Vec<Command>,
 }
@@ -43,23 +50,26 @@ impl Parts {
     /// happens once the last of them is stored.
     pub fn add(&mut self, changes: Vec<RowChange>, end: PartEnd) {
         let mut batches = batches(changes).into_iter().peekable();
-        let mut rows = 0;
-        let mut bytes = 0;
+        let mut group_rows = 0;
+        let mut group_bytes = 0;
         while let Some(batch) = batches.next() {
-            if batches.peek().is_none() {
-                return self.push(batch, end);
+            let is_last = batches.peek().is_none();
+            if is_last {
+                self.push(batch, end);
+                return;
             }
-            rows += batch.len();
-            bytes += encoded_bytes(&batch);
-            let is_full = rows > PUSH_KEYS_MAX || bytes > GROUP_BYTES_MAX;
-            if is_full {
-                rows = 0;
-                bytes = 0;
+            group_rows += batch.len();
+            group_bytes += encoded_bytes(&batch);
+            let is_group_full = group_rows > PUSH_KEYS_MAX || group_bytes > GROUP_BYTES_MAX;
+            if is_group_full {
+                group_rows = 0;
+                group_bytes = 0;
                 self.push(batch, PartEnd::Apply);
             } else {
                 self.push(batch, PartEnd::Hold);
             }
         }
+        // There were no changes, so an empty part carries `end`.
         self.push(Vec::new(), end);
     }
 
@@ -80,15 +90,15 @@ impl Parts {
 /// Splits `items`, in order, into batches that each fit into one log entry.
 pub(crate) fn batches<T: serde::Serialize>(items: impl IntoIterator<Item = T>) -> Vec<Vec<T>> {
     let mut batches = Vec::<Vec<T>>::new();
-    let mut bytes = 0;
+    let mut batch_bytes = 0;
     for item in items {
-        let size = encoded_bytes(&item);
-        bytes += size;
+        let item_bytes = encoded_bytes(&item);
+        batch_bytes += item_bytes;
         match batches.last_mut() {
-            Some(batch) if bytes <= PART_BYTES => batch.push(item),
+            Some(batch) if batch_bytes <= PART_BYTES => batch.push(item),
             _ => {
                 batches.push(vec![item]);
-                bytes = size;
+                batch_bytes = item_bytes;
             }
         }
     }

@@ -1,5 +1,8 @@
 //! Decides where a write goes. A write to copied rows is sent to the datacenter that owns them, or
 //! is refused.
+//!
+//! The *primary* datacenter owns the ACL objects and the configuration entries, and *secondary*
+//! datacenters copy them. A datacenter can also copy a KV prefix from another one.
 
 use tribune_mesh_rules::write::{self, EntryWrite};
 use tribune_state::acl::{AclCommand, Details};
@@ -17,8 +20,11 @@ const HOPS_MAX: usize = 3;
 /// Where a write is carried out.
 #[derive(Debug, PartialEq)]
 pub enum Route {
+    /// This datacenter applies the write.
     Here,
+    /// Nobody applies the write, and the caller gets this outcome.
     Refuse(Outcome),
+    /// The write is forwarded to the primary datacenter.
     Primary,
     /// The write deletes a row that the primary never had. Other secondaries may have the row too,
     /// so the primary is told about the deletion if it is reachable.
@@ -39,6 +45,7 @@ pub fn route(
 ) -> Route {
     let refuse = |message: String| Route::Refuse(Outcome::Refused(Refusal::Invalid(message)));
     let Command::Acl(command) = command else {
+        // Any other write is applied here, unless it changes keys that this datacenter copies.
         let refusal = context
             .settings
             .key_sources
@@ -48,8 +55,10 @@ pub fn route(
             });
         return refusal.map_or(Route::Here, Route::Refuse);
     };
+    if context.is_primary() {
+        return Route::Here;
+    }
     match command {
-        _ if context.is_primary() => Route::Here,
         AclCommand::Bootstrap { .. } if context.primary() != context.settings.primary => {
             refuse(format!(
                 "cannot bootstrap here: {} has become the primary datacenter, and owns the tokens",
@@ -70,6 +79,7 @@ pub fn route(
             }
             Route::Here
         }
+        // A secondary without ACLs, or one that was never set up to copy tokens, forwards nothing.
         _ if context.has_own_tokens() || !context.settings.has_acl => Route::Here,
         AclCommand::Delete(kind, id) if is_own(&RowId::acl(*kind, id)) => Route::PrimaryAndHere,
         command if command.is_global(context.view.acl()) => Route::Primary,
@@ -136,16 +146,14 @@ fn entry_deleted_from(context: ServerContext<'_>, write: &EntryWrite) -> Option<
     if !write.only_deletes() {
         return None;
     }
-    let command = write::plan(
-        context.view.entries(),
-        &Permissions::All,
-        context.name(),
-        write,
-    )
-    .ok()??;
-    let key = match command.put.first() {
+    let entries = context.view.entries();
+    let Ok(Some(planned)) = write::plan(entries, &Permissions::All, context.name(), write) else {
+        return None;
+    };
+    // Removing one of several intentions puts a shorter entry, instead of deleting the entry.
+    let key = match planned.put.first() {
         Some(row) => row.key(),
-        None => command.delete.into_iter().next()?,
+        None => planned.delete.into_iter().next()?,
     };
     Some(RowId::Entry(key))
 }
@@ -169,8 +177,9 @@ pub fn absent_deletion(write: &EntryWrite, planned: &EntryCommand) -> Option<Com
             };
             Some(Command::Entries(Box::new(deletion)))
         }
-        write => Some(command(CopyCommand::DeleteIntention(
-            write.deleted_intention()?,
-        ))),
+        _ => {
+            let intention = write.deleted_intention()?;
+            Some(command(CopyCommand::DeleteIntention(intention)))
+        }
     }
 }

@@ -2,6 +2,9 @@
 //! without much traffic, and probe packets are mostly empty. So broadcasts fill the free space in
 //! every packet, and are also sent on their own to a few nodes in each gossip interval. The number
 //! of retransmissions grows with the logarithm of the pool's size.
+//!
+//! A *broadcast* is a message that every node should get, and its `Topic` sets its priority. A
+//! *part* is one encoded message in a packet, where it takes `PART_BYTES` more for its length.
 
 use std::net::SocketAddr;
 
@@ -19,9 +22,9 @@ use crate::wire::stream::State as NodeState;
 /// Sends `messages` in one packet, and fills the remaining space with queued broadcasts.
 pub(crate) fn send(state: &mut State, to: SocketAddr, messages: &[Message<'_>]) {
     let mut parts: Vec<_> = messages.iter().map(Message::encode).collect();
-    let used: usize = parts.iter().map(|part| part.len() + PART_BYTES).sum();
-    let free = packet_capacity(state).saturating_sub(used);
-    parts.extend(take_broadcasts(state, free, Topic::LAST));
+    let used_bytes: usize = parts.iter().map(|part| part.len() + PART_BYTES).sum();
+    let free_bytes = packet_capacity(state).saturating_sub(used_bytes);
+    parts.extend(take_broadcasts(state, free_bytes, Topic::LAST));
     send_packet(state, to, parts);
 }
 
@@ -35,18 +38,18 @@ pub(crate) fn send_to_all(state: &mut State, parts: Vec<Vec<u8>>) {
 }
 
 /// Sends queued broadcasts in dedicated packets, rather than piggybacked on probes. Only the
-/// message categories up to and including `last`, in the order of the `Topic` enum, are sent.
-fn send_broadcasts(state: &mut State, to: SocketAddr, last: Topic) {
+/// message categories up to and including `last_topic`, in the order of `Topic`, are sent.
+fn send_broadcasts(state: &mut State, to: SocketAddr, last_topic: Topic) {
     let capacity = packet_capacity(state);
     let mut parts = Vec::new();
-    let mut free = capacity;
-    for part in take_broadcasts(state, PACKETS_MAX * capacity, last) {
+    let mut free_bytes = capacity;
+    for part in take_broadcasts(state, PACKETS_MAX * capacity, last_topic) {
         let bytes = part.len() + PART_BYTES;
-        if bytes > free {
+        if bytes > free_bytes {
             send_packet(state, to, std::mem::take(&mut parts));
-            free = capacity;
+            free_bytes = capacity;
         }
-        free = free.saturating_sub(bytes);
+        free_bytes = free_bytes.saturating_sub(bytes);
         parts.push(part);
     }
     if !parts.is_empty() {
@@ -114,26 +117,28 @@ pub(crate) fn on_due(state: &mut State) {
         // A member that was forced to leave has probably stopped. It gets only liveness messages
         // and join or leave intents, so that it can refute its removal if it is still running. It
         // gets no events, because that would waste their few retransmissions.
-        let last = if state.members.has_left(&name) {
+        let last_topic = if state.members.has_left(&name) {
             Topic::Intent
         } else {
             Topic::LAST
         };
-        send_broadcasts(state, address, last);
+        send_broadcasts(state, address, last_topic);
     }
 }
 
-fn take_broadcasts(state: &mut State, free: usize, last: Topic) -> Vec<Vec<u8>> {
-    let others = u32::try_from(state.nodes.len()).unwrap_or(u32::MAX);
+/// Returns the queued broadcasts that fit into `free_bytes`. Each leaves the queue once it has been
+/// sent often enough.
+fn take_broadcasts(state: &mut State, free_bytes: usize, last_topic: Topic) -> Vec<Vec<u8>> {
+    let other_nodes = u32::try_from(state.nodes.len()).unwrap_or(u32::MAX);
     // The number of decimal digits in the pool size stands in for its base-10 logarithm.
-    let digits = (others + 1).ilog10() + 1;
-    let mult = state.timing.retransmit_mult;
-    // As in memberlist, a broadcast is sent `mult * digits` times. In a small pool, that is raised
-    // to one send for each other node, up to `2 * mult` sends.
-    let sends_max = (mult * digits).max(others.min(2 * mult));
-    state.broadcasts.take(free, last, |topic| {
+    let digits = (other_nodes + 1).ilog10() + 1;
+    let multiplier = state.timing.retransmit_mult;
+    // As in memberlist, a broadcast is sent `multiplier * digits` times. In a small pool, that is
+    // raised to one send for each other node, up to `2 * multiplier` sends.
+    let sends_max = (multiplier * digits).max(other_nodes.min(2 * multiplier));
+    state.broadcasts.take(free_bytes, last_topic, |topic| {
         if topic == Topic::OldLiveness {
-            mult
+            multiplier
         } else {
             sends_max
         }

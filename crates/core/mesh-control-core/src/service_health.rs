@@ -1,5 +1,8 @@
-//! A proxy's health is not its service's health. The catalog lists the two apart, as Consul's does,
-//! and this module combines them for callers in the mesh and for `why connection`.
+//! Combines the health of a mesh proxy with that of the service behind it, for callers in the mesh
+//! and for the command `why connection`. The catalog lists the two apart, as Consul's does.
+//!
+//! An *endpoint* is what a caller in the mesh connects to, such as a sidecar or a terminating
+//! gateway. An *instance* is a registration of the service itself.
 //!
 //! Invariant: the state of a service only ever takes calls away from a proxy. A proxy whose own
 //! checks fail gets none, however healthy its service is.
@@ -80,12 +83,13 @@ pub fn join_instances(endpoints: &mut [CheckServiceNode], instances: &[CheckServ
         let node = sidecar.node.node.clone();
         let instance_id = sidecar.service.proxy.destination_service_id.clone();
         if instance_id.is_empty() {
+            // The sidecar names no instance, so its instance is the one at the port that it calls.
             let port = sidecar.service.proxy.local_service_port;
             if let Some(instance) = by_port.get(&(node.as_str(), port)) {
-                inherit(sidecar, instance);
+                inherit_checks_and_weights(sidecar, instance);
             }
         } else if let Some(instance) = by_id.get(&(node.as_str(), instance_id.as_str())) {
-            inherit(sidecar, instance);
+            inherit_checks_and_weights(sidecar, instance);
         } else {
             sidecar.checks.push(last_resort_mark(&instance_id));
         }
@@ -100,10 +104,12 @@ pub fn usable(rows: &[CheckServiceNode], only_passing: bool) -> Vec<&CheckServic
     if only_passing {
         usable.retain(|row| is_passing(row));
     }
+    // If the share of healthy instances is below the panic threshold, critical ones get calls too.
     let health = usable
         .iter()
         .map(|row| (!is_critical(row), panic_threshold(row)));
-    if MassFailure::of(health).is_none() {
+    let is_mass_failure = MassFailure::of(health).is_some();
+    if !is_mass_failure {
         usable.retain(|row| !is_critical(row));
     }
     usable
@@ -151,19 +157,19 @@ fn panic_threshold(row: &CheckServiceNode) -> Option<&str> {
         .map(String::as_str)
 }
 
-fn inherit(sidecar: &mut CheckServiceNode, instance: &CheckServiceNode) {
+fn inherit_checks_and_weights(sidecar: &mut CheckServiceNode, instance: &CheckServiceNode) {
     // Node checks are skipped: the sidecar runs on the same node, so it already has them.
-    let of_service = instance
+    let service_checks = instance
         .checks
         .iter()
         .filter(|check| !check.service_id.is_empty());
-    let failing = of_service.filter(|check| check.status != STATUS_PASSING);
+    let failing = service_checks.filter(|check| check.status != STATUS_PASSING);
     sidecar.checks.extend(failing.cloned());
-    if sidecar
+    let has_default_weights = sidecar
         .service
         .weights
-        .is_none_or(|weights| weights == Weights::ONE)
-    {
+        .is_none_or(|weights| weights == Weights::ONE);
+    if has_default_weights {
         sidecar.service.weights = instance.service.weights;
     }
 }

@@ -1,4 +1,7 @@
 //! Conditions on an HTTP request, in a form that routes and the permissions of intentions share.
+//!
+//! Configuration entries spell such conditions in two ways: `HttpMatch` in a route, and
+//! `HttpPermission` in an intention. Both convert to a `RequestCondition`.
 
 use crate::entry::{HttpMatch, HttpPermission, Permission};
 
@@ -12,6 +15,7 @@ pub struct RequestCondition {
     pub parameters: Vec<NamedCondition>,
 }
 
+/// A condition on the header or query parameter `name`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedCondition {
     pub name: String,
@@ -42,7 +46,7 @@ pub enum TextTest {
 /// The fields of a configuration entry that each select a way to compare a string. Validation
 /// allows at most one of them to be set.
 #[derive(Clone, Copy, Default)]
-struct Tests<'a> {
+struct MatchFields<'a> {
     regex: &'a str,
     exact: &'a str,
     prefix: &'a str,
@@ -50,18 +54,18 @@ struct Tests<'a> {
     contains: &'a str,
 }
 
-impl From<Tests<'_>> for TextCondition {
-    fn from(tests: Tests<'_>) -> TextCondition {
-        let test = if !tests.regex.is_empty() {
-            TextTest::Regex(tests.regex.to_owned())
-        } else if !tests.exact.is_empty() {
-            TextTest::Exact(tests.exact.to_owned())
-        } else if !tests.prefix.is_empty() {
-            TextTest::Prefix(tests.prefix.to_owned())
-        } else if !tests.suffix.is_empty() {
-            TextTest::Suffix(tests.suffix.to_owned())
-        } else if !tests.contains.is_empty() {
-            TextTest::Contains(tests.contains.to_owned())
+impl From<MatchFields<'_>> for TextCondition {
+    fn from(fields: MatchFields<'_>) -> TextCondition {
+        let test = if !fields.regex.is_empty() {
+            TextTest::Regex(fields.regex.to_owned())
+        } else if !fields.exact.is_empty() {
+            TextTest::Exact(fields.exact.to_owned())
+        } else if !fields.prefix.is_empty() {
+            TextTest::Prefix(fields.prefix.to_owned())
+        } else if !fields.suffix.is_empty() {
+            TextTest::Suffix(fields.suffix.to_owned())
+        } else if !fields.contains.is_empty() {
+            TextTest::Contains(fields.contains.to_owned())
         } else {
             TextTest::Present
         };
@@ -74,23 +78,23 @@ impl From<Tests<'_>> for TextCondition {
 
 impl HttpMatch {
     pub fn condition(&self) -> RequestCondition {
-        let path = Tests {
+        let path = MatchFields {
             regex: &self.path_regex,
             exact: &self.path_exact,
             prefix: &self.path_prefix,
-            ..Tests::default()
+            ..MatchFields::default()
         };
         let headers = self.headers.iter().map(|header| {
-            let tests = Tests {
+            let fields = MatchFields {
                 regex: &header.regex,
                 exact: &header.exact,
                 prefix: &header.prefix,
                 suffix: &header.suffix,
-                ..Tests::default()
+                ..MatchFields::default()
             };
             let value = TextCondition {
                 is_inverted: header.invert,
-                ..tests.into()
+                ..fields.into()
             };
             NamedCondition {
                 name: header.name.to_lowercase(),
@@ -98,14 +102,14 @@ impl HttpMatch {
             }
         });
         let parameters = self.parameters.iter().map(|parameter| {
-            let tests = Tests {
+            let fields = MatchFields {
                 regex: &parameter.regex,
                 exact: &parameter.exact,
-                ..Tests::default()
+                ..MatchFields::default()
             };
             NamedCondition {
                 name: parameter.name.clone(),
-                value: tests.into(),
+                value: fields.into(),
             }
         });
         RequestCondition {
@@ -122,14 +126,14 @@ impl HttpMatch {
 
 impl HttpPermission {
     pub fn condition(&self) -> RequestCondition {
-        let path = Tests {
+        let path = MatchFields {
             regex: &self.path_regex,
             exact: &self.path_exact,
             prefix: &self.path_prefix,
-            ..Tests::default()
+            ..MatchFields::default()
         };
         let headers = self.headers.iter().map(|header| {
-            let tests = Tests {
+            let fields = MatchFields {
                 regex: &header.regex,
                 exact: &header.exact,
                 prefix: &header.prefix,
@@ -139,7 +143,7 @@ impl HttpPermission {
             let value = TextCondition {
                 ignores_case: header.ignore_case,
                 is_inverted: header.invert,
-                ..tests.into()
+                ..fields.into()
             };
             NamedCondition {
                 name: header.name.to_lowercase(),
@@ -171,12 +175,12 @@ impl Permission {
 
 impl RequestCondition {
     pub fn has_regex(&self) -> bool {
-        let named = self
+        let headers_and_parameters = self
             .headers
             .iter()
             .chain(&self.parameters)
             .map(|named| &named.value);
-        named
+        headers_and_parameters
             .chain([&self.path])
             .any(|value| matches!(value.test, TextTest::Regex(_)))
     }

@@ -25,12 +25,18 @@ use crate::{
     summary, system, txn,
 };
 
+/// The index of an answer that does not support blocking queries.
+const NON_BLOCKING_INDEX: Index = Index(1);
+
 /// The immutable state after one log entry. Cloning a view is cheap.
 #[derive(Clone, Debug)]
 pub struct View {
     tables: Arc<Tables>,
+    /// The recent changes to rows, for clients that follow them as a stream (the feed).
     journal: Arc<FeedJournal>,
+    /// The log position of the last entry that this view includes.
     at: LogIndex,
+    /// The running hash of all entries up to `at`.
     chain: u64,
 }
 
@@ -95,7 +101,7 @@ impl View {
                 (index, Body::Catalog(catalog::body(tables, query, filter)))
             }
             Query::Txn(query) => (
-                Index(1),
+                NON_BLOCKING_INDEX,
                 Body::Txn(self.answer_txn(query, permissions, filter)),
             ),
             Query::ConnectRoots => (
@@ -117,19 +123,25 @@ impl View {
                 Body::System(Box::new(system::info(tables))),
             ),
             Query::Summary => (
-                Index(1),
+                NON_BLOCKING_INDEX,
                 Body::Summary(Box::new(summary::summary(tables, filter))),
             ),
             Query::FeatureGates => (
                 tables.system.index,
                 Body::FeatureGates(tables.settings.feature_gates.clone()),
             ),
-            Query::BackupSchedule => (Index(1), Body::BackupSchedule(self.backup_schedule())),
+            Query::BackupSchedule => (
+                NON_BLOCKING_INDEX,
+                Body::BackupSchedule(self.backup_schedule()),
+            ),
             Query::TxnBytes(query) => {
                 // The size is only an estimate, and operations that cannot be decoded return no
                 // rows.
                 let ops = codec::decode_ops(&query.ops).unwrap_or_default();
-                (Index(1), Body::Bytes(txn::answer_bytes(&tables.kv, &ops)))
+                (
+                    NON_BLOCKING_INDEX,
+                    Body::Bytes(txn::answer_bytes(&tables.kv, &ops)),
+                )
             }
             Query::List(query) => {
                 let body = listing::answer(tables, query, filter).map_or(too_costly, Body::List);
@@ -360,6 +372,7 @@ impl View {
         &self.tables.copies
     }
 
+    /// Returns a row with its version, in the form in which datacenters replicate it.
     pub fn copied_row(&self, id: &RowId) -> Option<VersionedRow> {
         copies::find_row(&self.tables, id).map(|row| self.copies().with_version(row))
     }

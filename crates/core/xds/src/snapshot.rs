@@ -1,4 +1,8 @@
-//! The resources that a client should have at one moment.
+//! A snapshot is the set of xDS resources (listeners, routes, clusters, endpoints and secrets) that
+//! a client such as Envoy should have at one moment.
+//!
+//! A client normally loses the resources that its snapshot lacks. `is_loading` and `is_partial`
+//! mark a snapshot as incomplete, so that the client keeps them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,12 +45,14 @@ impl Snapshot {
         }
     }
 
+    /// Adds a resource under `name`. A resource of an unknown type is ignored.
     pub(crate) fn add(&mut self, name: &str, resource: Resource) {
         if let Some(kind) = ResourceType::of_url(&resource.body.type_url) {
             self.of_mut(kind).insert(name.to_owned(), resource.into());
         }
     }
 
+    /// Merges `other` into this snapshot. If both have a resource, that of `other` wins.
     pub fn extend(&mut self, other: &Snapshot) {
         self.is_loading |= other.is_loading;
         self.is_partial |= other.is_partial;
@@ -64,6 +70,7 @@ impl Snapshot {
         !self.is_loading && !self.is_partial
     }
 
+    /// Removes every cluster that is not in `names`.
     pub fn keep_clusters(&mut self, names: &BTreeSet<String>) {
         self.clusters.retain(|name, _| names.contains(name));
     }
@@ -96,6 +103,7 @@ impl Snapshot {
     }
 }
 
+/// One encoded xDS resource, with the facts that decide when and how it is sent.
 pub(crate) struct Resource {
     pub body: Any,
     /// A hash of the body, so that the version stays the same when the agent restarts.
@@ -119,6 +127,7 @@ pub(crate) struct Resource {
 
 impl From<Any> for Resource {
     fn from(body: Any) -> Resource {
+        // The version is the first 16 hexadecimal digits of the hash.
         let version = format!("{:.16x}", Sha256::digest(&body.value));
         Resource {
             body,

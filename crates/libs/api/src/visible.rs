@@ -1,3 +1,5 @@
+//! Makes untrusted text safe to print.
+//!
 //! Text from outside can contain control characters that overwrite a line on a terminal or forge
 //! one in a log. This module shows them as escapes, and also the characters that change the
 //! direction of text. All others stay as they are.
@@ -32,12 +34,12 @@ fn needs_escape_in_text(symbol: char) -> bool {
 
 /// Escapes bytes as text that may span several lines. Invalid UTF-8 is shown as in `\xff`.
 pub fn bytes(bytes: &[u8]) -> String {
-    let mut shown = String::with_capacity(bytes.len());
+    let mut output = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        shown.push_str(&text(chunk.valid()));
-        shown.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
+        output.push_str(&text(chunk.valid()));
+        output.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
     }
-    shown
+    output
 }
 
 /// Makes a JSON document safe to print on a terminal. Control characters (except newlines and tabs)
@@ -47,41 +49,45 @@ pub fn json(text: &str) -> Cow<'_, str> {
     if !text.contains(needs_escape_in_text) {
         return Cow::Borrowed(text);
     }
-    let mut shown = String::with_capacity(text.len());
+    let mut output = String::with_capacity(text.len());
     for symbol in text.chars() {
         if needs_escape_in_text(symbol) {
-            shown.push_str(&format!("\\u{:04x}", u32::from(symbol)))
+            output.push_str(&format!("\\u{:04x}", u32::from(symbol)))
         } else {
-            shown.push(symbol)
+            output.push(symbol)
         }
     }
-    Cow::Owned(shown)
+    Cow::Owned(output)
 }
 
-fn escaped(text: &str, is_escaped: fn(char) -> bool) -> Cow<'_, str> {
-    if !text.contains(is_escaped) {
+/// Replaces each character that `should_escape` selects with its Rust escape, such as `\u{1b}`.
+fn escaped(text: &str, should_escape: fn(char) -> bool) -> Cow<'_, str> {
+    if !text.contains(should_escape) {
         return Cow::Borrowed(text);
     }
-    let mut shown = String::with_capacity(text.len());
+    let mut output = String::with_capacity(text.len());
     for symbol in text.chars() {
-        if is_escaped(symbol) {
-            shown.extend(symbol.escape_default())
+        if should_escape(symbol) {
+            output.extend(symbol.escape_default())
         } else {
-            shown.push(symbol)
+            output.push(symbol)
         }
     }
-    Cow::Owned(shown)
+    Cow::Owned(output)
 }
 
 /// True for control characters, and for characters that change the direction of the text.
 fn needs_escape(symbol: char) -> bool {
-    symbol.is_control() || DIRECTIONS.iter().any(|range| range.contains(&symbol))
+    symbol.is_control()
+        || DIRECTION_CONTROLS
+            .iter()
+            .any(|range| range.contains(&symbol))
 }
 
 /// The characters that change the direction of text.
 ///
 /// Source: Unicode Standard Annex #9, "Directional Formatting Characters".
-const DIRECTIONS: [RangeInclusive<char>; 3] = [
+const DIRECTION_CONTROLS: [RangeInclusive<char>; 3] = [
     '\u{200e}'..='\u{200f}',
     '\u{202a}'..='\u{202e}',
     '\u{2066}'..='\u{2069}',

@@ -20,13 +20,17 @@ pub(crate) struct Config {
     /// The URL of the CA's ACME directory.
     pub directory: String,
     pub email: Option<String>,
+    /// The root certificates with which the CA's own HTTPS certificate is verified.
     pub trusted: Arc<Credentials>,
+    /// The key that binds the ACME account to an existing account at the CA.
     pub external_account: Option<ExternalAccountKey>,
     /// The challenge types that may be used, with the preferred one first. The list is never empty.
     pub challenges: Vec<ChallengeKind>,
     /// The ports of the listeners for HTTP and HTTPS.
     pub ports: BTreeSet<u16>,
+    /// The names of the KV keys in which the balancers share their ACME data.
     pub keys: Keys,
+    /// The maximum number of host names that get their first certificate within one week.
     pub new_names_max: usize,
     /// The files that the settings refer to. Each has its file system metadata from just before it
     /// was read, so that a later change can be detected.
@@ -34,6 +38,7 @@ pub(crate) struct Config {
 }
 
 impl Config {
+    /// Reads the ACME settings and their files. Returns `None` if ACME is not configured.
     pub fn read(settings: &Settings) -> Result<Option<Config>, AcmeError> {
         let Some(acme) = &settings.tls.acme else {
             return Ok(None);
@@ -42,8 +47,8 @@ impl Config {
             .external_account
             .iter()
             .map(|account| &account.key_file);
-        let files = acme.ca_file.iter().chain(key_file);
-        let files = files
+        let paths = acme.ca_file.iter().chain(key_file);
+        let files = paths
             .map(|file| (file.clone(), FileStamp::of(file)))
             .collect();
         let ca_file = acme.ca_file.as_ref().map(PathBuf::from);
@@ -52,7 +57,7 @@ impl Config {
             ..TlsFiles::default()
         })
         .map_err(|error| invalid("ca_file", format!("cannot be used: {error}")))?;
-        let listeners = settings
+        let http_listeners = settings
             .listeners
             .iter()
             .filter(|listener| !listener.is_tcp);
@@ -66,7 +71,7 @@ impl Config {
                 .map(read_account)
                 .transpose()?,
             challenges: challenges(acme.challenge, &settings.listeners)?,
-            ports: listeners
+            ports: http_listeners
                 .map(|listener| listener.address.port())
                 .collect_set(),
             keys: Keys::new(&acme.key_prefix, &acme.directory),
@@ -75,6 +80,7 @@ impl Config {
         }))
     }
 
+    /// True if none of the files has changed since it was read.
     pub fn has_current_files(&self) -> bool {
         self.files
             .iter()
@@ -88,10 +94,10 @@ fn challenges(
     chosen: Option<Challenge>,
     listeners: &[Listener],
 ) -> Result<Vec<ChallengeKind>, AcmeError> {
-    let has_http = listeners
+    let has_plain_http = listeners
         .iter()
         .any(|listener| !listener.is_tcp && !listener.has_tls);
-    match (chosen, has_http) {
+    match (chosen, has_plain_http) {
         (Some(Challenge::Http01), false) => Err(invalid(
             "challenge",
             "is http-01, which needs a listener without TLS".to_owned(),

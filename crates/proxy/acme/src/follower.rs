@@ -1,5 +1,8 @@
 //! Watches the ACME state that all balancers share, answers the open challenges in it, and confirms
 //! that to the other balancers.
+//!
+//! A certificate authority may send its challenge to any balancer. Each one therefore publishes its
+//! *presence* in the KV store: a record of the challenges that it can answer.
 
 use std::sync::Arc;
 
@@ -10,6 +13,9 @@ use crate::cluster::{Consistency, RETRY_PAUSE, to_json};
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 
+/// The index with which a query returns at once, instead of waiting for a change.
+const DO_NOT_BLOCK: u64 = 0;
+
 /// Watches the KV keys in which the load balancers share their ACME state, and keeps
 /// `shared.snapshot` equal to them. Never returns. While the cluster is unreachable, the values
 /// that were last read stay in use.
@@ -19,17 +25,18 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     shared.presence.set(Some(to_json(&presence)));
 
     let folder = shared.config.keys.state();
-    let mut index = 0;
+    let mut index = DO_NOT_BLOCK;
     // The first read may be stale, so that a balancer that starts while there is no leader still
     // gets its certificates.
     let mut consistency = Consistency::Any;
     loop {
         match shared.cluster.list(&folder, index, consistency).await {
             Ok((pairs, new_index)) => {
-                // A stale read may have returned outdated keys. Follow it with index 0, so that the
-                // next query does not block, and fetches the newest state at once.
+                // A stale read may have returned outdated keys. Then the next query must not block,
+                // so that it fetches the newest state at once. Otherwise it must block, which
+                // needs an index of at least 1.
                 index = if consistency == Consistency::Any {
-                    0
+                    DO_NOT_BLOCK
                 } else {
                     new_index.max(1)
                 };
@@ -43,7 +50,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 // The debug level is enough here. The task that announces this balancer in the KV
                 // store (`shared.presence`) runs into the same error, and logs a warning.
                 tracing::debug!(%error, "a load balancer cannot read the state of its orders");
-                index = 0;
+                index = DO_NOT_BLOCK;
                 sleep(RETRY_PAUSE).await;
             }
         }

@@ -1,4 +1,5 @@
-//! The settings of an edge proxy, together with the contents of the files that they refer to.
+//! The settings of an edge proxy, together with the contents of the files that they refer to. An
+//! edge proxy is a load balancer that passes requests from outside to the instances of services.
 //!
 //! Invariant: once a `Config` has been loaded, applying it cannot fail.
 
@@ -22,6 +23,7 @@ use crate::tls::{PreparedTls, TlsSetupError};
 
 pub struct Config {
     pub(crate) settings: Arc<Settings>,
+    /// The settings that all kinds of load balancers have.
     pub(crate) balancer: LoadBalancer,
     /// The node and the location of the machine on which this balancer runs.
     pub(crate) own_place: Instance,
@@ -33,8 +35,10 @@ pub struct Config {
     /// configured, or once `Edge` has taken them out to activate them.
     pub(crate) tls: Option<PreparedTls>,
     pub(crate) mesh: Option<MeshTls>,
+    /// Decides how long each connection into the mesh may be used.
     pub(crate) mesh_lifetimes: Option<LifetimeSource>,
     pub(crate) mesh_refusal: Option<MeshRefusal>,
+    /// The access log and the tracer.
     pub(crate) recorder: Option<Arc<Recorder>>,
     /// The metadata of `tracing.ca_file` from just before the file was read, with which a reload
     /// detects a change.
@@ -94,27 +98,23 @@ impl Config {
             files.ca_file = Some(ca_file);
         }
         let instance_roots = Credentials::load(&files)?;
-        if balancer.instance_tls
-            && let (_, Some(error)) = instance_roots.client_config(!balancer.instance_skip_verify)
-        {
-            return Err(error.into());
-        }
-
-        let route_steps = settings.routes.iter().map(|route| &route.steps);
-        for step in route_steps.chain(settings.middlewares.values()).flatten() {
-            match step {
-                Step::BasicAuth(auth) => basic_auth::check(auth)?,
-                Step::ForwardAuth(auth) => forward_auth::check(auth)?,
-                _ => {}
+        if balancer.instance_tls {
+            // Build a TLS configuration only to find out whether the system's roots are unreadable.
+            let verify_instances = !balancer.instance_skip_verify;
+            let (_, roots_error) = instance_roots.client_config(verify_instances);
+            if let Some(error) = roots_error {
+                return Err(error.into());
             }
         }
 
+        check_authentication_steps(&settings)?;
+
         let tls = PreparedTls::load(&settings.tls)?;
-        let tracing_ca = settings
+        let tracing_ca_file = settings
             .tracing
             .as_ref()
             .and_then(|tracing| tracing.ca_file.as_ref());
-        let tracing_ca = tracing_ca.and_then(FileStamp::of);
+        let tracing_ca = tracing_ca_file.and_then(FileStamp::of);
         let recorder = recorder::start(&settings)?;
         Ok(Config {
             tls,
@@ -184,4 +184,17 @@ impl Config {
             && self.instance_ca == other.instance_ca
             && self.settings.mesh_service == other.settings.mesh_service
     }
+}
+
+/// Validates each `basic_auth` and `forward_auth` step of the routes and the middlewares.
+fn check_authentication_steps(settings: &Settings) -> Result<(), ConfigError> {
+    let route_steps = settings.routes.iter().map(|route| &route.steps);
+    for step in route_steps.chain(settings.middlewares.values()).flatten() {
+        match step {
+            Step::BasicAuth(auth) => basic_auth::check(auth)?,
+            Step::ForwardAuth(auth) => forward_auth::check(auth)?,
+            _ => {}
+        }
+    }
+    Ok(())
 }

@@ -1,5 +1,9 @@
 //! Decides whether one call has failed, and which end reports that.
 //!
+//! A call in the mesh passes through two proxies: the caller's and the destination's. Each keeps a
+//! `CallOutcome` for it, and reports its counters to the cluster's leader. A *late error* is one
+//! that the destination's proxy counts, and that the caller's proxy counts too.
+//!
 //! Invariant: a proxy counts a call as failed at most once. If the proxies at both ends count it,
 //! the destination's proxy reports that fact, and the leader counts the failure once.
 
@@ -19,20 +23,23 @@ use crate::counters::{Counters, SentCounters};
 const PATIENCE_MIN: Duration = Duration::from_millis(500);
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
+/// What one proxy has counted so far for one call.
 #[derive(Default)]
 pub(crate) struct CallOutcome {
     /// The counters of the target, for a call into the mesh. They are taken out when the call is
     /// counted, so that it is counted only once.
-    sent: Cell<Option<Arc<SentCounters>>>,
+    uncounted: Cell<Option<Arc<SentCounters>>>,
+    /// True if the call goes to the application behind this proxy, rather than into the mesh.
     is_for_application: bool,
+    /// True if the client gave up before the head of the response arrived.
     has_client_left: Cell<bool>,
-    has_error: Cell<bool>,
+    has_counted_error: Cell<bool>,
 }
 
 impl CallOutcome {
     pub fn new(sent: Option<Arc<SentCounters>>, is_for_application: bool) -> CallOutcome {
         CallOutcome {
-            sent: sent.into(),
+            uncounted: sent.into(),
             is_for_application,
             ..CallOutcome::default()
         }
@@ -48,13 +55,13 @@ impl CallOutcome {
             Failure::Timeout => FailureCause::Timeout,
             Failure::Broken => FailureCause::Broken,
         };
-        if let Some(sent) = self.sent.take() {
+        if let Some(sent) = self.uncounted.take() {
             sent.add_failure(cause);
         }
         // If a response breaks off after its head, the calling proxy counts the failure too.
         // `add_late_error` tells the leader so, which keeps it from counting the failure twice.
         if has_head {
-            let was_counted = self.has_error.replace(true);
+            let was_counted = self.has_counted_error.replace(true);
             if !was_counted {
                 counters.add_error();
                 counters.add_late_error();
@@ -65,10 +72,10 @@ impl CallOutcome {
 
     /// Records a response that reports an error.
     pub fn count_error(&self, counters: &Counters) {
-        if let Some(sent) = self.sent.take() {
+        if let Some(sent) = self.uncounted.take() {
             sent.add_error_response();
         }
-        let was_counted = self.has_error.replace(true);
+        let was_counted = self.has_counted_error.replace(true);
         if was_counted {
             return;
         }
@@ -83,7 +90,7 @@ impl CallOutcome {
     /// no error responses, so this is how a proxy signals a failure. The destination's proxy counts
     /// the error too, provided that it has identified the calling service.
     pub fn reject(&self, counters: &Counters) {
-        if let Some(sent) = self.sent.take() {
+        if let Some(sent) = self.uncounted.take() {
             sent.add_rejection();
             counters.add_error();
         }
@@ -97,14 +104,14 @@ impl CallOutcome {
         if had_left || waited < PATIENCE_MIN {
             return;
         }
-        if let Some(sent) = self.sent.take() {
+        if let Some(sent) = self.uncounted.take() {
             sent.add_failure(FailureCause::Timeout);
         }
     }
 
     /// Counts the call as answered, unless it has already been counted as a failure.
     pub fn finish(&self) {
-        if let Some(sent) = self.sent.take() {
+        if let Some(sent) = self.uncounted.take() {
             sent.add_answered();
         }
     }

@@ -1,5 +1,6 @@
 //! TLS from a terminating gateway to the instances behind it, using the certificate files that its
-//! configuration entry lists.
+//! configuration entry lists. A terminating gateway carries calls from the mesh to services that
+//! are outside it. A *target* is one such service.
 //!
 //! Invariant: each handshake verifies the instance's certificate chain and validity period. No TLS
 //! session is resumed.
@@ -49,7 +50,8 @@ pub(crate) fn load(target: &Target) -> Result<Option<TargetTls>, FilesError> {
     let Some(ca_file) = &files.ca_file else {
         return Ok(None);
     };
-    let (mut config, _) = Credentials::load(&files)?.client_config(true);
+    let verify_server = true;
+    let (mut config, _) = Credentials::load(&files)?.client_config(verify_server);
     let trusted: Vec<CertificateDer<'static>> =
         CertificateDer::pem_slice_iter(&tls::read(ca_file)?)
             .flatten()
@@ -65,12 +67,13 @@ pub(crate) fn load(target: &Target) -> Result<Option<TargetTls>, FilesError> {
     }
     config.resumption = Resumption::disabled();
 
-    let own = OwnCertificate::default();
+    let gateway_certificate = OwnCertificate::default();
     if let Some(identity) = tls::identity(&files)? {
-        own.0
-            .send_replace(Some(Arc::new(tls::certified(&identity)?)));
+        let key = Arc::new(tls::certified(&identity)?);
+        gateway_certificate.0.send_replace(Some(key));
     }
-    let lifetimes: LifetimeSource = Arc::new(move |peer_chain| lifetime(&own, peer_chain));
+    let lifetimes: LifetimeSource =
+        Arc::new(move |peer_chain| lifetime(&gateway_certificate, peer_chain));
     Ok(Some(TargetTls { config, lifetimes }))
 }
 
@@ -100,14 +103,14 @@ fn lifetime(own: &OwnCertificate, peer_chain: &[CertificateDer<'static>]) -> Lif
 fn verifier_without_sni(trusted: Vec<CertificateDer<'static>>) -> Arc<CheckVerifier> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted.iter().cloned());
-    CheckVerifier::with_host_names(Box::new(move |leaf, others, now| {
+    CheckVerifier::with_host_names(Box::new(move |leaf, intermediates, now| {
         let is_listed = trusted
             .iter()
             .any(|listed| listed.as_ref() == leaf.as_ref());
         if is_listed && is_valid_at(leaf, now) {
             return Ok(());
         }
-        chain::verify(leaf, others, &roots, Role::Server, now)
+        chain::verify(leaf, intermediates, &roots, Role::Server, now)
     }))
 }
 
@@ -136,15 +139,15 @@ mod tests {
 
     /// Connects twice to an instance that offers to resume sessions. Its certificate has no host
     /// name. Returns the kind of the second handshake, or None if the gateway refuses the instance.
-    async fn connect(ca_pem: &str, sni: &str, shown: &Certificate) -> Option<HandshakeKind> {
-        connect_to("127.0.0.1", ca_pem, sni, shown).await
+    async fn connect(ca_pem: &str, sni: &str, certificate: &Certificate) -> Option<HandshakeKind> {
+        connect_to("127.0.0.1", ca_pem, sni, certificate).await
     }
 
     async fn connect_to(
         host: &str,
         ca_pem: &str,
         sni: &str,
-        shown: &Certificate,
+        certificate: &Certificate,
     ) -> Option<HandshakeKind> {
         let directory = tempfile::tempdir().unwrap();
         let ca_file = directory.path().join("ca.pem");
@@ -156,7 +159,7 @@ mod tests {
         target.files.ca = Some(ca_file.display().to_string());
         let connector = TlsConnector::from(Arc::new(load(&target).unwrap().unwrap().config));
 
-        let instance = Identity::renew(None, shown).unwrap().unwrap();
+        let instance = Identity::renew(None, certificate).unwrap().unwrap();
         let mut server = instance.server(false, false).unwrap();
         server.send_tls13_tickets = 1;
         server.session_storage = rustls::server::ServerSessionMemoryCache::new(8);

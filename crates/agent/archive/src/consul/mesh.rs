@@ -1,5 +1,8 @@
 //! Reads the service mesh records of Consul's archives, and writes the records of the built-in CA.
 //!
+//! An archive holds Consul's *records*, which an import turns into Tribune's *rows*. The CA
+//! (certificate authority) is spread over three kinds of records: roots, keys and settings.
+//!
 //! Invariant: an intention is read with all of its fields, or the archive is refused.
 
 use std::io;
@@ -35,7 +38,9 @@ const LEAF_TTL: GoDuration = GoDuration::from_secs(72 * 3600);
 /// certificate to the CA settings, and stores the root's id here, so that a later import does not
 /// mistake them for settings made by an operator.
 const EXPORTED_ROOT: &str = "ExportedRootID";
+/// The CA settings that hold the active root's key and certificate.
 const ROOT_SETTINGS: [&str; 2] = ["PrivateKey", "RootCert"];
+/// The reason that an import gives for leaving out the archive's CA.
 const OTHER_CA: &str = "the cluster keeps its own CA: only a primary's built-in one with a P-256 \
                         key is taken over";
 
@@ -95,6 +100,17 @@ struct ConfigRecord {
 }
 
 impl ConfigRecord {
+    /// Returns the CA's settings without those that an earlier export from Tribune has added.
+    fn operator_settings(&self, active_root: &RootRecord) -> RawConfig {
+        let mut config = self.config.clone();
+        config.retain(|name, _| !self.added_by_tribune.contains(name));
+        let exported_root = config.shift_remove(EXPORTED_ROOT);
+        if exported_root.is_some_and(|id| id == active_root.id) {
+            config.retain(|name, _| !ROOT_SETTINGS.contains(&name.as_str()));
+        }
+        config
+    }
+
     fn leaf_ttl_s(&self) -> i64 {
         let given = self
             .config
@@ -114,6 +130,8 @@ fn decode_record<T: DeserializeOwned + Default>(record: Value) -> io::Result<T> 
 }
 
 impl MeshRecords {
+    /// Reads one record of the type `code`. Only a configuration entry yields its row at once. The
+    /// other records are kept for `finish`.
     pub fn read(
         &mut self,
         code: u8,
@@ -141,8 +159,9 @@ impl MeshRecords {
         Ok(Vec::new())
     }
 
+    /// Returns the rows of the CA, and of the intentions in the format of Consul 1.8.
     pub fn finish(self, contents: &mut Contents) -> Vec<Row> {
-        let mut rows = self.authority().unwrap_or_default();
+        let mut rows = self.ca_rows().unwrap_or_default();
         if rows.is_empty() {
             for _ in &self.roots {
                 contents.count_left_out(crate::CA_ROOTS, OTHER_CA);
@@ -150,31 +169,13 @@ impl MeshRecords {
         }
 
         for intentions in self.intentions.into_values() {
-            let ApiIntention {
-                destination_name,
-                create_index,
-                modify_index,
-                ..
-            } = intentions.first().cloned().unwrap_or_default();
-            let sources = intentions
-                .into_iter()
-                .map(ApiIntention::into_source)
-                .collect();
-            let entry =
-                Entry::from(ServiceIntentions::new(&destination_name, sources)).with_defaults();
-            rows.push(entry_row(
-                &entry,
-                Indexes {
-                    create_index,
-                    modify_index,
-                },
-            ));
+            rows.push(intentions_row(intentions));
         }
         rows
     }
 
     /// Returns the rows of the archive's CA, or `None` if Tribune cannot take that CA over.
-    fn authority(&self) -> Option<Vec<Row>> {
+    fn ca_rows(&self) -> Option<Vec<Row>> {
         let active = self.roots.iter().find(|root| root.active)?;
         let key_in_settings = decode_record(self.config.config.clone().into()).ok();
         let belongs_to_active_root = |key: &&KeyRecord| {
@@ -191,24 +192,21 @@ impl MeshRecords {
             return None;
         }
 
-        let mut earlier: Vec<_> = self.roots.iter().filter(|root| !root.active).collect();
-        earlier.order_by_key(|root| root.create_index);
-        let rotated_s = earlier
+        let mut inactive: Vec<_> = self.roots.iter().filter(|root| !root.active).collect();
+        inactive.order_by_key(|root| root.create_index);
+        let last_rotation_s = inactive
             .iter()
-            .map(|root| seconds(root.rotated_out_at))
+            .map(|root| unix_seconds(root.rotated_out_at))
             .max();
-        let earlier = earlier.into_iter().map(|root| root_row(root, ""));
-        let mut rows: Vec<_> = earlier.chain([root_row(active, key)]).collect();
+        let no_key = "";
+        let inactive_rows = inactive.into_iter().map(|root| root_row(root, no_key));
+        let mut rows: Vec<_> = inactive_rows.chain([root_row(active, key)]).collect();
 
-        let mut config = self.config.config.clone();
-        config.retain(|name, _| !self.config.added_by_tribune.contains(name));
-        let exported_root = config.shift_remove(EXPORTED_ROOT);
-        if exported_root.is_some_and(|id| id == active.id) {
-            config.retain(|name, _| !ROOT_SETTINGS.contains(&name.as_str()));
-        }
+        let config = self.config.operator_settings(active);
         let ca = MeshCa {
             config: Some(Secret::new(Value::from(config).to_string())),
-            earlier_leaves_end_s: rotated_s.map_or(0, |at_s| at_s + 2 * self.config.leaf_ttl_s()),
+            earlier_leaves_end_s: last_rotation_s
+                .map_or(0, |at_s| at_s + 2 * self.config.leaf_ttl_s()),
             cross_signed: active.intermediate_certs.concat(),
             ..MeshCa::default()
         };
@@ -217,7 +215,23 @@ impl MeshRecords {
     }
 }
 
-fn seconds(time: GoTime) -> i64 {
+/// Combines the intentions of one destination into the row of a `service-intentions` entry.
+fn intentions_row(intentions: Vec<ApiIntention>) -> Row {
+    let first = intentions.first().cloned().unwrap_or_default();
+    let indexes = Indexes {
+        create_index: first.create_index,
+        modify_index: first.modify_index,
+    };
+    let sources = intentions
+        .into_iter()
+        .map(ApiIntention::into_source)
+        .collect();
+    let entry =
+        Entry::from(ServiceIntentions::new(&first.destination_name, sources)).with_defaults();
+    entry_row(&entry, indexes)
+}
+
+fn unix_seconds(time: GoTime) -> i64 {
     (time.unix_ms().unwrap_or_default() / 1000).cast_signed()
 }
 
@@ -227,8 +241,8 @@ fn root_row(root: &RootRecord, key: &str) -> Row {
         name: root.name.clone(),
         serial_number: root.serial_number,
         signing_key_id: root.signing_key_id.clone(),
-        not_before_s: seconds(root.not_before),
-        not_after_s: seconds(root.not_after),
+        not_before_s: unix_seconds(root.not_before),
+        not_after_s: unix_seconds(root.not_after),
         root_cert: format!("{}\n", root.root_cert.trim()),
         signing_key: Secret::new(key.to_owned()),
         private_key_type: root.private_key_type.clone(),
@@ -240,7 +254,9 @@ fn root_row(root: &RootRecord, key: &str) -> Row {
 }
 
 fn read_entry(bytes: &[u8], contents: &mut Contents) -> io::Result<Vec<Row>> {
-    let kind = &*read_kind(&mut { bytes })?;
+    // Reading advances the slice, and the whole entry is decoded from `bytes` below.
+    let mut unread = bytes;
+    let kind = &*read_kind(&mut unread)?;
     let is_supported = Entry::KINDS.contains(&kind)
         && !["bound-api-gateway", "sameness-group", "rate-limit"].contains(&kind);
     if !is_supported {
@@ -256,13 +272,11 @@ fn read_entry(bytes: &[u8], contents: &mut Contents) -> io::Result<Vec<Row>> {
         modify_index,
         ..
     } = EntryRequest::decode(bytes)?;
-    Ok(vec![entry_row(
-        &entry,
-        Indexes {
-            create_index,
-            modify_index,
-        },
-    )])
+    let indexes = Indexes {
+        create_index,
+        modify_index,
+    };
+    Ok(vec![entry_row(&entry, indexes)])
 }
 
 fn entry_row(entry: &Entry, indexes: Indexes) -> Row {
@@ -284,12 +298,9 @@ pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()>
     let now = GoTime::from_unix_secs(now_s.cast_signed());
     let ca = rows
         .iter()
-        .find_map(|row| {
-            if let Row::MeshCa(ca) = row {
-                Some(*ca.clone())
-            } else {
-                None
-            }
+        .find_map(|row| match row {
+            Row::MeshCa(ca) => Some(*ca.clone()),
+            _ => None,
         })
         .unwrap_or_default();
     if ca.primary.is_some() {
@@ -310,37 +321,39 @@ pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()>
             None => String::new(),
         };
         out.push(CA_ROOT);
-        let mut intermediate_certs = Vec::new();
-        if root.active && !ca.cross_signed.is_empty() {
-            intermediate_certs.push(ca.cross_signed.clone());
-        }
-        let record = RootRecord {
-            id: root.id.clone(),
-            name: root.name.clone(),
-            serial_number: root.serial_number,
-            signing_key_id: root.signing_key_id.clone(),
-            external_trust_domain: cluster.clone(),
-            not_before: GoTime::from_unix_secs(root.not_before_s),
-            not_after: GoTime::from_unix_secs(root.not_after_s),
-            root_cert: root.root_cert.clone(),
-            intermediate_certs,
-            rotated_out_at: if root.active { GoTime::default() } else { now },
-            active: root.active,
-            private_key_type: root.private_key_type.clone(),
-            private_key_bits: root.private_key_bits,
-            create_index: root.create_index.0,
-            modify_index: root.modify_index.0,
-        };
+        let record = root_record(root, &ca, &cluster, now);
         put_with_times(out, &json!(record))?;
         if root.active {
             out.push(CA_CONFIG);
-            put(
-                out,
-                &json!(config_record(stored_settings(&ca)?, root, cluster)),
-            )?;
+            let config = config_record(stored_settings(&ca)?, root, cluster);
+            put(out, &json!(config))?;
         }
     }
     Ok(())
+}
+
+fn root_record(root: &CaRoot, ca: &MeshCa, cluster_id: &str, now: GoTime) -> RootRecord {
+    let mut intermediate_certs = Vec::new();
+    if root.active && !ca.cross_signed.is_empty() {
+        intermediate_certs.push(ca.cross_signed.clone());
+    }
+    RootRecord {
+        id: root.id.clone(),
+        name: root.name.clone(),
+        serial_number: root.serial_number,
+        signing_key_id: root.signing_key_id.clone(),
+        external_trust_domain: cluster_id.to_owned(),
+        not_before: GoTime::from_unix_secs(root.not_before_s),
+        not_after: GoTime::from_unix_secs(root.not_after_s),
+        root_cert: root.root_cert.clone(),
+        intermediate_certs,
+        rotated_out_at: if root.active { GoTime::default() } else { now },
+        active: root.active,
+        private_key_type: root.private_key_type.clone(),
+        private_key_bits: root.private_key_bits,
+        create_index: root.create_index.0,
+        modify_index: root.modify_index.0,
+    }
 }
 
 /// Returns the settings that an operator has given to the CA.
@@ -355,6 +368,7 @@ fn stored_settings(ca: &MeshCa) -> io::Result<RawConfig> {
     Ok(settings.unwrap_or_default())
 }
 
+/// Builds Consul's CA settings from the operator's, plus the key and certificate of `root`.
 fn config_record(configured: RawConfig, root: &CaRoot, cluster_id: String) -> ConfigRecord {
     let has_root_cert = is_set(&configured, "RootCert");
     let added_by_tribune = ROOT_SETTINGS

@@ -1,5 +1,8 @@
 //! Asks the metadata service of an EC2 instance or of a container for the region and the keys.
 //!
+//! The instance metadata service (IMDS) has two versions. IMDSv2 first hands out a session token,
+//! which each later request must carry. IMDSv1 accepts the same requests without a token.
+//!
 //! Source: the credential providers of botocore 1.45; Amazon ECS Developer Guide, "Amazon ECS task
 //! metadata V4 JSON response"; Amazon EC2 User Guide, "Instance metadata access considerations".
 
@@ -22,6 +25,7 @@ const CONTAINER_HOSTS: [&str; 4] = [
     "fd00:ec2::23",
     "localhost",
 ];
+/// Completes "cannot ..." in the error message if the region cannot be found.
 const REGION_ACTION: &str = "get the region from the instance, as region is not set";
 
 #[derive(Default, Deserialize)]
@@ -60,11 +64,7 @@ pub(super) async fn region(
         let mut call = Call::metadata(REGION_ACTION, format!("{url}/task"));
         call.time_max = Some(time_max);
         let task: TaskMetadata = call.json().await?;
-        task.task_arn
-            .split(':')
-            .nth(3)
-            .unwrap_or_default()
-            .to_owned()
+        region_of_arn(&task.task_arn).to_owned()
     } else {
         let session = InstanceSession::open(settings, REGION_ACTION, time_max).await?;
         let call = session.call("dynamic/instance-identity/document");
@@ -79,6 +79,11 @@ pub(super) async fn region(
         });
     }
     Ok(region)
+}
+
+/// Extracts `REGION` from `arn:PARTITION:SERVICE:REGION:...`. It is empty if the ARN has none.
+fn region_of_arn(arn: &str) -> &str {
+    arn.split(':').nth(3).unwrap_or_default()
 }
 
 /// Returns the keys of the container's IAM role, or else those of the EC2 instance's role.
@@ -119,8 +124,10 @@ async fn container_keys(settings: &AwsSettings<'_>, url: String) -> Result<Keys,
 
 /// A session with the metadata service of an instance.
 struct InstanceSession {
+    /// What the session is for. It completes "cannot ..." in error messages.
     action: &'static str,
     endpoint: String,
+    /// The timeout for each request.
     time_max: Duration,
     /// The session token for IMDSv2, or the error that the request for it ended with.
     token: Result<String, CallError>,
@@ -173,6 +180,7 @@ impl InstanceSession {
         read_keys(&self.call(&format!("{ROLES}{role}"))).await
     }
 
+    /// Builds a request for `path`, with the session token if there is one.
     fn call(&self, path: &str) -> Call {
         let token = self.token.as_deref().unwrap_or("").trim();
         let call = Call::metadata(self.action, format!("{}/latest/{path}", self.endpoint))
@@ -192,10 +200,10 @@ impl InstanceSession {
                     action,
                     cause: CallError::Refused(refusal),
                 },
-                Err(cause),
+                Err(token_error),
             ) if refusal.status == 401 => CloudError::Failed {
                 action,
-                cause: CallError::NoSessionToken(cause.into()),
+                cause: CallError::NoSessionToken(token_error.into()),
             },
             (error, _) => error,
         }

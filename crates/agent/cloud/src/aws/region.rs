@@ -14,7 +14,7 @@ use crate::error::CloudError;
 /// The timeout for asking the EC2 metadata service for this machine's region, when that is only
 /// needed as a fallback. It is short because nothing answers outside AWS, and waiting would delay
 /// the next attempt to find agents to join.
-const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
+const FALLBACK_TIME_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Region {
     pub name: String,
@@ -22,11 +22,13 @@ pub(super) struct Region {
 }
 
 enum RegionSource {
+    /// The region is given in the `retry_join` entry.
     Entry,
     /// The region comes from the environment variable or AWS profile key with this name. That
     /// setting may be meant for other programs, so this machine's own region is tried as a
     /// fallback.
     Setting(String),
+    /// The metadata service has reported the region in which this machine runs.
     Machine,
 }
 
@@ -39,6 +41,8 @@ impl Region {
             });
         }
 
+        // `AWS_REGION` wins over `AWS_DEFAULT_REGION`, which wins over the profile.
+        // `settings.value` reads `AWS_REGION` or else the profile.
         let default_region = settings.environment.value("AWS_DEFAULT_REGION");
         let (name, setting) = if let Some(name) = default_region
             && settings.environment.value("AWS_REGION").is_none()
@@ -66,7 +70,7 @@ impl Region {
         let RegionSource::Setting(_) = self.source else {
             return None;
         };
-        let name = metadata::region(settings, PROBE_TIME_MAX).await.ok()?;
+        let name = metadata::region(settings, FALLBACK_TIME_MAX).await.ok()?;
         if name == self.name {
             return None;
         }

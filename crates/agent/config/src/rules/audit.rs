@@ -1,5 +1,6 @@
 //! Reads the `audit` block. Any mistake in it is an error rather than a warning, because it would
-//! otherwise go unnoticed until somebody needs the audit log.
+//! otherwise go unnoticed until somebody needs the audit log. Each `sink "NAME" { ... }` inside
+//! the block describes one file that the log is written to.
 //!
 //! Source: Consul 2.1 documentation, "Log parameters".
 
@@ -25,6 +26,7 @@ pub struct AuditConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditSink {
     pub path: PathBuf,
+    /// The Unix permissions of the file.
     pub mode: u32,
     /// Whether the agent refuses requests while it cannot write to this file.
     pub is_enforced: bool,
@@ -39,14 +41,15 @@ pub fn read(settings: &Settings, findings: &mut Findings) -> AuditConfig {
         return AuditConfig::default();
     }
     let blocks: Vec<Json> = settings.get("audit.sink");
-    let mut named: Vec<_> = blocks
+    let mut named_sinks: Vec<_> = blocks
         .iter()
         .filter_map(Json::as_object)
         .flatten()
         .collect();
-    let default = (&"default".to_owned(), &Json::Object(Map::new()));
-    if named.is_empty() {
-        named.push(default);
+    // Without any `sink` block, there is one sink with the default settings.
+    let default_sink = (&"default".to_owned(), &Json::Object(Map::new()));
+    if named_sinks.is_empty() {
+        named_sinks.push(default_sink);
     }
     // Dev mode does not use the data directory, so a sink has no default path there.
     let data_dir: Option<PathBuf> = if settings.is_dev() {
@@ -57,8 +60,8 @@ pub fn read(settings: &Settings, findings: &mut Findings) -> AuditConfig {
     let default_path = data_dir.map(|dir| dir.join("audit/audit.json"));
 
     let mut sinks: Vec<AuditSink> = Vec::new();
-    for (name, keys) in named {
-        match sink(keys, default_path.clone()) {
+    for (name, block) in named_sinks {
+        match read_sink(block, default_path.clone()) {
             Ok(sink) if sinks.iter().any(|other| other.path == sink.path) => {
                 findings.rule(format!("audit.sink {name:?}: another sink has its path"));
             }
@@ -82,11 +85,16 @@ enum SinkError {
     NotABlock,
     #[error("invalid config key {0}")]
     UnknownKey(String),
-    #[error("{0} cannot be {1}. Must be {2}")]
-    Value(String, String, &'static str),
+    #[error("{key} cannot be {value}. Must be {expected}")]
+    Value {
+        key: String,
+        value: String,
+        expected: &'static str,
+    },
 }
 
-fn sink(keys: &Json, mut path: Option<PathBuf>) -> Result<AuditSink, SinkError> {
+fn read_sink(block: &Json, default_path: Option<PathBuf>) -> Result<AuditSink, SinkError> {
+    let mut path = default_path;
     let mut sink = AuditSink {
         path: PathBuf::new(),
         mode: 0o600,
@@ -96,12 +104,16 @@ fn sink(keys: &Json, mut path: Option<PathBuf>) -> Result<AuditSink, SinkError> 
         rotate_files_max: 0,
     };
     // In JSON, a block may be a list of one object.
-    let keys = keys.get(0).unwrap_or(keys).as_object();
+    let keys = block.get(0).unwrap_or(block).as_object();
     for (key, value) in keys.ok_or(SinkError::NotABlock)? {
         let text = value
             .as_str()
             .map_or_else(|| value.to_string(), str::to_owned);
-        let must_be = |what| SinkError::Value(key.clone(), value.to_string(), what);
+        let must_be = |expected| SinkError::Value {
+            key: key.clone(),
+            value: value.to_string(),
+            expected,
+        };
         match (key.to_lowercase().as_str(), text.as_str()) {
             ("name", _) | ("type", "file") | ("format", "json") => {}
             ("type", _) => return Err(must_be("\"file\"")),

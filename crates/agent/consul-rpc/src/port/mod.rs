@@ -1,4 +1,6 @@
-//! Serves the connections from Consul's agents that the server port has admitted.
+//! Serves the connections from Consul's agents that the server port has admitted. Each
+//! connection gets a task, which serves one protocol: RPC calls, a snapshot transfer, or the
+//! request for a first certificate (`auto_encrypt`).
 //!
 //! Invariants: connections run on the threads for requests, never on the consensus thread. A
 //! connection is closed when a configuration reload forbids it, and its calls end with it.
@@ -67,20 +69,20 @@ pub fn serve(
 }
 
 impl Port {
+    /// Starts a task for each new connection until shutdown, and then waits briefly for the tasks.
     async fn accept(self: Arc<Self>, mut connections: mpsc::Receiver<ConsulConnection>) {
         let registry = self.handle.api().monitoring.telemetry.registry().clone();
         let gauge = registry.gauge("rpc.consul_connections", Vec::new());
         let mut tasks = JoinSet::new();
-        let mut counts = HashMap::<IpAddr, u32>::new();
+        let mut open_by_address = HashMap::<IpAddr, u32>::new();
         loop {
             gauge.set(count_as_f64(tasks.len()));
             let connection = tokio::select! {
                 biased;
                 () = self.ending.cancelled() => break,
+                // A connection has ended. Its task returns the agent's address.
                 Some(Ok(address)) = tasks.join_next() => {
-                    if let Some(count @ 2..) = counts.remove(&address) {
-                        counts.insert(address, count - 1);
-                    }
+                    count_closed_connection(&mut open_by_address, address);
                     continue;
                 }
                 Some(connection) = connections.recv() => connection,
@@ -89,7 +91,7 @@ impl Port {
             let Ok(address) = connection.stream.peer_ip() else {
                 continue;
             };
-            let open_from_address = counts.get(&address).copied().unwrap_or_default();
+            let open_from_address = open_by_address.get(&address).copied().unwrap_or_default();
             if let Some(reason) = self.refusal_reason(tasks.len(), open_from_address) {
                 self.warn(
                     Warning::Connections,
@@ -99,7 +101,7 @@ impl Port {
                 continue;
             }
 
-            counts.insert(address, open_from_address + 1);
+            open_by_address.insert(address, open_from_address + 1);
             let port = self.clone();
             tasks.spawn(boxed(async move {
                 if let Err(error) = port.serve(connection).await {
@@ -130,12 +132,14 @@ impl Port {
         }
     }
 
+    /// Serves one connection until it ends, or until a configuration reload forbids it.
     async fn serve(self: Arc<Self>, connection: ConsulConnection) -> io::Result<()> {
         let ConsulConnection {
             mut stream,
             protocol,
             session,
         } = connection;
+        // Move the socket to the runtime of this thread.
         stream.move_here()?;
         let mut address = stream.socket().peer_addr()?;
         address.set_ip(address.ip().to_canonical());
@@ -190,6 +194,14 @@ impl Port {
             let node = consul_node_at(&self.handle.api().membership.lan.watch().borrow(), address);
             tracing::warn!(node, %address, "{text}");
         }
+    }
+}
+
+/// Subtracts one from the open connections of `address`, and forgets an address that has none left.
+fn count_closed_connection(open_by_address: &mut HashMap<IpAddr, u32>, address: IpAddr) {
+    let open = open_by_address.remove(&address).unwrap_or_default();
+    if open > 1 {
+        open_by_address.insert(address, open - 1);
     }
 }
 

@@ -1,4 +1,9 @@
 //! Converts a hyper request to a [`Call`], and its reply to a response, within memory limits.
+//!
+//! Long request targets, request bodies and replies each reserve their memory from a budget that
+//! all requests share. A `Transfer` is the state of the request's connection, through which a
+//! budget can take a reservation back from a slow client.
+//!
 //! Invariant: the bytes that waiting requests hold are counted.
 
 use std::pin::pin;
@@ -17,6 +22,7 @@ use tribune_http_server::reply::ReplyBody;
 use tribune_http_server::{HangUp, Reply, Service};
 use tribune_os::net::rounds;
 
+use crate::audit_notes::AuditNotes;
 use crate::error::{ANSWERS_BUSY, TARGETS_BUSY};
 use crate::{Api, Call, HttpError};
 
@@ -75,7 +81,7 @@ fn respond(
     // The call copies what it needs, so that it does not keep hyper's read buffer alive. A blocking
     // query may wait for minutes.
     let call = Call {
-        notes: Default::default(),
+        notes: AuditNotes::default(),
         method: head.method,
         rest: Vec::new(),
         query: query.to_owned(),
@@ -93,9 +99,11 @@ fn respond(
             Err(busy) => busy.into(),
             Ok(reservation) => {
                 let mut answering = pin!(super::answer(&api, &path, call));
-                if reservation.is_none() {
+                let is_short_target = reservation.is_none();
+                if is_short_target {
                     answering.await
                 } else {
+                    // Give up if the reservation is revoked because other requests need the memory.
                     tokio::select! {
                         reply = &mut answering => reply,
                         () = transfer.gives_way() => HttpError::busy(TARGETS_BUSY).into(),
@@ -113,6 +121,7 @@ fn respond(
         if !reply.reserve(&api.budgets.answers, &transfer).await {
             reply = HttpError::busy(ANSWERS_BUSY).into();
         }
+        // The connection cannot be reused while a part of the request body is unread.
         if let Some(incoming) = incoming
             && !incoming.is_at_end(&api.router.lingering).await
         {
@@ -168,10 +177,10 @@ static HANDLER_HEADERS: [HeaderName; 8] = [
 fn copy_handler_headers(headers: &HeaderMap) -> HeaderMap {
     let mut copies = HeaderMap::new();
     for (name, value) in headers {
-        if let Some(known) = HANDLER_HEADERS.iter().find(|known| *known == name)
+        if let Some(static_name) = HANDLER_HEADERS.iter().find(|wanted| *wanted == name)
             && let Ok(value) = HeaderValue::from_bytes(value.as_bytes())
         {
-            copies.append(known.clone(), value);
+            copies.append(static_name.clone(), value);
         }
     }
     copies

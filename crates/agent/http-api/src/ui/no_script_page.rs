@@ -1,5 +1,7 @@
 //! The page for browsers without JavaScript, and for `curl`: the nodes, the services with their
-//! health, and the keys. Failing nodes and services are listed first.
+//! health, and the keys. Failing nodes and services are listed first. Each list is a `First`, which
+//! holds only the first rows of a table, and the total number.
+//!
 //! Invariant: `escape` escapes all data on the page, and the page stays short with any amount of
 //! data.
 
@@ -29,16 +31,16 @@ pub(super) async fn content(api: &Api, caller: &Caller) -> Result<String, HttpEr
     let summary = lookup::ask(api, caller, query::summary()).await?;
     let permissions = access::permissions(api, caller).await?;
     let mut html = String::new();
-    nodes(&mut html, &summary.nodes);
-    services(&mut html, summary.services, &summary.instances);
+    put_nodes(&mut html, &summary.nodes);
+    put_services(&mut html, summary.services, &summary.instances);
     if permissions.allows(Resource::Agent.read(&api.config.node.name)) {
         balancers::put(&mut html, &api.monitoring.load_balancers);
     }
-    keys(&mut html, &summary.keys);
+    put_keys(&mut html, &summary.keys);
     Ok(html)
 }
 
-fn nodes(html: &mut String, nodes: &First<NodeInfo>) {
+fn put_nodes(html: &mut String, nodes: &First<NodeInfo>) {
     let mut rows = String::new();
     for NodeInfo { node, checks, .. } in &nodes.rows {
         let name = shown(node.node.as_str());
@@ -55,9 +57,10 @@ fn nodes(html: &mut String, nodes: &First<NodeInfo>) {
         &["Node", "Address", "Health"],
         &rows,
     );
-    and_more_checked(html, nodes, |node| &node.checks);
+    and_more_with_health(html, nodes, |node| &node.checks);
 }
 
+/// Appends a heading and a table. `rows` is the finished HTML of the table's rows.
 pub(super) fn table(html: &mut String, title: &str, columns: &[&str], rows: &str) {
     let columns = columns.join("</th><th>");
     let _ = write!(
@@ -66,17 +69,22 @@ pub(super) fn table(html: &mut String, title: &str, columns: &[&str], rows: &str
     );
 }
 
-fn services(html: &mut String, services: usize, instances: &First<Instance>) {
+fn put_services(html: &mut String, service_count: usize, instances: &First<Instance>) {
     let mut rows = String::new();
-    for row in &instances.rows {
-        instance(&mut rows, row);
+    for instance in &instances.rows {
+        put_instance_row(&mut rows, instance);
     }
     let columns = ["Service", "Instance", "Node", "Address", "Tags", "Health"];
-    table(html, &format!("Services ({services})"), &columns, &rows);
-    and_more_checked(html, instances, |instance| &instance.checks);
+    table(
+        html,
+        &format!("Services ({service_count})"),
+        &columns,
+        &rows,
+    );
+    and_more_with_health(html, instances, |instance| &instance.checks);
 }
 
-fn instance(html: &mut String, instance: &Instance) {
+fn put_instance_row(html: &mut String, instance: &Instance) {
     let service = &instance.service;
     let address: &str = if service.address.is_empty() {
         &instance.node.address
@@ -99,32 +107,38 @@ fn instance(html: &mut String, instance: &Instance) {
 
 /// Renders a table cell with the worst status of the checks, and the names of those not passing.
 fn health_cell(checks: &[Arc<CheckRow>]) -> String {
-    let mut worst = None;
-    let mut names = Vec::new();
-    let mut failing = 0_usize;
-    for row in checks {
-        worst = worst.max(Some(&row.status));
-        if row.status != CheckStatus::Passing {
-            failing += 1;
-            if names.len() < CHECKS_MAX {
-                names.push(shown(&row.name));
+    let mut worst_status = None;
+    let mut failing_names = Vec::new();
+    let mut failing_count = 0_usize;
+    for check in checks {
+        worst_status = worst_status.max(Some(&check.status));
+        if check.status != CheckStatus::Passing {
+            failing_count += 1;
+            if failing_names.len() < CHECKS_MAX {
+                failing_names.push(shown(&check.name));
             }
         }
     }
-    let class = match worst {
-        None => return "<td class=\"none\">no checks</td>".to_owned(),
-        Some(CheckStatus::Passing) => "passing",
-        Some(CheckStatus::Warning) => "warning",
-        Some(CheckStatus::Critical | CheckStatus::Other(_)) => "critical",
+    let Some(worst_status) = worst_status else {
+        return "<td class=\"none\">no checks</td>".to_owned();
     };
-    if failing > names.len() {
-        names.push(format!("and {} more", failing - names.len()));
+    let class = match worst_status {
+        CheckStatus::Passing => "passing",
+        CheckStatus::Warning => "warning",
+        CheckStatus::Critical | CheckStatus::Other(_) => "critical",
+    };
+    let unnamed_count = failing_count - failing_names.len();
+    if unnamed_count > 0 {
+        failing_names.push(format!("and {unnamed_count} more"));
     }
-    let status = escape(worst.map_or("", CheckStatus::as_str));
-    format!("<td class=\"{class}\">{status} {}</td>", names.join(", "))
+    let status = escape(worst_status.as_str());
+    format!(
+        "<td class=\"{class}\">{status} {}</td>",
+        failing_names.join(", ")
+    )
 }
 
-fn keys(html: &mut String, keys: &First<Key>) {
+fn put_keys(html: &mut String, keys: &First<Key>) {
     let _ = write!(html, "<h2>Keys ({})</h2><ul>", keys.total);
     for key in &keys.rows {
         let _ = write!(html, "<li><code>{}</code></li>", shown(&key.to_string()));
@@ -143,7 +157,7 @@ pub(super) fn and_more(html: &mut String, total: usize, listed: usize) {
 
 /// Appends "and N more" to a list of nodes or instances. Failing rows are sorted first, so if the
 /// last listed row passes its checks, the note can say that none of the omitted rows fails.
-fn and_more_checked<T>(html: &mut String, list: &First<T>, checks: fn(&T) -> &[Arc<CheckRow>]) {
+fn and_more_with_health<T>(html: &mut String, list: &First<T>, checks: fn(&T) -> &[Arc<CheckRow>]) {
     let passes = |item: &T| {
         checks(item)
             .iter()

@@ -63,39 +63,55 @@ pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     renew_permissions_if_asked(&api, &call).await;
     let permissions = access::permissions(&api, &call.caller).await?;
     let services = local(&api, &call)?.services();
-    let visible = RowFilter::new(&permissions);
+    let acl_filter = RowFilter::new(&permissions);
     let services = services
         .into_iter()
-        .filter(|(_, row)| visible.uses(Resource::Service, &row.service));
-    let shown = |row: &ServiceRow| agent_service(row, &api.config.node.datacenter);
+        .filter(|(_, row)| acl_filter.uses(Resource::Service, &row.service));
+    let to_api = |row: &ServiceRow| agent_service(row, &api.config.node.datacenter);
     let rows = matching(filter(&call, &NODE_SERVICE)?, services, |(_, row)| {
-        shown(row)
+        to_api(row)
     })?;
-    let reply = Reply::json(&ById(rows, shown), api.layout(&call.params));
-    Ok(mark_filtered(reply, visible.is_filtered()))
+    let reply = Reply::json(
+        &ById {
+            rows,
+            convert: to_api,
+        },
+        api.layout(&call.params),
+    );
+    Ok(mark_filtered(reply, acl_filter.is_filtered()))
 }
 
 pub async fn checks(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let permissions = access::permissions(&api, &call.caller).await?;
     let checks = local(&api, &call)?.checks();
-    let visible = RowFilter::new(&permissions);
+    let acl_filter = RowFilter::new(&permissions);
     let checks = checks
         .into_iter()
-        .filter(|(_, row)| visible.uses_check(row));
+        .filter(|(_, row)| acl_filter.uses_check(row));
     let rows = matching(filter_of_checks(&call)?, checks, |(_, row)| {
         convert::check(row)
     })?;
-    let reply = Reply::json(&ById(rows, convert::check), api.layout(&call.params));
-    Ok(mark_filtered(reply, visible.is_filtered()))
+    let reply = Reply::json(
+        &ById {
+            rows,
+            convert: convert::check,
+        },
+        api.layout(&call.params),
+    );
+    Ok(mark_filtered(reply, acl_filter.is_filtered()))
 }
 
-/// Serializes rows as a JSON object keyed by id. The function converts one row at a time, because
+/// Serializes rows as a JSON object keyed by id. `convert` gets one row at a time, because
 /// converting all of them first would take more memory than the JSON itself.
-struct ById<R, F>(Vec<(String, Arc<R>)>, F);
+struct ById<R, F> {
+    rows: Vec<(String, Arc<R>)>,
+    convert: F,
+}
 
 impl<R, T: Serialize, F: Fn(&R) -> T> Serialize for ById<R, F> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.0.iter().map(|(id, row)| (id, (self.1)(row))))
+        let ById { rows, convert } = self;
+        serializer.collect_map(rows.iter().map(|(id, row)| (id, convert(row))))
     }
 }
 
@@ -116,17 +132,19 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             HttpError::new(StatusCode::NOT_FOUND, messages::unknown_local_service(&id))
         })?;
         permissions.require(Resource::Service.read(&found.service))?;
-        let mut shown = agent_service(&found, &api.config.node.datacenter);
-        let new_defaults = proxy::add_defaults(&api, &call.caller, &permissions, &mut shown).await;
-        let hash = content_hash(&shown);
+        let mut response = agent_service(&found, &api.config.node.datacenter);
+        let defaults_change =
+            proxy::add_defaults(&api, &call.caller, &permissions, &mut response).await;
+        let hash = content_hash(&response);
         let is_unchanged = hash == call.params.get("hash");
-        let new_permissions = Box::pin(access::permissions_change(
+        let permissions_change = Box::pin(access::permissions_change(
             api.clone(),
             call.caller.clone(),
             permissions,
         ));
+        // The response also depends on the caller's permissions, and on the central proxy defaults.
         let other_change =
-            async { drop(futures_util::future::select(new_permissions, new_defaults).await) };
+            async { drop(futures_util::future::select(permissions_change, defaults_change).await) };
         if is_unchanged {
             let has_changed = api
                 .lifecycle
@@ -136,12 +154,12 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
                 continue;
             }
         }
-        let shown = AgentService {
+        let response = AgentService {
             content_hash: hash,
-            ..shown
+            ..response
         };
-        let reply = Reply::json(&shown, api.layout(&call.params));
-        return Ok(reply.with_text(CONTENT_HASH, &shown.content_hash));
+        let reply = Reply::json(&response, api.layout(&call.params));
+        return Ok(reply.with_text(CONTENT_HASH, &response.content_hash));
     }
 }
 
@@ -186,12 +204,13 @@ async fn change(
         Request::Maintain { .. } => false,
         _ => true,
     };
+    // If ending sessions delete the keys that they have locked, the audit log names those keys.
     let cause =
         || may_end_sessions.then(|| EndCause::Nodes(vec![api.config.node.name.as_str().into()]));
-    let ending = EndingSessions::before(api, notes, caller, cause).await;
-    let changed = local.request_with(request, permissions).await;
-    ending.name_keys(api).await;
-    changed?;
+    let ending_sessions = EndingSessions::before(api, notes, caller, cause).await;
+    let outcome = local.request_with(request, permissions).await;
+    ending_sessions.name_keys(api).await;
+    outcome?;
     Ok(Reply::done())
 }
 
@@ -292,6 +311,7 @@ pub async fn maintain_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     maintain(&api, local, &call, Some(id.into())).await
 }
 
+/// Turns maintenance mode on or off for `service`, or for the whole node if that is `None`.
 async fn maintain(
     api: &Api,
     local: &Local,
@@ -300,7 +320,8 @@ async fn maintain(
 ) -> Result<Reply, HttpError> {
     let enable = enable(call)?;
     let reason = call.params.public("reason").to_owned();
-    let token = sync_token(api, &call.caller, "");
+    let token_in_body = "";
+    let token = sync_token(api, &call.caller, token_in_body);
     let request = Request::Maintain {
         service,
         enable,
@@ -328,14 +349,19 @@ pub async fn health_by_id(api: Arc<Api>, call: Call) -> Result<Reply, HttpError>
         permissions.require(Resource::Service.read(&service.service))?;
         let checks = local.checks_by_service().concerning(&id);
         let found = health(&api, &checks, &service);
-        return Ok(print(&api, &call, Ok(&found.aggregated_status), &found));
+        return Ok(health_reply(
+            &api,
+            &call,
+            Ok(&found.aggregated_status),
+            &found,
+        ));
     }
     let aggregated_status = STATUS_CRITICAL.to_owned();
     let missing = AgentServiceHealth {
         aggregated_status,
         ..AgentServiceHealth::default()
     };
-    Ok(print(
+    Ok(health_reply(
         &api,
         &call,
         Err(format!("ServiceId {id} not found")),
@@ -349,20 +375,20 @@ pub async fn health_by_id(api: Arc<Api>, call: Call) -> Result<Reply, HttpError>
 pub async fn health_by_name(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let local = local(&api, &call)?;
     let name = call.rest_text();
-    let instances = local
+    let services = local
         .services_where(|service| service.service.as_str() == name)
         .into_iter();
     let local_checks = local.checks_by_service();
-    let instances =
-        instances.map(|service| (local_checks.concerning(service.id.as_str()), service));
-    let instances: Vec<(Vec<Arc<CheckRow>>, Arc<ServiceRow>)> = instances.collect();
+    let with_checks =
+        services.map(|service| (local_checks.concerning(service.id.as_str()), service));
+    let instances: Vec<(Vec<Arc<CheckRow>>, Arc<ServiceRow>)> = with_checks.collect();
     let checks = instances.iter().flat_map(|(checks, _)| checks);
     let bytes = checks
         .map(|check| check_bytes(&check.output, &check.notes))
         .sum();
-    let handle = api.clone();
+    let outer_api = api.clone();
     let transfer = call.transfer.clone();
-    let work = async move {
+    let build_reply = async move {
         let found = instances
             .iter()
             .map(|(checks, service)| health(&api, checks, service));
@@ -370,9 +396,9 @@ pub async fn health_by_name(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
         let states = found.iter().map(|health| health.aggregated_status.as_str());
         let worst = states.max_by_key(|status| severity(status));
         let worst = worst.ok_or_else(|| format!("ServiceName {name} Not Found"));
-        Ok(print(&api, &call, worst, &found))
+        Ok(health_reply(&api, &call, worst, &found))
     };
-    handle.make_answer(&transfer, bytes, work).await
+    outer_api.make_answer(&transfer, bytes, build_reply).await
 }
 
 /// Estimates the memory that one check takes in a response: once as a struct, and once as JSON.
@@ -408,6 +434,7 @@ fn status_of(check: &CheckRow) -> &str {
     check.status.as_str()
 }
 
+/// Ranks a status, so that a worse one has a higher number. An unknown status counts as critical.
 fn severity(status: &str) -> u8 {
     match status {
         STATUS_PASSING => 0,
@@ -419,9 +446,9 @@ fn severity(status: &str) -> u8 {
 
 /// Source: Consul 2.1 documentation, "Agent HTTP API".
 fn status_code(status: &str) -> StatusCode {
-    match severity(status) {
-        0 => StatusCode::OK,
-        1 => StatusCode::TOO_MANY_REQUESTS,
+    match status {
+        STATUS_PASSING => StatusCode::OK,
+        STATUS_WARNING => StatusCode::TOO_MANY_REQUESTS,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     }
 }
@@ -430,8 +457,13 @@ fn status_code(status: &str) -> StatusCode {
 /// the `X-Consul-Reason` header. It also replaces the JSON body if the client asks for plain text.
 ///
 /// Source: recordings agent/service, random/agent1.
-fn print<T: Serialize>(api: &Api, call: &Call, status: Result<&str, String>, found: &T) -> Reply {
-    let (code, reason, plain) = match &status {
+fn health_reply<T: Serialize>(
+    api: &Api,
+    call: &Call,
+    status: Result<&str, String>,
+    found: &T,
+) -> Reply {
+    let (code, reason, text_type) = match &status {
         Ok(status) => (status_code(status), *status, TYPE_PLAIN),
         Err(missing) => (StatusCode::NOT_FOUND, missing.as_str(), TYPE_TEXT),
     };
@@ -440,7 +472,7 @@ fn print<T: Serialize>(api: &Api, call: &Call, status: Result<&str, String>, fou
         .get(ACCEPT)
         .is_some_and(|accept| accept == "text/plain");
     let mut reply = if call.params.get("format") == "text" || accepts_text {
-        Reply::bytes(code, plain, reason.to_owned().into())
+        Reply::bytes(code, text_type, reason.to_owned().into())
     } else {
         Reply::json(found, api.layout(&call.params))
     };

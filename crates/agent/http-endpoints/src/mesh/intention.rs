@@ -1,6 +1,10 @@
 //! `/v1/connect/intentions`, where an intention is addressed by its source and destination or by
 //! its legacy id, and `/v1/agent/connect/authorize`.
 //!
+//! An intention says whether one service may call another. It is stored as one source in the
+//! `service-intentions` configuration entry of its destination, so these handlers read and write
+//! such entries. `Intention::shown` converts an intention to the form that the API returns.
+//!
 //! Source: recordings intention/basic, agent/node.
 
 use std::collections::BTreeMap;
@@ -63,15 +67,15 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .map_err(HttpError::with_meta)?;
     let found = Entries::read(&api, &call, EntryQuery::List(kind::INTENTIONS.to_owned())).await?;
     found.reply_with(|rows, memory| {
-        let all = rows
+        let ranked = rows
             .iter()
             .flat_map(Intention::of_row)
             .map(|intention| (intention.rank(), intention.shown()));
         with_matching(
             filter,
-            all,
+            ranked,
             |(_, shown)| recode::<Selectors>(shown),
-            |all| memory.list(all),
+            |matching| memory.list(matching),
         )?
     })
 }
@@ -87,14 +91,13 @@ pub async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     change(&api, &call, IntentionWrite::Put, sent, &id).await
 }
 
+/// Reads, updates or deletes the intention whose legacy id is in the path.
 pub async fn by_id(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let id = &call.rest_text().to_lowercase();
     match call.method {
         Method::GET if is_uuid(id) => {
-            one(&api, &call, id, &|intention| {
-                intention.source.legacy_id == *id
-            })
-            .await
+            let has_id = |intention: &Intention| intention.source.legacy_id == *id;
+            reply_with_first(&api, &call, id, &has_id).await
         }
         Method::GET => Err(HttpError::bad(NOT_AN_ID)),
         _ if !is_uuid(id) => Err(HttpError::internal(format!(
@@ -117,8 +120,10 @@ pub async fn by_id(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     }
 }
 
+/// Reads, writes or deletes the intention with the given `source` and `destination`.
 pub async fn exact(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let (source, destination) = source_and_destination(&call)?;
+    // A source in a peered cluster has the form `peer:PEER/SERVICE`.
     let peer = call
         .params
         .get("source")
@@ -133,7 +138,7 @@ pub async fn exact(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
                     && intention.source.peer == peer
                     && intention.entry.name.eq_ignore_ascii_case(&destination)
             };
-            return one(&api, &call, &json!(source).to_string(), &is_wanted).await;
+            return reply_with_first(&api, &call, &json!(source).to_string(), &is_wanted).await;
         }
         Method::DELETE => (IntentionWrite::Delete, ApiIntention::default()),
         _ => (IntentionWrite::Put, sent_intention(&mut call).await?),
@@ -143,12 +148,13 @@ pub async fn exact(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     if !peer.is_empty() {
         sent.source_peer = peer;
     }
-    change(&api, &call, write, sent, "").await
+    let no_legacy_id = "";
+    change(&api, &call, write, sent, no_legacy_id).await
 }
 
 /// Responds with the first intention that `is_wanted` accepts. To save time, only the entries whose
 /// JSON contains `hint` are parsed.
-async fn one(
+async fn reply_with_first(
     api: &Api,
     call: &Call,
     hint: &str,
@@ -177,6 +183,7 @@ async fn change(
     id: &str,
 ) -> Result<Reply, HttpError> {
     require_enabled(api)?;
+    // Only an intention with a legacy id has timestamps.
     let now = if id.is_empty() {
         String::new()
     } else {
@@ -188,11 +195,11 @@ async fn change(
     call.notes.name("source", &sent.source_name);
     call.notes.name("destination", &sent.destination_name);
     call.notes.name("action", sent.action.as_str());
-    if sent
+    let needs_jwt = sent
         .permissions
         .iter()
-        .any(|permission| permission.jwt.is_set())
-    {
+        .any(|permission| permission.jwt.is_set());
+    if needs_jwt {
         return Err(HttpError::internal(
             "Tribune cannot verify a JWT in the mesh",
         ));
@@ -202,14 +209,15 @@ async fn change(
     // so free it before waiting.
     drop(sent);
     write(api, call, EntryWrite::Intention(kind, json)).await?;
-    let done = if id.is_empty() || kind == IntentionWrite::Delete {
+    let response = if id.is_empty() || kind == IntentionWrite::Delete {
         true.into()
     } else {
         json!({ "ID": id })
     };
-    Ok(reply(api, call, &done))
+    Ok(reply(api, call, &response))
 }
 
+/// Lists, for each `name` parameter, the intentions from or to that service.
 pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     require_enabled(&api)?;
     let by_source = match required(&call, "by")? {
@@ -232,11 +240,11 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             "more than {NAMES_MAX} names in one request"
         )));
     }
-    let which = EntryQuery::Intentions {
+    let entry_query = EntryQuery::Intentions {
         services: services.clone(),
         by_source,
     };
-    let mut found = Entries::read(&api, &call, which).await?;
+    let mut found = Entries::read(&api, &call, entry_query).await?;
     found.meta.effective = Some(Options::parse(&call, &api.config)?.read.consistency);
     let is_match = |intention: &Intention, name: &str| {
         if by_source {
@@ -249,35 +257,32 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // The query returns an entry once for each name that matches it, so remove the duplicates.
     found.rows.order_by_cached_key(|row| row.key());
     found.rows.dedup_by_key(|row| row.key());
-    let mut names = Vec::<(&str, &String)>::new();
-    for (given, name) in call.params.all("name").zip(&services) {
-        if names.iter().all(|(known, _)| *known != given) {
-            names.push((given, name));
-        }
-    }
+    let names = distinct_names(&call, &services);
 
-    let mut all = Vec::new();
+    let mut matched = Vec::new();
     let layout = api.layout(&call.params);
     for intention in found.rows.iter().flat_map(Intention::of_row) {
-        let count = names
+        let match_count = names
             .iter()
             .filter(|(_, name)| is_match(&intention, name))
             .count();
-        if count > 0 {
+        if match_count > 0 {
             let shown = intention.shown();
-            let decoded = size_of::<(Intention, ApiIntention)>() + intention.source.heap_bytes();
+            let decoded_bytes =
+                size_of::<(Intention, ApiIntention)>() + intention.source.heap_bytes();
+            // The two arrays indent the intention as deeply as the response does.
+            let json_bytes = match_count * to_json(&[[&shown]], layout).len();
             // Count twice the size, because the decoded intention and its JSON are each kept in a
             // growing vector that may be half empty.
-            found
-                .memory
-                .add(2 * (decoded + count * to_json(&[[&shown]], layout).len()))?;
-            all.push((intention, shown));
+            found.memory.add(2 * (decoded_bytes + json_bytes))?;
+            matched.push((intention, shown));
         }
     }
-    all.order_by_cached_key(|(intention, _)| intention.rank());
+    matched.order_by_cached_key(|(intention, _)| intention.rank());
 
     let matches_of = |name: &str| {
-        all.iter()
+        matched
+            .iter()
             .filter(|(intention, _)| is_match(intention, name))
             .map(|(_, shown)| shown)
             .collect::<Vec<_>>()
@@ -290,6 +295,18 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     ))
 }
 
+/// Pairs each distinct `name` parameter, as it was given, with the service that it names.
+/// `services` has one item for each `name` parameter.
+fn distinct_names<'a>(call: &'a Call, services: &'a [String]) -> Vec<(&'a str, &'a String)> {
+    let mut names = Vec::<(&str, &String)>::new();
+    for (given, service) in call.params.all("name").zip(services) {
+        if names.iter().all(|(earlier, _)| *earlier != given) {
+            names.push((given, service));
+        }
+    }
+    names
+}
+
 /// The intentions that match each name, serialized as a JSON object in the order of the request.
 struct Matches<'a>(Vec<(&'a str, Vec<&'a ApiIntention>)>);
 
@@ -299,6 +316,7 @@ impl Serialize for Matches<'_> {
     }
 }
 
+/// Reports whether the intentions allow `source` to connect to `destination`.
 pub async fn check(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     require_enabled(&api)?;
     let (source, destination) = source_and_destination(&call)?;
@@ -361,14 +379,17 @@ pub async fn authorize(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
             "Default behavior configured by ACLs".to_owned(),
         ),
     };
+    let revalidates = false;
+    let age_s = 0;
     let cached = api
         .caches
         .reads
-        .note(&(&of_destination(target), &call.caller), false);
+        .note(&(&of_destination(target), &call.caller), revalidates);
     let response = json!({ "Authorized": is_authorized, "Reason": reason });
-    Ok(cached.put(reply(&api, &call, &response), 0))
+    Ok(cached.put(reply(&api, &call, &response), age_s))
 }
 
+/// Builds the query for the entries whose intentions apply to calls to the service `name`.
 fn of_destination(name: &str) -> EntryQuery {
     EntryQuery::Related {
         chains: Vec::new(),

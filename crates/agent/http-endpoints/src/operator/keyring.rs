@@ -1,5 +1,6 @@
 //! `/v1/operator/keyring`: lists and changes the gossip encryption keys. In each datacenter, one
-//! server carries the request out in its gossip pools.
+//! server carries the request out in its gossip pools: the LAN pool of the datacenter's agents,
+//! and the WAN pool, which the servers of all datacenters share.
 //!
 //! Invariant: a key is made primary or removed only after every datacenter has confirmed that it
 //! can apply the change. A datacenter that missed it could no longer talk to the others.
@@ -30,8 +31,9 @@ use tribune_ordering::CollectOrdered as _;
 use tribune_state::acl::Resource;
 use tribune_state::{Caller, Secret};
 
-const WAY_OUT: &str = "Every datacenter must be able to follow. If one is gone for good, remove it \
-                       with `tribune operator remove-datacenter NAME`.";
+/// The end of the error message if a datacenter cannot apply a key change.
+const BLOCKED_CHANGE_ADVICE: &str = "Every datacenter must be able to follow. If one is gone for \
+    good, remove it with `tribune operator remove-datacenter NAME`.";
 
 pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let action = match call.method {
@@ -48,8 +50,10 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let is_local_only = local_only(&call.params, action)?;
     let datacenter = &api.config.node.datacenter;
     let key = decode_base64(change.key.expose()).map_err(|cause| {
+        // An invalid key is reported once for the WAN pool, and once for the LAN pool.
         let error = |is_wan| format!("{} error: {cause}", pool_name(is_wan, datacenter));
-        failure(&[true, false].map(error), None)
+        let wan_and_lan_errors = [true, false].map(error);
+        failure(&wan_and_lan_errors, None)
     })?;
     let request = KeyringRequest {
         action,
@@ -58,49 +62,60 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         is_local_only,
     };
 
-    let all = if is_local_only {
+    let all_datacenters = if is_local_only {
         Vec::new()
     } else {
         datacenters(&api).await?
     };
-    let others: Vec<_> = all
+    let others: Vec<_> = all_datacenters
         .iter()
         .filter(|other| !other.is_named(datacenter))
         .cloned()
         .collect();
-    let needs_all = matches!(action, KeyAction::Use | KeyAction::Remove) && !others.is_empty();
-    if needs_all {
-        check_all(&api, &all, &request, &call.caller).await?;
+    let must_reach_all = matches!(action, KeyAction::Use | KeyAction::Remove) && !others.is_empty();
+    if must_reach_all {
+        check_all(&api, &all_datacenters, &request, &call.caller).await?;
     }
 
     let outcomes = carry_out(&api, &others, &request, &call.caller).await?;
     let errors: Vec<_> = outcomes.iter().flat_map(PoolOutcome::errors).collect();
     if !errors.is_empty() {
-        let changed = outcomes
-            .iter()
-            .filter_map(PoolOutcome::change)
-            .collect::<Vec<_>>()
-            .join(", ");
-        let conclusion = if action != KeyAction::List && !changed.is_empty() {
-            Some(format!(
-                "{KEYRING_CHANGED_IN}{changed}. Repeat it to reach the rest."
-            ))
-        } else if needs_all {
-            Some(KEYRING_UNCHANGED.to_owned())
-        } else {
-            None
-        };
+        let conclusion = conclusion_of_failure(action, &outcomes, must_reach_all);
         return Err(failure(&errors, conclusion.as_deref()));
     }
     Ok(match action {
         KeyAction::List => {
             let pools = outcomes.iter().filter_map(|outcome| {
-                Some(listed(outcome.report.as_ref().ok()?, &outcome.datacenter))
+                let report = outcome.report.as_ref().ok()?;
+                Some(pool_keyring(report, &outcome.datacenter))
             });
             Reply::json(&pools.collect::<Vec<_>>(), api.layout(&call.params))
         }
         _ => Reply::done(),
     })
+}
+
+/// Returns the last line of the error for a failed request, which says where the keyring has
+/// changed. `must_reach_all` is true for a change that no datacenter may miss.
+fn conclusion_of_failure(
+    action: KeyAction,
+    outcomes: &[PoolOutcome],
+    must_reach_all: bool,
+) -> Option<String> {
+    let changed = outcomes
+        .iter()
+        .filter_map(PoolOutcome::change)
+        .collect::<Vec<_>>()
+        .join(", ");
+    if action != KeyAction::List && !changed.is_empty() {
+        Some(format!(
+            "{KEYRING_CHANGED_IN}{changed}. Repeat it to reach the rest."
+        ))
+    } else if must_reach_all {
+        Some(KEYRING_UNCHANGED.to_owned())
+    } else {
+        None
+    }
 }
 
 /// Asks a server for the list of datacenters. The list that a client agent caches may be outdated,
@@ -120,12 +135,13 @@ async fn datacenters(api: &Api) -> Result<Vec<Datacenter>, HttpError> {
 /// Fails unless every datacenter is able to apply the key change.
 async fn check_all(
     api: &Api,
-    all: &[Datacenter],
+    datacenters: &[Datacenter],
     request: &KeyringRequest,
     caller: &Caller,
 ) -> Result<(), HttpError> {
-    let checks = all.iter().map(|datacenter| async move {
-        let name = pool_name(false, &datacenter.name);
+    let checks = datacenters.iter().map(|datacenter| async move {
+        let is_wan = false;
+        let name = pool_name(is_wan, &datacenter.name);
         let checked = obstacles(api, datacenter, request, caller).await;
         checked.unwrap_or_else(|error| vec![format!("{name} error: {}", error.text)])
     });
@@ -133,14 +149,14 @@ async fn check_all(
         [] => Ok(()),
         errors => Err(failure(
             errors,
-            Some(&format!("{KEYRING_UNCHANGED} {WAY_OUT}")),
+            Some(&format!("{KEYRING_UNCHANGED} {BLOCKED_CHANGE_ADVICE}")),
         )),
     }
 }
 
 /// Returns the reasons why the agents of a datacenter could not apply the key change.
 async fn obstacles(
-    home: &Api,
+    local_api: &Api,
     datacenter: &Datacenter,
     request: &KeyringRequest,
     caller: &Caller,
@@ -150,20 +166,20 @@ async fn obstacles(
     if !datacenter.servers.iter().any(|server| server.is_alive) {
         return Err(HttpError::internal("all its servers have failed"));
     }
-    let cut_off = cut_off_servers(home, datacenter).await?;
+    let cut_off = cut_off_servers(local_api, datacenter).await?;
     if !cut_off.is_empty() {
         return Ok(cut_off);
     }
     // For the local datacenter, check only that it has a leader. The server that makes the key
     // change will itself verify the keyrings of the WAN pool and the local LAN pool.
-    if datacenter.is_named(&home.config.node.datacenter) {
-        check_leader(home).await?;
+    if datacenter.is_named(&local_api.config.node.datacenter) {
+        check_leader(local_api).await?;
         return Ok(Vec::new());
     }
-    let Some(api) = home.in_datacenter(&datacenter.name).await? else {
+    let Some(remote_api) = local_api.in_datacenter(&datacenter.name).await? else {
         return Ok(Vec::new());
     };
-    check_leader(&api).await?;
+    check_leader(&remote_api).await?;
     // A datacenter that rejects the caller's token does not block the key change. Its LAN keyring
     // stays as it is. Its servers still get the change through WAN gossip, so they keep the WAN key
     // that they need to authenticate to other datacenters.
@@ -171,14 +187,14 @@ async fn obstacles(
         action: KeyAction::List,
         ..request.clone()
     };
-    let Some(listed) = ask_remote(&api, &list, caller).await else {
+    let Some(listed) = ask_remote(&remote_api, &list, caller).await else {
         return Ok(Vec::new());
     };
     let obstacles = listed.obstacles(request.action, request.key.expose());
     if obstacles.is_empty() || listed.report.is_err() {
         return Ok(obstacles);
     }
-    let permissions = api
+    let permissions = remote_api
         .cluster
         .permissions(caller.clone(), Consistency::Stale)
         .await?;
@@ -191,7 +207,10 @@ async fn obstacles(
 
 /// Returns an error for each server that is running but has failed in the WAN pool. Such a server
 /// would miss the key change, and could never rejoin the pool.
-async fn cut_off_servers(home: &Api, datacenter: &Datacenter) -> Result<Vec<String>, HttpError> {
+async fn cut_off_servers(
+    local_api: &Api,
+    datacenter: &Datacenter,
+) -> Result<Vec<String>, HttpError> {
     let failed: Vec<_> = datacenter
         .servers
         .iter()
@@ -201,7 +220,7 @@ async fn cut_off_servers(home: &Api, datacenter: &Datacenter) -> Result<Vec<Stri
         return Ok(Vec::new());
     }
     let call = ServerCall::TestLinks(datacenter.name.clone());
-    let CallOutcome::Links(tests) = home.cluster.call(call, Caller::Anonymous).await? else {
+    let CallOutcome::Links(tests) = local_api.cluster.call(call, Caller::Anonymous).await? else {
         return Err(ClusterError::UnknownRequest.into());
     };
     let reached: Vec<_> = tests
@@ -248,11 +267,11 @@ async fn carry_out(
         datacenter: datacenter.into(),
         report,
     };
-    let home = api
+    let local_outcome = api
         .cluster
         .call(ServerCall::Keyring(request.clone()), caller.clone())
         .await?;
-    let mut outcomes: Vec<PoolOutcome> = match home {
+    let mut outcomes: Vec<PoolOutcome> = match local_outcome {
         CallOutcome::Keyring(reports) if !reports.is_empty() => {
             let datacenter = &api.config.node.datacenter;
             reports
@@ -272,7 +291,8 @@ async fn carry_out(
     }
     let remote_requests = others.iter().map(|Datacenter { name, .. }| async move {
         match api.in_datacenter(name).await {
-            Ok(there) => ask_remote(&there?, request, caller).await,
+            Ok(Some(remote_api)) => ask_remote(&remote_api, request, caller).await,
+            Ok(None) => None,
             Err(error) => Some(outcome(name, Err(error.text.to_string()))),
         }
     });
@@ -340,6 +360,7 @@ fn local_only(params: &Params, action: KeyAction) -> Result<bool, HttpError> {
     }
 }
 
+/// Builds an error that lists `errors`, followed by `conclusion` on a line of its own.
 fn failure(errors: &[String], conclusion: Option<&str>) -> HttpError {
     let end = conclusion
         .map(|text| format!("\n{text}"))
@@ -351,21 +372,23 @@ fn failure(errors: &[String], conclusion: Option<&str>) -> HttpError {
     ))
 }
 
-fn listed(report: &PoolReport, datacenter: &str) -> PoolKeyring {
-    let counts = |count: fn(&(usize, usize)) -> usize| -> BTreeMap<_, _> {
+/// Converts the report of one gossip pool to the form that the API returns.
+fn pool_keyring(report: &PoolReport, datacenter: &str) -> PoolKeyring {
+    // Each key has two counts of members: those that have installed it, and those that use it.
+    let members_by_key = |pick_count: fn(&(usize, usize)) -> usize| -> BTreeMap<_, _> {
         let keys = report
             .keys
             .expose()
             .iter()
-            .map(|(key, counts)| (key.clone(), count(counts)));
+            .map(|(key, counts)| (key.clone(), pick_count(counts)));
         keys.filter(|(_, count)| *count > 0).collect_map()
     };
     PoolKeyring {
         wan: report.is_wan,
         datacenter: datacenter.to_owned(),
         segment: String::new(),
-        keys: counts(|(installed, _)| *installed),
-        primary_keys: counts(|(_, used)| *used),
+        keys: members_by_key(|(installed, _)| *installed),
+        primary_keys: members_by_key(|(_, used)| *used),
         num_nodes: report.nodes,
     }
 }

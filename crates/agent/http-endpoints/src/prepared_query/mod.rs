@@ -1,4 +1,6 @@
-//! `/v1/query`: stores, lists and runs prepared queries. The servers check the definitions.
+//! `/v1/query`: stores, lists and runs prepared queries. The servers check the definitions. A
+//! prepared query is a stored search for the instances of a service, which clients run by its name
+//! or id.
 //!
 //! Source: recordings query/basic, random/query*.
 
@@ -31,6 +33,11 @@ use tribune_state::query;
 
 /// The approximate size of an instance as JSON.
 const INSTANCE_BYTES: usize = 2 << 10;
+
+/// The index of a response that does not support blocking queries.
+const NON_BLOCKING_INDEX: u64 = 1;
+/// The value of `Execute::limit` that returns all instances.
+const NO_LIMIT: usize = 0;
 
 pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
@@ -66,6 +73,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         effective: Some(options.read.consistency),
         ..api.meta(rows.shared(), &options)
     };
+    // `list` sorts by the first item of each pair. With `()` there, the rows keep their order.
     let queries = rows
         .as_ref()
         .map_err(refused)?
@@ -92,10 +100,13 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (mut queries, meta) =
         definitions(&api, PreparedRead::Resolve(name.to_owned()), &options).await?;
     let query = queries.pop().unwrap_or_default();
-    let meta = Meta { index: 1, ..meta };
+    let meta = Meta {
+        index: NON_BLOCKING_INDEX,
+        ..meta
+    };
     let explanation = QueryExplanation {
         query,
-        meta: in_body(&meta),
+        meta: meta_for_body(&meta),
     };
     Ok(meta.put(Reply::json(&explanation, layout)))
 }
@@ -120,7 +131,7 @@ async fn execute(
             .map_or(&*node.datacenter, |federation| federation.home())
             .to_owned(),
         uses_wan_addresses: node.uses_wan_addresses,
-        client: Some(client(call)),
+        client: Some(client_ip(call)),
         limit: limit(call)?,
         connect,
     };
@@ -140,7 +151,7 @@ async fn execute(
         watch::next(api, &request, &read).await?
     } else {
         let found = run(api, request, consistency, call.caller.clone()).await?;
-        (found, 1)
+        (found, NON_BLOCKING_INDEX)
     };
     let meta = meta_of(&found, index, consistency);
     let layout = api.layout(&call.params);
@@ -153,7 +164,7 @@ async fn execute(
             datacenter: found.datacenter,
             peer_name: String::new(),
             failovers: found.failovers,
-            meta: in_body(&meta),
+            meta: meta_for_body(&meta),
         };
         Ok(meta.put(Reply::json(&result, layout)))
     };
@@ -167,7 +178,7 @@ async fn execute(
 
 /// Returns the client's IP address, preferring `X-Forwarded-For`. Any caller may set that header,
 /// because the address affects only the order of the instances.
-fn client(call: &Call) -> IpAddr {
+fn client_ip(call: &Call) -> IpAddr {
     let header = call
         .headers
         .get("x-forwarded-for")
@@ -176,12 +187,13 @@ fn client(call: &Call) -> IpAddr {
     first.unwrap_or(call.transfer.client).to_canonical()
 }
 
+/// Parses the `limit` parameter. A negative number means no limit.
 fn limit(call: &Call) -> Result<usize, HttpError> {
     match call.params.get("limit") {
-        "" => Ok(0),
+        "" => Ok(NO_LIMIT),
         text => text
             .parse::<i64>()
-            .map(|limit| usize::try_from(limit).unwrap_or(0))
+            .map(|limit| usize::try_from(limit).unwrap_or(NO_LIMIT))
             .map_err(|_| {
                 HttpError::internal(format!(
                     "Bad limit: strconv.Atoi: parsing {text:?}: invalid syntax"
@@ -190,10 +202,12 @@ fn limit(call: &Call) -> Result<usize, HttpError> {
     }
 }
 
-fn in_body(meta: &Meta) -> QueryMeta {
+/// Converts the metadata of a read to the form that the response body repeats it in.
+fn meta_for_body(meta: &Meta) -> QueryMeta {
+    const NANOS_PER_MS: u64 = 1_000_000;
     QueryMeta {
         index: meta.index,
-        last_contact: meta.last_contact_ms.saturating_mul(1_000_000),
+        last_contact: meta.last_contact_ms.saturating_mul(NANOS_PER_MS),
         known_leader: meta.known_leader,
         consistency_level: meta.mode().unwrap_or_default(),
         results_filtered_by_acls: meta.is_filtered,

@@ -38,21 +38,30 @@ pub(super) fn agent(answer: &[u8]) -> serde_json::Result<String> {
 /// If a route matches the value against a pattern, the text does not show where the pattern ends.
 /// The rest of that route's matching rule is then removed too.
 pub fn routes(answer: &[u8]) -> String {
-    static VALUE: LazyLock<Result<Regex, regex_lite::Error>> = LazyLock::new(|| {
-        // Matches `is "VALUE"` in the text of a route's matching rule. The value is escaped twice:
-        // once as a quoted string in that text, and again as part of a JSON string.
-        let exact = r#"is \\"(?:\\\\(?:\\.|[^"\\])|\\[^"\\]|[^"\\])*\\""#;
-        let pattern = r#"matches (?:\\.|[^"\\])*"#;
-        Regex::new(&format!(
-            r#"((?:header|parameter) (?:\\.|[^"\\])*?) (?:{exact}|{pattern})"#
-        ))
-    });
+    static CONDITION: LazyLock<Result<Regex, regex_lite::Error>> = LazyLock::new(condition_regex);
     let text = String::from_utf8_lossy(answer);
-    let hidden = VALUE
+    let hidden = CONDITION
         .as_ref()
-        .map(|value| value.replace_all(&text, "$1 has a hidden value"));
+        .map(|condition| condition.replace_all(&text, "$1 has a hidden value"));
     // If the expression does not compile, return nothing rather than unredacted text.
     with_hosts_only(&hidden.unwrap_or_default())
+}
+
+/// Builds the expression that finds a condition such as `header NAME is "VALUE"` or `parameter NAME
+/// matches PATTERN` inside a JSON string. Group 1 is the part up to and including the name.
+fn condition_regex() -> Result<Regex, regex_lite::Error> {
+    // One character of a JSON string: an escape, or anything but a quote or a backslash.
+    const JSON_CHAR: &str = r#"(?:\\.|[^"\\])"#;
+    // A quoted value is escaped twice: once in the condition, and again in the JSON string.
+    const QUOTE: &str = r#"\\""#;
+    const BACKSLASH: &str = r"\\\\";
+    // One character of a JSON string that stands for neither a quote nor a backslash.
+    const PLAIN_CHAR: &str = r#"\\[^"\\]|[^"\\]"#;
+
+    let subject = format!("(?:header|parameter) {JSON_CHAR}*?");
+    let exact = format!("is {QUOTE}(?:{BACKSLASH}{JSON_CHAR}|{PLAIN_CHAR})*{QUOTE}");
+    let pattern = format!("matches {JSON_CHAR}*");
+    Regex::new(&format!("({subject}) (?:{exact}|{pattern})"))
 }
 
 /// Redacts log lines. The field `output`, which quotes a program, is hidden to the end of its line.
@@ -64,6 +73,7 @@ pub(super) fn log(lines: &str) -> String {
     with_hosts_only(&lines.lines().map(hide).collect::<String>())
 }
 
+/// Replaces every non-empty string in `value`, except those in `VISIBLE_FIELDS`.
 fn hide_strings(value: &mut Value) {
     match value {
         Value::String(text) if !text.is_empty() => *value = "hidden".into(),
@@ -81,6 +91,7 @@ fn hide_strings(value: &mut Value) {
 
 /// Removes the credentials, the path and the query from each URL in `text`.
 fn with_hosts_only(text: &str) -> String {
+    // Group 1 is the scheme, and group 2 the host with its port. Between them may be `user:pass@`.
     static URL: LazyLock<Result<Regex, regex_lite::Error>> =
         LazyLock::new(|| Regex::new(r#"(?i)(https?://)(?:[^\s"/]*@)?([^\s"\\/?#]*)[^\s"\\]*"#));
     // If the expression does not compile, return nothing rather than unredacted text.

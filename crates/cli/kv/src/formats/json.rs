@@ -10,31 +10,32 @@ pub(super) fn to_strict(text: &str, is_settings: bool) -> String {
     let mut bytes = text.as_bytes().to_vec();
     let mut at = 0;
     let mut is_lenient = is_settings;
+    // The last byte that was not whitespace or in a comment. The text starts as if after a bracket,
+    // because no item precedes it.
     let mut previous = b'[';
+    // The position of a comma that is a trailing one if a closing bracket comes next.
     let mut pending_comma = None;
     let mut trailing_commas = Vec::new();
     while let Some(&byte) = bytes.get(at) {
         // Inside a multi-byte character `rest` is empty, which is fine: no comment starts there.
         let rest = text.get(at..).unwrap_or_default();
-        if let Some(length) = comment_bytes(rest) {
-            for commented in &mut bytes[at..at + length] {
-                if *commented != b'\n' {
-                    *commented = b' ';
-                }
-            }
+        if let Some(length) = comment_length(rest) {
+            blank_out(&mut bytes[at..at + length]);
             at += length;
             is_lenient = true;
             continue;
         }
         if !byte.is_ascii_whitespace() {
-            if matches!(byte, b']' | b'}') {
-                trailing_commas.extend(pending_comma);
+            if matches!(byte, b']' | b'}')
+                && let Some(comma) = pending_comma
+            {
+                trailing_commas.push(comma);
             }
             let is_comma_after_item = byte == b',' && !matches!(previous, b'[' | b'{');
             pending_comma = is_comma_after_item.then_some(at);
             previous = byte;
         }
-        at += if byte == b'"' { string_bytes(rest) } else { 1 };
+        at += if byte == b'"' { string_length(rest) } else { 1 };
     }
     if is_lenient {
         for position in trailing_commas {
@@ -44,16 +45,26 @@ pub(super) fn to_strict(text: &str, is_settings: bool) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
+/// Overwrites a comment with spaces, but keeps its line breaks.
+fn blank_out(comment: &mut [u8]) {
+    for byte in comment {
+        if *byte != b'\n' {
+            *byte = b' ';
+        }
+    }
+}
+
 /// Returns the length of the comment at the start of `text`, if there is one.
-fn comment_bytes(text: &str) -> Option<usize> {
+fn comment_length(text: &str) -> Option<usize> {
     if text.starts_with("//") {
         return Some(text.find('\n').unwrap_or(text.len()));
     }
-    Some(text.strip_prefix("/*")?.find("*/")? + 4)
+    let inner_bytes = text.strip_prefix("/*")?.find("*/")?;
+    Some("/*".len() + inner_bytes + "*/".len())
 }
 
 /// Returns the length of the string at the start of `text`, including both quotes.
-fn string_bytes(text: &str) -> usize {
+fn string_length(text: &str) -> usize {
     let mut is_escaped = false;
     for (at, byte) in text.bytes().enumerate().skip(1) {
         if is_escaped {

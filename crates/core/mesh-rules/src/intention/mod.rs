@@ -1,5 +1,8 @@
 //! Intentions say which service may call which. Of all intentions that match a call, only the most
-//! specific one applies.
+//! specific one applies, which is the one with the highest *precedence*.
+//!
+//! An intention either decides on whole connections (layer 4), or has *permissions* that decide on
+//! each HTTP request (layer 7).
 //!
 //! Source: Consul 2.1 documentation, "Service mesh intentions"; recording intention/basic.
 
@@ -26,6 +29,7 @@ pub use self::policy::{Decision, Policy, normal_forms};
 /// One source of a `service-intentions` entry.
 #[derive(Clone, Debug)]
 pub struct Intention {
+    /// The configuration entry that contains the intention. Its name is the destination service.
     pub entry: Arc<EntryRow>,
     pub source: IntentionSource,
     /// True if the intention requires a JWT. No proxy can verify one, so such an intention denies.
@@ -36,13 +40,13 @@ impl Intention {
     /// Returns all intentions in these entries, ordered by precedence with the highest first.
     pub fn all(rows: &[Arc<EntryRow>]) -> Vec<Intention> {
         let tables = EntryTables::of(rows);
-        let mut all: Vec<_> = tables
+        let mut intentions: Vec<_> = tables
             .list(kind::INTENTIONS)
             .into_iter()
             .flat_map(Intention::of_row)
             .collect();
-        all.order_by_cached_key(Intention::rank);
-        all
+        intentions.order_by_cached_key(Intention::rank);
+        intentions
     }
 
     /// Returns the intentions of one entry, in the order in which the entry lists them.
@@ -124,15 +128,14 @@ impl Intention {
         } else {
             format!("ID: {legacy_id}, ")
         };
-        let (layer, verdict) = match permissions.len() {
-            0 => (
-                4,
-                format!("Action: {}", if self.allows() { "ALLOW" } else { "DENY" }),
-            ),
-            count => (7, format!("Permissions: {count}")),
+        let (layer, verdict) = if permissions.is_empty() {
+            let action = if self.allows() { "ALLOW" } else { "DENY" };
+            ("L4", format!("Action: {action}"))
+        } else {
+            ("L7", format!("Permissions: {}", permissions.len()))
         };
         format!(
-            "Matched L{layer} intention: default/{name} => default/{} ({id}Precedence: \
+            "Matched {layer} intention: default/{name} => default/{} ({id}Precedence: \
              {precedence}, {verdict})",
             self.entry.name
         )
@@ -144,9 +147,8 @@ impl Intention {
         let hash = if source.legacy_id.is_empty() {
             None
         } else {
-            Some(encode_base64(&Sha256::digest(
-                codec::encode(&self.source).to_string(),
-            )))
+            let json = codec::encode(&self.source).to_string();
+            Some(encode_base64(&Sha256::digest(json)))
         };
         ApiIntention {
             hash: Opaque(hash.into()),
@@ -170,6 +172,8 @@ impl Intention {
         }
     }
 
+    /// Converts the intention to a proxy's rule. The default policy decides on requests that match
+    /// none of its permissions.
     fn into_rule(self, allows_by_default: bool) -> Rule {
         let name = self.name();
         let (allows, permissions) = match self.verdict() {
@@ -186,6 +190,7 @@ impl Intention {
     }
 }
 
+/// A call from one service to another, by their names.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'a> {
     pub source: &'a str,
@@ -197,7 +202,7 @@ pub struct Call<'a> {
 /// of services.
 pub struct CallerRules<'a> {
     entries: &'a EntryTables,
-    to_all: Vec<Intention>,
+    to_any_service: Vec<Intention>,
     allows_by_default: bool,
 }
 
@@ -205,7 +210,7 @@ impl<'a> CallerRules<'a> {
     pub fn new(entries: &'a EntryTables, allows_by_default: bool) -> CallerRules<'a> {
         CallerRules {
             entries,
-            to_all: Intention::to(entries, WILDCARD),
+            to_any_service: Intention::to(entries, WILDCARD),
             allows_by_default,
         }
     }
@@ -214,7 +219,7 @@ impl<'a> CallerRules<'a> {
     /// all callers, and applies the default policy.
     pub fn of(&self, destination: &str) -> Vec<Rule> {
         let own_entry = self.entries.get(kind::INTENTIONS, destination);
-        let mut intentions = self.to_all.clone();
+        let mut intentions = self.to_any_service.clone();
         if let Some(row) = own_entry.filter(|row| row.name != WILDCARD) {
             intentions.extend(Intention::of_row(row));
         }

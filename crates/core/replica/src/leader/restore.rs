@@ -1,5 +1,5 @@
-//! Cancels a restore whose agent has gone. Otherwise its rows would stay in the memory of every
-//! server.
+//! Cancels a restore that has stalled. An agent sends a backup in parts, which every server holds
+//! in memory until the last one arrives. If the agent has gone, they would stay there forever.
 
 use std::time::Duration;
 
@@ -13,28 +13,36 @@ pub const RESTORE_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Watches the running restore, and cancels it if it stops making progress.
 #[derive(Debug, Default)]
 pub(crate) struct RestoreWatch {
-    /// The id of the running restore, and the number of bytes that it has delivered.
-    progress: Option<(u64, u64)>,
+    /// The progress at the last tick, or `None` if no restore was running.
+    progress: Option<Progress>,
     /// The time at which `progress` last changed.
-    since: Duration,
+    changed_at: Duration,
+}
+
+/// The id of a restore, and the number of bytes that it has delivered.
+#[derive(Debug, PartialEq)]
+struct Progress {
+    id: u64,
+    bytes: u64,
 }
 
 impl RestoreWatch {
     /// Returns a command that cancels the running restore if it has stalled.
     pub fn tick(&mut self, now: Duration, view: &View) -> Option<Command> {
-        let progress = view
-            .restore_progress()
-            .map(|progress| (progress.id, progress.bytes));
+        let progress = view.restore_progress().map(|restore| Progress {
+            id: restore.id,
+            bytes: restore.bytes,
+        });
         if progress != self.progress {
             *self = RestoreWatch {
                 progress,
-                since: now,
+                changed_at: now,
             };
         }
-        if now < self.since + RESTORE_PAUSE_MAX {
+        if now < self.changed_at + RESTORE_PAUSE_MAX {
             return None;
         }
-        let (id, _) = self.progress.take()?;
+        let Progress { id, .. } = self.progress.take()?;
         Some(Command::Backup(BackupCommand::Cancel { id }))
     }
 }

@@ -51,6 +51,7 @@ impl Resource {
         )
     }
 
+    /// Returns the permission to access `name`. A resource without names ignores `name`.
     pub fn need(self, access: Access, name: &(impl AsRef<[u8]> + ?Sized)) -> Need<'_> {
         let name = if self.has_names() { name.as_ref() } else { &[] };
         Need {
@@ -105,8 +106,8 @@ pub enum Access {
 impl Access {
     /// Parses an access level for a resource, ignoring case. `list` is valid only for keys.
     pub fn parse(text: &str, resource: Resource) -> Option<Access> {
-        let all = [Access::Read, Access::List, Access::Write, Access::Deny];
-        let access = all
+        let levels = [Access::Read, Access::List, Access::Write, Access::Deny];
+        let access = levels
             .into_iter()
             .find(|access| access.to_string().eq_ignore_ascii_case(text))?;
         if access == Access::List && resource != Resource::Key {
@@ -115,6 +116,7 @@ impl Access {
         Some(access)
     }
 
+    /// True if a rule with this access allows `needed`. `Write` includes `List`, and that `Read`.
     pub fn includes(self, needed: Access) -> bool {
         self != Access::Deny && self >= needed
     }
@@ -137,6 +139,7 @@ pub struct Need<'a> {
     pub resource: Resource,
     pub access: Access,
     pub name: &'a [u8],
+    /// True if the access is needed for every name that starts with `name`.
     pub is_prefix: bool,
 }
 
@@ -181,12 +184,14 @@ impl Need<'_> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct Rule {
     pub resource: Resource,
+    /// True if the rule applies to every name that starts with `name`.
     pub is_prefix: bool,
     pub name: String,
     pub access: Access,
 }
 
 impl Rule {
+    /// Returns the permission that this rule grants.
     pub fn need(&self) -> Need<'_> {
         Need {
             is_prefix: self.is_prefix,
@@ -196,6 +201,7 @@ impl Rule {
 
     /// Formats the header of the rule's HCL block, for example `key_prefix "app/"`.
     fn block_header(&self) -> String {
+        // An intention rule is written inside the block of its service.
         let kind = if self.resource == Resource::Intention {
             Resource::Service
         } else {

@@ -52,6 +52,7 @@ pub enum ConnectCommand {
 /// The maximum number of roots that are trusted at the same time.
 pub const ROOTS_MAX: usize = 16;
 
+/// Applies a command, or does nothing if the roots are not in the state that it expects.
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcome {
     let Writer {
         tables,
@@ -61,29 +62,25 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
     } = writer;
     let connect = &mut tables.connect;
     let index = *index;
-    let root_count = connect.roots.len();
+    let root_count_before = connect.roots.len();
     let active_id = connect.active().map(|root| root.id.clone());
 
-    let mut has_changed = false;
+    let mut has_new_settings = false;
     match command {
         ConnectCommand::Change(change) if change.checked_at == connect.index => {
             apply_change(connect, change, index);
-            has_changed = true;
+            has_new_settings = true;
         }
         ConnectCommand::Inherit(change, roots) if change.checked_at == connect.index => {
             apply_change(connect, change, index);
-            for root in roots.iter().rev() {
-                if connect.roots.iter().all(|known| known.id != root.id) {
-                    connect.roots.insert(0, Arc::new(root.inherited(index)));
-                }
-            }
-            has_changed = true;
+            add_inherited_roots(connect, roots, index);
+            has_new_settings = true;
         }
-        ConnectCommand::InitialRoot(root) if root_count == 0 => {
+        ConnectCommand::InitialRoot(root) if root_count_before == 0 => {
             add_active_root(connect, root, index)
         }
         ConnectCommand::Rotate { root, replaces }
-            if active_id.as_ref() == Some(replaces) && root_count < ROOTS_MAX =>
+            if active_id.as_ref() == Some(replaces) && root_count_before < ROOTS_MAX =>
         {
             add_active_root(connect, root, index);
         }
@@ -94,13 +91,15 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
                 .ledger
                 .apply(change, is_own_root);
         }
+        // The precondition of the command does not hold.
         ConnectCommand::InitialRoot(_)
         | ConnectCommand::Change(_)
         | ConnectCommand::Inherit(..)
         | ConnectCommand::Rotate { .. } => {}
     }
 
-    has_changed |= connect.roots.len() != root_count;
+    // Apart from new settings, every change to the roots adds or removes one.
+    let has_changed = has_new_settings || connect.roots.len() != root_count_before;
     if has_changed {
         connect.index = index;
         events.push(Event::ConnectRoots);
@@ -115,15 +114,20 @@ fn apply_change(connect: &mut ConnectTables, change: &CaChange, index: Index) {
     Arc::make_mut(&mut connect.mesh).ca = change.ca.clone();
 }
 
+/// Puts those of `roots` that are not trusted yet at the front of the list, in their given order.
+fn add_inherited_roots(connect: &mut ConnectTables, roots: &[Arc<PublicCaRoot>], index: Index) {
+    for root in roots.iter().rev() {
+        if connect.roots.iter().all(|trusted| trusted.id != root.id) {
+            connect.roots.insert(0, Arc::new(root.inherited(index)));
+        }
+    }
+}
+
 /// Adds a root that signs from now on. The previously active root stays trusted, but its private
 /// key is erased because it is no longer needed.
 fn add_active_root(connect: &mut ConnectTables, root: &CaRoot, index: Index) {
-    for old in connect
-        .roots
-        .iter_mut()
-        .filter(|old| old.active)
-        .map(Arc::make_mut)
-    {
+    for old in connect.roots.iter_mut().filter(|old| old.active) {
+        let old = Arc::make_mut(old);
         old.active = false;
         old.signing_key = Secret::new(String::new());
         old.modify_index = index;

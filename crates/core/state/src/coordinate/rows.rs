@@ -42,14 +42,16 @@ impl Default for Coordinate {
 impl Coordinate {
     /// The estimated round trip to another coordinate, in seconds.
     pub fn distance_s(&self, other: &Coordinate) -> f64 {
-        let squares = self
-            .vec
-            .iter()
-            .zip(&other.vec)
-            .map(|(one, other)| (one - other).powi(2));
-        let distance = squares.sum::<f64>().sqrt() + self.height + other.height;
+        let distance = self.euclidean_distance(other) + self.height + other.height;
         let adjusted = distance + self.adjustment + other.adjustment;
         if adjusted > 0.0 { adjusted } else { distance }
+    }
+
+    /// The straight-line distance between two positions, without heights and adjustments.
+    fn euclidean_distance(&self, other: &Coordinate) -> f64 {
+        let pairs = self.vec.iter().zip(&other.vec);
+        let squares = pairs.map(|(ours, theirs)| (ours - theirs).powi(2));
+        squares.sum::<f64>().sqrt()
     }
 
     /// True if this coordinate differs enough from the stored one to be worth a write. A coordinate
@@ -65,21 +67,16 @@ impl Coordinate {
         if *stored == Coordinate::default() {
             return true;
         }
-        let squares = self
-            .vec
-            .iter()
-            .zip(&stored.vec)
-            .map(|(new, old)| (new - old).powi(2));
         let offset = (self.height + self.adjustment) - (stored.height + stored.adjustment);
-        squares.sum::<f64>().sqrt() + offset.abs() >= MOVE_S_MIN
+        self.euclidean_distance(stored) + offset.abs() >= MOVE_S_MIN
     }
 
     /// True if every number is finite.
     pub fn is_finite(&self) -> bool {
-        let others = [self.error, self.adjustment, self.height];
+        let scalars = [self.error, self.adjustment, self.height];
         self.vec
             .iter()
-            .chain(&others)
+            .chain(&scalars)
             .all(|number| number.is_finite())
     }
 }
@@ -97,6 +94,7 @@ pub struct CoordinateRow {
 /// The coordinates by node and segment.
 #[derive(Clone, Debug, Default)]
 pub struct CoordinateTables {
+    /// The key is the node's name in lower case (`NodeName::folded`), and the segment.
     rows: Table<(NodeName, String), Arc<CoordinateRow>>,
     /// The index of the last change to any coordinate.
     pub(crate) index: Index,
@@ -112,7 +110,8 @@ impl CoordinateTables {
     pub fn of(&self, node: &NodeName) -> impl Iterator<Item = &Arc<CoordinateRow>> + use<'_> {
         let start = (node.folded(), String::new());
         let rows = self.rows.starting_at(&start);
-        rows.take_while(move |((name, _), _)| *name == start.0)
+        let (folded_node, _) = start;
+        rows.take_while(move |((name, _), _)| *name == folded_node)
             .map(|(_, row)| row)
     }
 

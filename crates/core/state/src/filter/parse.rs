@@ -19,6 +19,7 @@ pub(super) enum Expression {
 /// One comparison in a filter, such as `Meta.env == "prod"`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Test {
+    /// The path to the field, such as `["Meta", "env"]`.
     pub selector: Vec<String>,
     pub operator: Operator,
     pub negated: bool,
@@ -46,7 +47,7 @@ pub(super) fn parse(text: &str) -> Result<Expression, FilterError> {
     let mut parser = Parser {
         scanner: Scanner::new(text),
         depth: 0,
-        tests: 0,
+        test_count: 0,
         limit_error: None,
     };
     parser.scanner.eat_whitespace();
@@ -67,8 +68,10 @@ pub(super) fn parse(text: &str) -> Result<Expression, FilterError> {
 /// may have consumed input, so its caller rewinds the scanner before it tries an alternative.
 struct Parser<'a> {
     scanner: Scanner<'a>,
+    /// How deeply the current position is nested in parentheses and negations.
     depth: usize,
-    tests: usize,
+    /// How many comparisons have been parsed.
+    test_count: usize,
     /// The error for the first limit that the filter has exceeded.
     limit_error: Option<FilterError>,
 }
@@ -145,6 +148,7 @@ impl Parser<'_> {
         found
     }
 
+    /// Parses an expression in parentheses.
     fn group(&mut self) -> Option<Expression> {
         if !self.scanner.eat("(") {
             return None;
@@ -161,6 +165,7 @@ impl Parser<'_> {
         None
     }
 
+    /// Parses one comparison, which starts with either its selector or its value.
     fn test(&mut self) -> Option<Test> {
         let at = self.scanner.position();
         let mut found = self
@@ -171,8 +176,8 @@ impl Parser<'_> {
             found = self.value_in();
         }
         if found.is_some() {
-            self.tests += 1;
-            if self.tests > FILTER_TESTS_MAX && self.limit_error.is_none() {
+            self.test_count += 1;
+            if self.test_count > FILTER_TESTS_MAX && self.limit_error.is_none() {
                 self.limit_error = Some(FilterError::Limit {
                     what: "tests",
                     limit: FILTER_TESTS_MAX,
@@ -184,12 +189,12 @@ impl Parser<'_> {
 
     /// Parses the rest of `selector operator value` or `selector is empty`, after the selector.
     fn operator_and_value(&mut self, selector: Vec<String>) -> Option<Test> {
-        let rest = self.scanner.position();
+        let operator_start = self.scanner.position();
         for (words, operator, negated) in OPERATORS {
-            self.scanner.rewind(rest);
+            self.scanner.rewind(operator_start);
             // `==` and `!=` are the only operators that need no whitespace around them.
             let is_symbol = *operator == Operator::Equal;
-            let value = if !self.words(words, is_symbol) {
+            let value = if !self.eat_operator(words, is_symbol) {
                 None
             } else if *operator == Operator::Empty {
                 Some(String::new())
@@ -213,10 +218,11 @@ impl Parser<'_> {
     /// Parses `value in selector` or `value not in selector`.
     fn value_in(&mut self) -> Option<Test> {
         let value = self.value()?;
-        let rest = self.scanner.position();
-        for (words, negated) in [(["in"].as_slice(), false), (&["not", "in"], true)] {
-            self.scanner.rewind(rest);
-            if self.words(words, false) && self.scanner.eat_whitespace() {
+        let operator_start = self.scanner.position();
+        let is_symbol = false;
+        for (words, negated) in IN_OPERATORS {
+            self.scanner.rewind(operator_start);
+            if self.eat_operator(words, is_symbol) && self.scanner.eat_whitespace() {
                 let at = self.scanner.position();
                 let Some(selector) = self.selector() else {
                     self.scanner.record_error(at, "match", "Invalid selector");
@@ -235,7 +241,7 @@ impl Parser<'_> {
 
     /// Consumes the words of an operator. Each word must follow whitespace, unless the operator is
     /// a symbol such as `==`.
-    fn words(&mut self, words: &[&'static str], is_symbol: bool) -> bool {
+    fn eat_operator(&mut self, words: &[&'static str], is_symbol: bool) -> bool {
         for word in words {
             let has_whitespace = self.scanner.eat_whitespace();
             if !has_whitespace && !is_symbol {
@@ -279,6 +285,7 @@ impl Parser<'_> {
         Some(self.scanner.text_since(at).to_owned())
     }
 
+    /// Parses the rest of `["key"]` after the opening bracket, and returns the key.
     fn index(&mut self) -> Option<String> {
         self.scanner.eat_whitespace();
         let at = self.scanner.position();
@@ -328,14 +335,14 @@ impl Parser<'_> {
             self.scanner.rewind(integer_end);
         }
 
-        let at = self.scanner.position();
+        let end = self.scanner.position();
         let number = self.scanner.text_since(start).to_owned();
         let is_terminated =
             self.scanner.eat_whitespace() || self.scanner.expect_end() || self.scanner.peek(')');
-        self.scanner.rewind(at);
+        self.scanner.rewind(end);
         if !is_terminated {
             self.scanner
-                .record_error(at, "number", "Invalid number literal");
+                .record_error(end, "number", "Invalid number literal");
             return None;
         }
         Some(number)
@@ -380,7 +387,7 @@ fn unquote(inside: &str) -> Option<String> {
     while let Some(next) = rest.next() {
         match next {
             '\n' => return None,
-            '\\' => escape(&mut rest, &mut bytes)?,
+            '\\' => read_escape(&mut rest, &mut bytes)?,
             other => bytes.extend_from_slice(other.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
@@ -390,15 +397,15 @@ fn unquote(inside: &str) -> Option<String> {
 }
 
 /// Reads the escape sequence after a backslash from `rest`, and appends its value to `bytes`.
-fn escape(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
+fn read_escape(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
     const SIMPLE: [(char, u8); 9] = [
-        ('a', 7),
-        ('b', 8),
-        ('f', 12),
+        ('a', 0x07), // bell
+        ('b', 0x08), // backspace
+        ('f', 0x0c), // form feed
         ('n', b'\n'),
         ('r', b'\r'),
         ('t', b'\t'),
-        ('v', 11),
+        ('v', 0x0b), // vertical tab
         ('\\', b'\\'),
         ('"', b'"'),
     ];
@@ -417,9 +424,9 @@ fn escape(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
         _ => return None,
     };
     for _ in 0..digits_left {
-        value = value
-            .checked_mul(radix)?
-            .checked_add(rest.next()?.to_digit(radix)?)?;
+        let shifted = value.checked_mul(radix)?;
+        let digit = rest.next()?.to_digit(radix)?;
+        value = shifted.checked_add(digit)?;
     }
     if matches!(kind, 'u' | 'U') {
         let symbol = char::from_u32(value)?;
@@ -446,6 +453,9 @@ const DIGIT: Class = Class {
     contains: |c| c.is_ascii_digit(),
     display: "[0-9]",
 };
+
+/// The operators that can follow a value. Each has its words, and whether it is negated.
+const IN_OPERATORS: [(&[&str], bool); 2] = [(&["in"], false), (&["not", "in"], true)];
 
 /// The operators that can follow a selector, in the order in which the parser tries them. Each has
 /// its words, its `Operator`, and whether it is negated.

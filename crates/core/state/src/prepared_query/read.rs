@@ -33,6 +33,8 @@ pub enum PreparedError {
     Invalid(String),
 }
 
+/// Answers a read. `filter` hides the listed queries that the caller may not read, while a read of
+/// a single such query is denied.
 pub(crate) fn answer(
     tables: &PreparedTables,
     read: &PreparedRead,
@@ -41,17 +43,7 @@ pub(crate) fn answer(
 ) -> Result<Vec<PreparedRow>, PreparedError> {
     let is_management = permissions.allows(Resource::Acl.write(""));
     let row = match read {
-        PreparedRead::List => {
-            let is_readable = |row: &PreparedRow| {
-                row.need(Access::Read)
-                    .is_some_and(|need| filter.allows(need))
-            };
-            let rows = tables
-                .iter()
-                .filter(|row| is_management || is_readable(row))
-                .map(|row| redacted(PreparedRow::clone(row), is_management));
-            return Ok(rows.collect());
-        }
+        PreparedRead::List => return Ok(list(tables, filter, is_management)),
         PreparedRead::Get(id) if !is_uuid(id) => {
             return Err(PreparedError::Invalid(NOT_AN_ID.to_owned()));
         }
@@ -59,6 +51,7 @@ pub(crate) fn answer(
         PreparedRead::Resolve(name) => tables.resolve(name),
     };
     let row = row.ok_or(PreparedError::NotFound)?;
+    // A plain query without a name needs no permission: knowing its id is enough.
     if !is_management && let Some(need) = row.need(Access::Read) {
         permissions
             .require(need)
@@ -70,6 +63,18 @@ pub(crate) fn answer(
         _ => PreparedRow::clone(row),
     };
     Ok(vec![redacted(row, is_management)])
+}
+
+fn list(tables: &PreparedTables, filter: &RowFilter<'_>, is_management: bool) -> Vec<PreparedRow> {
+    let is_readable = |row: &PreparedRow| {
+        row.need(Access::Read)
+            .is_some_and(|need| filter.allows(need))
+    };
+    tables
+        .iter()
+        .filter(|row| is_management || is_readable(row))
+        .map(|row| redacted(PreparedRow::clone(row), is_management))
+        .collect()
 }
 
 fn render_template(row: &PreparedRow, name: &str) -> Result<PreparedRow, PreparedError> {

@@ -1,4 +1,7 @@
-//! The witnesses of a rollout are the nodes that have received its values, each with the services
+//! Notices nodes and services that disappear during a staged rollout, which sends new KV values to
+//! the nodes in steps.
+//!
+//! The *witnesses* of a rollout are the nodes that have received its values, each with the services
 //! that it had at that moment. A node or service that disappears leaves no critical check behind,
 //! so the rollout compares against this record to notice the loss.
 
@@ -17,13 +20,16 @@ pub(super) fn add(tables: &Tables, rollout: &mut Rollout) {
         catalog, pushes, ..
     } = tables;
     let mut nodes: Vec<NodeName> = rollout.selected().cloned().collect();
-    if rollout.written().is_some() {
+    let is_final_step = rollout.written().is_some();
+    if is_final_step {
+        // `follows` has the key prefixes that each node syncs.
+        let uses_changed_keys = |node: &NodeName| {
+            pushes
+                .follows(node)
+                .any(|prefix| rollout.concerns(&prefix.0))
+        };
         for node in pushes.follows.keys() {
-            if is_alive(catalog, node)
-                && pushes
-                    .follows(node)
-                    .any(|prefix| rollout.concerns(&prefix.0))
-            {
+            if is_alive(catalog, node) && uses_changed_keys(node) {
                 nodes.push(node.clone());
             }
         }
@@ -32,7 +38,7 @@ pub(super) fn add(tables: &Tables, rollout: &mut Rollout) {
     for node in nodes {
         Arc::make_mut(&mut rollout.witnesses)
             .entry(node)
-            .or_insert_with_key(|node| instances(catalog, node));
+            .or_insert_with_key(|node| instance_counts(catalog, node));
     }
 }
 
@@ -53,16 +59,16 @@ pub fn lost_node(rollout: &Rollout, catalog: &CatalogTables) -> Option<String> {
 /// Returns an error message if a service instance has deregistered from a node since the staged
 /// rollout sent the new KV values to that node.
 pub fn lost_service(rollout: &Rollout, catalog: &CatalogTables) -> Option<String> {
-    rollout.witnesses.iter().find_map(|(node, before)| {
-        let now = instances(catalog, node);
-        let (service, _) = before
+    rollout.witnesses.iter().find_map(|(node, counts_before)| {
+        let counts_now = instance_counts(catalog, node);
+        let (service, _) = counts_before
             .iter()
-            .find(|(name, count)| now.get(*name) < Some(count))?;
+            .find(|(name, before)| counts_now.get(*name).is_none_or(|now| now < *before))?;
         Some(format!("{node}: the service {service:?} has deregistered"))
     })
 }
 
-fn instances(catalog: &CatalogTables, node: &NodeName) -> Instances {
+fn instance_counts(catalog: &CatalogTables, node: &NodeName) -> Instances {
     let mut counts = Instances::new();
     for row in catalog.services_on(node) {
         *counts.entry(row.service.clone()).or_default() += 1;

@@ -1,4 +1,8 @@
 //! The JSON types of a service's part in the mesh: proxy configuration, upstreams, exposed paths.
+//!
+//! Several types exist twice, because Consul's catalog and agent endpoints print the same data
+//! differently. The forms for the agent's endpoints have names that start with `Agent`.
+//!
 //! Invariant: an empty `ConnectProxy` prints `Mode`, `MeshGateway` and `Expose` and no more.
 
 use serde::{Deserialize, Serialize};
@@ -100,6 +104,7 @@ pub struct EnvoyExtension {
     pub envoy_version: String,
 }
 
+/// A destination that the application calls through its proxy.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Upstream {
@@ -132,6 +137,7 @@ pub struct Upstream {
     pub centrally_configured: bool,
 }
 
+/// How calls to other datacenters use mesh gateways.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct MeshGateway {
@@ -139,6 +145,7 @@ pub struct MeshGateway {
     pub mode: String,
 }
 
+/// The HTTP paths that a proxy opens to callers outside the mesh, such as health checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Expose {
@@ -163,6 +170,7 @@ pub struct ExposePath {
     pub parsed_from_check: bool,
 }
 
+/// The settings of a proxy to which the application's traffic is redirected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TransparentProxy {

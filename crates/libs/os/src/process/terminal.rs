@@ -1,4 +1,9 @@
 //! Lends the terminal to a program in a process group of its own, as a shell does for a job.
+//!
+//! Only the terminal's foreground group gets keys such as Ctrl-C and Ctrl-Z. A background group
+//! that uses the terminal is stopped with SIGTTIN or SIGTTOU. So `TerminalLoan` puts the program in
+//! the foreground, and starts a task that suspends and continues both processes together.
+//!
 //! Invariant: job control never stops this process while the program runs on, because a stopped
 //! process cannot renew a lock.
 //!
@@ -24,7 +29,7 @@ use super::task::spawn_boxed;
 
 /// How often to look for process groups that the child program has created. A group is recognized
 /// by its parent process, so it must be recorded before a Ctrl-C kills that parent.
-const NOTE_INTERVAL: Duration = Duration::from_millis(250);
+const GROUP_SCAN_INTERVAL: Duration = Duration::from_millis(250);
 
 /// True if this process has a terminal on which its children can prompt, even if its standard input
 /// and output are redirected.
@@ -57,7 +62,8 @@ impl JobSignals {
 /// Lends the terminal to a program's process group. Dropping the loan takes the terminal back.
 pub(super) struct TerminalLoan {
     group: Pid,
-    follower: JoinHandle<()>,
+    /// The task that suspends and continues this process together with the program.
+    job_control: JoinHandle<()>,
     /// Ignores SIGTTIN and SIGTTOU, which would stop this process now that it is in the background.
     _ignored: [TemporaryAction; 2],
 }
@@ -83,7 +89,7 @@ impl TerminalLoan {
         let _ = kill_process_group(group, Signal::CONT);
         TerminalLoan {
             group,
-            follower: spawn_boxed(job.follow(signals)),
+            job_control: spawn_boxed(job.run_job_control(signals)),
             _ignored,
         }
     }
@@ -95,7 +101,7 @@ impl TerminalLoan {
     }
 
     pub fn end(&self) {
-        self.follower.abort();
+        self.job_control.abort();
         take_back(self.group);
     }
 }
@@ -127,27 +133,30 @@ impl Interrupt {
         if signal == Signal::INT {
             signal_action::raise_with_default_action(signal);
         }
+        // Shells report death by a signal as the exit code 128 plus the signal's number.
         std::process::exit(128 + signal.as_raw())
     }
 }
 
+/// The child program, as job control sees it.
 struct Job {
     /// The process group that the program leads.
     group: Pid,
     /// All of the program's process groups, including those that it has started itself.
     groups: FollowedGroups,
+    /// True if the program is to get the terminal whenever this process is in the foreground.
     wants_terminal: bool,
 }
 
 impl Job {
     /// Handles job control. When the child program is suspended, as by Ctrl-Z, this process
     /// suspends itself too. When this process is continued, it continues the child.
-    async fn follow(mut self, mut signals: JobSignals) {
+    async fn run_job_control(mut self, mut signals: JobSignals) {
         loop {
             let stop = tokio::select! {
                 Some(()) = signals.child_changed.recv() => self.stop_signal(),
                 Some(()) = signals.stop_requested.recv() => Some(Signal::TSTP),
-                () = sleep(NOTE_INTERVAL) => {
+                () = sleep(GROUP_SCAN_INTERVAL) => {
                     self.groups.note();
                     None
                 }
@@ -158,8 +167,8 @@ impl Job {
             // The child may have been stopped by SIGTTIN or SIGTTOU, for using the terminal from
             // the background. It can continue at once if this process or the child is in the
             // foreground. In every other case, this process stops too.
-            let is_available = is_in_foreground(getpgrp()) || is_in_foreground(self.group);
-            let can_continue = needs_terminal && is_available;
+            let is_terminal_available = is_in_foreground(getpgrp()) || is_in_foreground(self.group);
+            let can_continue = needs_terminal && is_terminal_available;
             if !can_continue {
                 self.suspend(stop);
             }
@@ -175,9 +184,10 @@ impl Job {
     /// other than SIGTTIN and SIGTTOU is reported as SIGTSTP. The program is not reaped.
     fn stop_signal(&self) -> Option<Signal> {
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
-        let number = waitid(WaitId::Pid(self.group), options)
-            .ok()??
-            .stopping_signal()?;
+        let Ok(Some(status)) = waitid(WaitId::Pid(self.group), options) else {
+            return None;
+        };
+        let number = status.stopping_signal()?;
         let terminal_access = [Signal::TTIN, Signal::TTOU]
             .into_iter()
             .find(|stop| stop.as_raw() == number);

@@ -1,4 +1,5 @@
-//! The steps of a route, ready to run. `RequestHandler` takes a request through them.
+//! The steps of a route, ready to run. A step is one thing that a route does to a request, such as
+//! a redirect, a rate limit or a login. `RequestHandler` takes a request through them.
 
 pub(crate) mod basic_auth;
 pub(crate) mod counters;
@@ -24,6 +25,7 @@ use self::in_flight::InFlight;
 use self::rate_limit::RateLimit;
 use crate::backends::Backends;
 
+/// A configured `Step`, together with the state that it needs to run, such as its counters.
 pub(crate) enum PlannedStep {
     Redirect(Redirect),
     Rewrite(Rewrite),
@@ -32,6 +34,7 @@ pub(crate) enum PlannedStep {
     /// An allow list or a deny list.
     Addresses(Box<Step>),
     RateLimit(RateLimit),
+    /// A limit on the number of requests that run at the same time.
     InFlight(InFlight),
     BodyLimit {
         bytes_max: u64,
@@ -48,6 +51,7 @@ pub(crate) enum Authentication {
 }
 
 impl PlannedStep {
+    /// Prepares `step`, which is at the index `position` among the steps of `route`.
     pub fn new(
         step: &Step,
         route: &Route,
@@ -95,26 +99,30 @@ pub(crate) fn forbidden() -> Refusal {
     )
 }
 
-/// Returns the key under which a request is counted by the limit with the id `limit`. Requests with
-/// the same key share one allowance. The hash is seeded randomly, so clients cannot predict it.
+/// Returns the key under which a request is counted by the limit with the id `limit_id`. Requests
+/// with the same key share one allowance. The hash is seeded randomly, so clients cannot predict
+/// it.
 ///
 /// If the limit is per header and the header is missing, the client's address is used. An IPv6 /64
 /// counts as one client, because one subscriber usually has the whole block.
-fn limit_key(per: &LimitKey, limit: u64, client: IpAddr, headers: &HeaderMap) -> u64 {
+fn limit_key(per: &LimitKey, limit_id: u64, client: IpAddr, headers: &HeaderMap) -> u64 {
     static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     let by_client = || match client.to_canonical() {
-        IpAddr::V4(address) => HASHER.hash_one((limit, address)),
-        IpAddr::V6(address) => HASHER.hash_one((limit, address.to_bits() >> 64)),
+        IpAddr::V4(address) => HASHER.hash_one((limit_id, address)),
+        IpAddr::V6(address) => {
+            let network = address.to_bits() >> 64;
+            HASHER.hash_one((limit_id, network))
+        }
     };
     match per {
-        LimitKey::Route => limit,
+        LimitKey::Route => limit_id,
         LimitKey::Client => by_client(),
         LimitKey::Host => {
-            HASHER.hash_one((limit, host::name(host_of(headers)).to_ascii_lowercase()))
+            HASHER.hash_one((limit_id, host::name(host_of(headers)).to_ascii_lowercase()))
         }
         LimitKey::Header(name) => headers
             .get(name)
-            .map_or_else(by_client, |value| HASHER.hash_one((limit, value))),
+            .map_or_else(by_client, |value| HASHER.hash_one((limit_id, value))),
     }
 }
 

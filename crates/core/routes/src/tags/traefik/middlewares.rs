@@ -1,6 +1,10 @@
 //! Reads Traefik's middlewares. Those that rewrite paths or redirect are handled here, and the
 //! others in the modules `headers` and `protection`.
 //!
+//! A middleware is a named action on requests, which service tags define in the form
+//! `traefik.http.middlewares.NAME.KIND.OPTION=VALUE`. `Options` is the set of tags below one key.
+//! Reading an option removes it from the set, and `finish` fails if any is left.
+//!
 //! Source: Traefik 3.7, "HTTP Middlewares" and "TCP Middlewares".
 
 use super::names::{Protocol, name_and_provider};
@@ -20,10 +24,11 @@ pub(super) fn read(
     name: &str,
     options: Options<'_>,
 ) -> Middleware {
-    let option = options.name("");
+    let prefix = tag_prefix(&options);
     let mut kinds = options.into_named().into_iter();
+    // The tags of one middleware must all have the same kind.
     let (Some((kind, options)), None) = (kinds.next(), kinds.next()) else {
-        let problem = invalid(&option, "give each kind of middleware a name of its own");
+        let problem = invalid(&prefix, "give each kind of middleware a name of its own");
         return Middleware {
             parts: vec![Part::Closed(problem)],
             kind: None,
@@ -31,10 +36,11 @@ pub(super) fn read(
     };
     let kind = kind.to_ascii_lowercase();
     let outcome = read_parts(reader, protocol, name, &kind, options);
-    let may_do_more = kind == "chain" || matches!(outcome, Err(Problem::Unsupported(_)));
+    // The kind does not tell what a chain does, or a middleware with an unsupported option.
+    let may_exceed_its_kind = kind == "chain" || matches!(outcome, Err(Problem::Unsupported(_)));
     Middleware {
         parts: outcome.unwrap_or_else(|problem| vec![Part::Closed(problem)]),
-        kind: if may_do_more {
+        kind: if may_exceed_its_kind {
             None
         } else {
             Some(shortened(&kind))
@@ -42,6 +48,13 @@ pub(super) fn read(
     }
 }
 
+/// Returns the key that all of these tags start with, for use in a message.
+fn tag_prefix(options: &Options<'_>) -> String {
+    options.name("")
+}
+
+/// Refers to another middleware. With a provider, as in `name@file`, it is one from the operator's
+/// settings. Otherwise it is one that service tags define.
 pub(super) fn reference(protocol: Protocol, name: &str) -> Part {
     Part::Middleware(match name_and_provider(name) {
         (name, None) => Reference::Catalog(protocol.qualified(&shortened(name))),
@@ -49,6 +62,7 @@ pub(super) fn reference(protocol: Protocol, name: &str) -> Part {
     })
 }
 
+/// Reads the options of the middleware `name`, whose `kind` is in lower case.
 fn read_parts(
     reader: &Reader<'_>,
     protocol: Protocol,
@@ -61,7 +75,7 @@ fn read_parts(
             vec![protection::allow_list(reader, name, &mut options)?]
         }
         (Protocol::Tcp, "inflightconn") => vec![protection::connection_limit(&mut options)?],
-        (Protocol::Tcp, _) => return Err(Problem::UnknownOption(options.name(""))),
+        (Protocol::Tcp, _) => return Err(Problem::UnknownOption(tag_prefix(&options))),
         (_, "chain") => {
             let names = options.list("middlewares")?;
             options.finish()?;
@@ -85,11 +99,15 @@ fn read_parts(
         }
         // These unsupported middlewares do not restrict access, so a route is safe without them.
         (_, "circuitbreaker" | "compress" | "contenttype" | "errors" | "grpcweb" | "retry") => {
-            reader.warn(name, Problem::Unsupported(options.name("")), Effect::Served);
+            reader.warn(
+                name,
+                Problem::Unsupported(tag_prefix(&options)),
+                Effect::Served,
+            );
             return Ok(Vec::new());
         }
         (_, "digestauth" | "encodedcharacters" | "passtlsclientcert" | "plugin") => {
-            return Err(Problem::Unsupported(options.name("")));
+            return Err(Problem::Unsupported(tag_prefix(&options)));
         }
         _ => vec![Step::Rewrite(rewrite(reader, name, kind, &mut options)?)],
     };
@@ -97,6 +115,7 @@ fn read_parts(
     Ok(steps.into_iter().map(Part::Step).collect())
 }
 
+/// Reads a middleware that rewrites the path. Fails for any other `kind`.
 fn rewrite(
     reader: &Reader<'_>,
     name: &str,
@@ -145,7 +164,7 @@ fn rewrite(
                 .map(pattern)
                 .collect::<Result<_, _>>()?,
         ),
-        _ => return Err(Problem::UnknownOption(options.name(""))),
+        _ => return Err(Problem::UnknownOption(tag_prefix(options))),
     })
 }
 

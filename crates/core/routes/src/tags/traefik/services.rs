@@ -1,6 +1,9 @@
 //! Reads the tags below `traefik.http.services` and `traefik.tcp.services`, which say how to call
 //! the instances that have those tags.
 //!
+//! `Options` is the set of tags below one key. Reading an option removes it from the set, and
+//! `finish` fails if any is left. `refuse` fails on the given options, and `skip` only warns.
+//!
 //! Source: Traefik 3.7, "Service" for HTTP and for TCP.
 
 use std::time::Duration;
@@ -37,7 +40,7 @@ pub(super) fn read(
     // A tag must not send traffic to an address outside the catalog. `serversTransport` cannot be
     // ignored either, because it may contain TLS options.
     balancer.refuse(&["server.url", "server.address", "serverstransport"])?;
-    balancer.skip(reader, name, &UNSUPPORTED);
+    balancer.skip(reader, name, &IGNORED_OPTIONS);
     let port = balancer.port("server.port")?;
     // An instance in the mesh is reached at its sidecar's port, so the tag's port does not apply.
     backend.port = if backend.is_mesh { None } else { port };
@@ -86,13 +89,16 @@ fn read_tcp(balancer: &mut Options<'_>, backend: &mut BackendKey) -> Result<(), 
     Ok(())
 }
 
+/// Reads the cookie that keeps a client on one instance. Returns `None` if there is to be none.
 fn sticky_cookie(service: &str, mut sticky: Options<'_>) -> Result<Option<StickyCookie>, Problem> {
     let mut cookie = sticky.take_below("cookie");
     let has_cookie = !cookie.is_empty();
+    // The empty key reads the value of `sticky` or `sticky.cookie` itself.
     let sticky_flag = sticky.optional_flag("")?;
     let cookie_flag = cookie.optional_flag("")?;
     sticky.finish()?;
-    if !has_cookie || sticky_flag == Some(false) || cookie_flag == Some(false) {
+    let is_turned_off = sticky_flag == Some(false) || cookie_flag == Some(false);
+    if !has_cookie || is_turned_off {
         return Ok(None);
     }
 
@@ -141,7 +147,7 @@ fn default_cookie_name(service: &str) -> String {
 
 /// Options of `loadBalancer` that are ignored with a warning. In Tribune, the catalog's health
 /// checks and the balancer's own settings control these things.
-const UNSUPPORTED: [&str; 7] = [
+const IGNORED_OPTIONS: [&str; 7] = [
     "healthcheck",
     "passivehealthcheck",
     "responseforwarding",

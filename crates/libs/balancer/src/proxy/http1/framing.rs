@@ -1,6 +1,9 @@
 //! Decodes the framing of an HTTP/1.1 response body: a fixed length, chunks, or the end of the
 //! connection.
 //!
+//! Each chunk is a line with its size, that much data, and a CRLF. A chunk of size 0 ends the data,
+//! and is followed by the trailers.
+//!
 //! Source: RFC 9112, sections 6.3 and 7.1.
 
 use bytes::{Buf as _, Bytes};
@@ -18,9 +21,13 @@ const INVALID_CHUNK: Http1Error = Http1Error::Invalid("an invalid chunk");
 pub enum Framing {
     /// A body of known length. `Length(0)` is also the final state of every other framing.
     Length(u64),
+    /// A body that ends when the connection closes.
     UntilClose,
+    /// The line that gives the size of the next chunk.
     ChunkSize,
+    /// The data of a chunk. At `Chunk(0)`, only the CRLF after the data remains.
     Chunk(u64),
+    /// The header fields after the last chunk.
     Trailers,
 }
 
@@ -43,11 +50,11 @@ impl Framing {
                     }
                     Some(_) => return Err(INVALID_CHUNK),
                 },
-                Framing::Length(left) | Framing::Chunk(left) => {
-                    let length = usize::try_from(*left)
+                Framing::Length(remaining) | Framing::Chunk(remaining) => {
+                    let length = usize::try_from(*remaining)
                         .unwrap_or(usize::MAX)
                         .min(unread.len());
-                    *left -= length as u64;
+                    *remaining -= length as u64;
                     return Ok(Some(Frame::data(unread.split_to(length))));
                 }
                 Framing::ChunkSize => match take_chunk_size(unread)? {
@@ -79,8 +86,10 @@ fn take_chunk_size(unread: &mut Bytes) -> Result<Option<u64>, Http1Error> {
         .next()
         .unwrap_or_default();
     let has_digit = line.first().is_some_and(u8::is_ascii_hexdigit);
-    let zeros = line.iter().take_while(|byte| **byte == b'0').count();
-    match httparse::parse_chunk_size(line.split_at(zeros.saturating_sub(1)).1) {
+    // Skip the leading zeros except the last one, which may be the whole size.
+    let leading_zeros = line.iter().take_while(|byte| **byte == b'0').count();
+    let (_, trimmed_line) = line.split_at(leading_zeros.saturating_sub(1));
+    match httparse::parse_chunk_size(trimmed_line) {
         Ok(Status::Complete((_, size))) if has_digit => {
             unread.advance(line.len());
             Ok(Some(size))

@@ -54,16 +54,19 @@ impl InterfaceAddress {
 
     /// Returns a mask of the host bits, which follow a network prefix of length `prefix_bits`.
     pub fn host_mask(&self, prefix_bits: u8) -> u128 {
-        !u128::MAX.unbounded_shl(self.prefix_bits_max().saturating_sub(prefix_bits).into())
+        let host_bits = self.prefix_bits_max().saturating_sub(prefix_bits);
+        let network_mask = u128::MAX.unbounded_shl(host_bits.into());
+        !network_mask
     }
 
     /// Converts a number to an address of this family. IPv4 uses only the lowest 32 bits.
     pub fn with_bits(&self, bits: u128) -> IpAddr {
-        let all @ [.., a, b, c, d] = bits.to_be_bytes();
+        let octets = bits.to_be_bytes();
         if self.address.is_ipv4() {
+            let [.., a, b, c, d] = octets;
             [a, b, c, d].into()
         } else {
-            all.into()
+            octets.into()
         }
     }
 
@@ -117,8 +120,19 @@ impl Interface {
 /// Lists the machine's addresses, ordered by interface index. The list is empty if the system does
 /// not report them.
 pub fn read() -> Vec<InterfaceAddress> {
+    let mut addresses = list_addresses();
+    let DefaultRoutes { to_gateway, other } = default_routes(&addresses);
+    for InterfaceAddress { interface, .. } in &mut addresses {
+        interface.has_default_route = to_gateway.as_ref() == Some(&interface.name);
+        interface.has_other_default_route = other.as_ref() == Some(&interface.name);
+    }
+    addresses
+}
+
+/// Lists the addresses by interface index, without marking the interfaces that have default routes.
+fn list_addresses() -> Vec<InterfaceAddress> {
     let mut interfaces: HashMap<String, Interface> = HashMap::new();
-    let mut found = Vec::new();
+    let mut ip_entries = Vec::new();
     for entry in getifaddrs().into_iter().flatten() {
         // The interface name may be followed by a label, as in `eth0:1`.
         let name = entry.interface_name.split(':').next().unwrap_or_default();
@@ -139,15 +153,15 @@ pub fn read() -> Vec<InterfaceAddress> {
             .and_then(SockaddrStorage::as_link_addr)
         {
             interface.hardware_address = format_hardware_address(link.addr());
-        } else if let Some(address) = entry.address.as_ref().and_then(ip) {
-            let mask = entry.netmask.as_ref().and_then(ip).map_or(0, to_bits);
+        } else if let Some(address) = entry.address.as_ref().and_then(ip_of) {
+            let mask = entry.netmask.as_ref().and_then(ip_of).map_or(0, to_bits);
             let prefix_bits = u8::try_from(mask.count_ones()).unwrap_or(u8::MAX);
-            found.push((name.to_owned(), address, prefix_bits));
+            ip_entries.push((name.to_owned(), address, prefix_bits));
         }
     }
 
     let mut addresses = Vec::new();
-    for (name, address, prefix_bits) in found {
+    for (name, address, prefix_bits) in ip_entries {
         if let Some(interface) = interfaces.get(&name) {
             addresses.push(InterfaceAddress {
                 interface: interface.clone(),
@@ -157,12 +171,6 @@ pub fn read() -> Vec<InterfaceAddress> {
         }
     }
     addresses.sort_by_key(|address| address.interface.index);
-
-    let DefaultRoutes { to_gateway, other } = default_routes(&addresses);
-    for InterfaceAddress { interface, .. } in &mut addresses {
-        interface.has_default_route = to_gateway.as_ref() == Some(&interface.name);
-        interface.has_other_default_route = other.as_ref() == Some(&interface.name);
-    }
     addresses
 }
 
@@ -189,9 +197,11 @@ pub fn index_of(name: &str) -> Option<u32> {
     if_nametoindex(name).ok()
 }
 
-fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
-    let v4 = address.as_sockaddr_in().map(|v4| v4.ip().into());
-    v4.or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))
+fn ip_of(address: &SockaddrStorage) -> Option<IpAddr> {
+    if let Some(v4) = address.as_sockaddr_in() {
+        return Some(v4.ip().into());
+    }
+    address.as_sockaddr_in6().map(|v6| v6.ip().into())
 }
 
 /// Converts an address to a number. An IPv4 address takes the lowest 32 bits.
