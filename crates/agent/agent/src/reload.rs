@@ -34,12 +34,16 @@ pub struct Reloader {
     pub loaded: Loaded,
     pub handle: Arc<ApiHandle>,
     pub listeners: Listeners,
+    /// Passes the new configuration to the DNS server.
     pub dns: watch::Sender<Arc<RuntimeConfig>>,
+    /// The services and checks that are registered with this agent.
     pub local: Local,
+    /// Runs the health checks.
     pub prober: Arc<ReloadableProber>,
     pub watches: Watches,
     pub syncs: FileSyncs,
     pub load_balancers: LoadBalancers,
+    /// Notices changes to the configuration files.
     pub files: FileWatch,
     /// A gauge that is 1 after a failed reload, until a reload succeeds.
     pub has_failed: Gauge,
@@ -53,14 +57,14 @@ impl Reloader {
     pub async fn reload(&mut self) -> Result<(), ReloadError> {
         sd_notify::reloading();
         tracing::info!("reloading the configuration");
-        let done = self.apply().await.map_err(ReloadError::from);
-        self.has_failed.set(done.is_err().into());
-        match &done {
+        let result = self.apply().await.map_err(ReloadError::from);
+        self.has_failed.set(result.is_err().into());
+        match &result {
             Ok(()) => tracing::info!("configuration reloaded"),
             Err(error) => tracing::error!(%error, "cannot reload: keeping the old configuration"),
         }
         sd_notify::reloaded();
-        done
+        result
     }
 
     /// Waits until a configuration file has changed. Never returns if `auto_reload_config` is off.
@@ -76,11 +80,11 @@ impl Reloader {
         let args = self.args.clone();
         let running = self.loaded.clone();
         self.files = FileWatch::start(&self.args, &self.loaded.config).await;
-        let read = move || tribune_config::reload(&args, &Machine, &running);
+        let read_files = move || tribune_config::reload(&args, &Machine, &running);
         let Reloaded {
             mut loaded,
             need_restart,
-        } = spawn_blocking(read).await??;
+        } = spawn_blocking(read_files).await??;
         // After a takeover from Consul, the data directory and the gossip label differ from what
         // the files say, so the running values are kept.
         let current = &self.loaded.config;
@@ -92,10 +96,10 @@ impl Reloader {
         loaded.config.join.label.clone_from(&current.join.label);
 
         let config = &loaded.config;
-        let watchings = watches::of(config)?;
+        let new_watches = watches::of(config)?;
         let api = self.handle.api();
-        let tls = self.listeners.prepare(config)?;
-        let between_agents = api.security.tls.prepare(config)?;
+        let listener_tls = self.listeners.prepare(config)?;
+        let tls_between_agents = api.security.tls.prepare(config)?;
         let prober = ReloadableProber::prepare(config)?;
         // A load balancer that an earlier reload removed may still hold its port, so wait briefly.
         let load_balancers = self
@@ -119,9 +123,9 @@ impl Reloader {
             );
         }
 
-        api.security.tls.replace(between_agents);
-        let pool_keys = [api.membership.lan.keys(), api.membership.wan.keys()];
-        for keys in pool_keys.into_iter().flatten() {
+        api.security.tls.replace(tls_between_agents);
+        let gossip_keys = [api.membership.lan.keys(), api.membership.wan.keys()];
+        for keys in gossip_keys.into_iter().flatten() {
             keys.keyring.send_modify(|keyring| {
                 keyring.verifies_incoming = config.join.verifies_incoming;
                 keyring.verifies_outgoing = config.join.verifies_outgoing;
@@ -130,7 +134,7 @@ impl Reloader {
         api.monitoring.log.set_level(config.log.level);
         api.monitoring.telemetry.reload(&config.telemetry);
         api.cluster.set_limits(&cluster_limits(&config.limits));
-        self.listeners.replace(tls, config);
+        self.listeners.replace(listener_tls, config);
         self.prober.replace(prober);
         if let Err(error) = self.load_balancers.replace(load_balancers) {
             tracing::error!(%error, "a load balancer does not run as configured: reload again");
@@ -138,7 +142,7 @@ impl Reloader {
         let config = Arc::new(config.clone());
         self.dns.send_replace(config.clone());
         self.handle.replace(api.with_config(config));
-        self.watches.replace(watchings).await;
+        self.watches.replace(new_watches).await;
         self.syncs.replace(&loaded.config.syncs).await;
         self.loaded = loaded;
         self.files.follow(&self.args, &self.loaded.config);

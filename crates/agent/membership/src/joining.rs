@@ -1,6 +1,6 @@
 //! Joins the agents that the configuration lists, retrying until one answers, and joins them again
-//! whenever the members that this agent needs are gone from the pool. Every attempt resolves their
-//! names again, because all the machines behind a name may have been replaced.
+//! whenever the members that this agent needs are gone from the gossip pool. Every attempt resolves
+//! their names again, because all the machines behind a name may have been replaced.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -81,37 +81,39 @@ pub async fn keep_joining_agent(
     let cloud = CloudJoin::parse(agent).ok();
     let agent = &CloudJoin::shown(agent);
     let mut members = gossip.watch();
-    let mut pause = if cloud.is_some() {
+    // How long to wait for the needed members after a join, before joining again.
+    let mut members_timeout = if cloud.is_some() {
         CLOUD_DELAY_MIN
     } else {
         RETRY_DELAY_MIN
     };
-    let retry_interval = retry_interval.max(pause);
-    let mut cloud = cloud.map(|cloud| (SearchLog::new(&cloud), cloud));
+    let retry_interval = retry_interval.max(members_timeout);
+    let mut cloud_search = cloud.map(|cloud| (SearchLog::new(&cloud), cloud));
     loop {
-        let joined = match &mut cloud {
+        let joined = match &mut cloud_search {
             Some((log, cloud)) => join_through_cloud(gossip, cloud, log, retry_interval).await,
             None => join_until_answered(gossip, agent, retry_interval).await,
         };
         let Ok(names) = joined else { return };
         // A name that resolves only to this agent may gain more addresses soon, so retry quickly.
-        pause = if names.is_empty() {
-            (pause * 2).min(retry_interval)
+        let reached_only_itself = names.is_empty();
+        members_timeout = if reached_only_itself {
+            (members_timeout * 2).min(retry_interval)
         } else {
             retry_interval
         };
         answered(names);
 
-        let completes = timeout(pause, members.wait_for(is_complete));
-        let has_completed = completes.await.is_ok_and(|result| result.is_ok());
-        if !has_completed {
+        let wait_for_members = timeout(members_timeout, members.wait_for(is_complete));
+        let has_needed_members = wait_for_members.await.is_ok_and(|result| result.is_ok());
+        if !has_needed_members {
             continue;
         }
-        let is_lost = members
+        let has_lost_members = members
             .wait_for(|members| !is_complete(members))
             .await
             .is_ok();
-        if is_lost {
+        if has_lost_members {
             tracing::warn!(agent, "{loss}: this agent joins the address again");
         }
     }
@@ -128,7 +130,8 @@ async fn join_until_answered(
     retry_interval: Duration,
 ) -> Result<Vec<NodeName>, Stopped> {
     let mut delay = RETRY_DELAY_MIN;
-    let mut report_at = Some(Instant::now() + SILENCE_MAX);
+    let warn_at = Instant::now() + SILENCE_MAX;
+    let mut has_warned = false;
     loop {
         let joined = gossip.join(&[agent.to_owned()]).await?;
         // A host name may resolve to several agents. Reaching one is enough, because that agent
@@ -137,10 +140,11 @@ async fn join_until_answered(
             return Ok(joined.reached);
         }
         let Some((_, error)) = joined.failures.first() else {
+            // Nobody answered and nothing failed, so the address is this agent's own.
             return Ok(joined.reached);
         };
-        if report_at.is_some_and(|at| Instant::now() >= at) {
-            report_at = None;
+        if !has_warned && Instant::now() >= warn_at {
+            has_warned = true;
             tracing::warn!(
                 agent,
                 error,
@@ -162,12 +166,13 @@ async fn join_through_cloud(
     retry_interval: Duration,
 ) -> Result<Vec<NodeName>, Stopped> {
     let mut delay = CLOUD_DELAY_MIN;
-    let mut reported = String::new();
+    let mut last_logged_error = String::new();
     loop {
         let (error, pause) = match tribune_cloud::discover(cloud, log).await {
             Ok(found) => {
                 let mut agents: Vec<_> = found.into_iter().collect();
                 tracing::debug!(%cloud, ?agents, "the cloud has named agents to join");
+                // Take a random sample.
                 agents.order_by_cached_key(|_| random_u64());
                 agents.truncate(CLOUD_AGENTS_MAX);
                 let joined = gossip.join(&agents).await?;
@@ -175,6 +180,7 @@ async fn join_through_cloud(
                     return Ok(joined.reached);
                 }
                 let Some((agent, reason)) = joined.failures.iter().min() else {
+                    // Nobody answered and nothing failed, so the cloud named only this agent.
                     return Ok(joined.reached);
                 };
                 let error = format!("none of the addresses answers, such as {agent}: {reason}");
@@ -185,9 +191,9 @@ async fn join_through_cloud(
                 (log.explain(&error), delay.max(error.retry_after()))
             }
         };
-        if error != reported {
+        if error != last_logged_error {
             tracing::warn!(%cloud, error, "cloud auto-join has found no agent yet, and will retry");
-            reported = error;
+            last_logged_error = error;
         }
         // Add jitter, so that machines that started together do not query the provider together.
         let jitter = Duration::from_millis(random_u64() % whole_ms(delay / 2).max(1));

@@ -16,6 +16,8 @@ use tribune_state::ids::ServiceId;
 pub use crate::validation::WAN_FEDERATION;
 use crate::validation::{self, RegistrationError};
 
+const NO_NAMESPACE: &str = "";
+
 /// Validates a registration that a program sends directly to the catalog, and converts it to a
 /// command.
 ///
@@ -26,17 +28,17 @@ pub async fn checked_registration(
     caller: &Caller,
     body: CatalogRegistration,
 ) -> Result<Register, HttpError> {
-    let meta_check = match &body.service {
+    let meta_validation = match &body.service {
         Some(service) => validation::check_service_meta(&body.node, service),
         None => Ok(()),
     };
     let command = to_register(body, &api.config.node.datacenter)?;
-    let Err(meta_error) = meta_check else {
+    let Err(meta_error) = meta_validation else {
         return Ok(command);
     };
 
-    // Consul reports an unsuitable check before invalid metadata. Whether a check is suitable
-    // depends on the services that the node has now.
+    // The metadata is invalid. But Consul first reports a health check that names another node or
+    // an unknown service, so look up the services that the node has now.
     let node = lookup::node(api, caller, command.node.node.clone()).await?;
     let services = node.map(|(_, services)| services).unwrap_or_default();
     let service_ids: HashSet<&ServiceId> = services.iter().map(|row| &row.id).collect();
@@ -54,7 +56,7 @@ pub async fn checked_registration(
 /// # Errors
 /// If the registration is invalid. The error describes the first problem.
 pub fn to_register(body: CatalogRegistration, datacenter: &str) -> Result<Register, HttpError> {
-    registration(body, datacenter, validation::check_service)
+    convert_registration(body, datacenter, validation::check_service)
 }
 
 /// Converts a registration that a Consul agent sends for its own node to a command.
@@ -72,10 +74,11 @@ pub fn agent_registration(
         validation::check_agent_service_meta(&body.node, service)
             .map_err(|error| HttpError::internal(error.to_string()))?;
     }
-    registration(body, datacenter, validation::check_name_and_address)
+    convert_registration(body, datacenter, validation::check_name_and_address)
 }
 
-fn registration(
+/// Validates a registration and converts it to a command. `check_service` validates its service.
+fn convert_registration(
     body: CatalogRegistration,
     datacenter: &str,
     check_service: fn(&NodeService) -> Result<(), RegistrationError>,
@@ -94,14 +97,14 @@ fn registration(
         .flatten()
         .chain(body.check)
         .collect();
-    let mut peers: Vec<&str> = checks
+    let mut peer_names: Vec<&str> = checks
         .iter()
         .map(|check| check.peer_name.as_str())
         .collect();
-    peers.push(&body.peer_name);
+    peer_names.push(&body.peer_name);
     if let Some(service) = &body.service {
         check_service(service).map_err(|error| HttpError::internal(error.to_string()))?;
-        peers.insert(0, &service.peer_name);
+        peer_names.insert(0, &service.peer_name);
     }
     let tags = body
         .service
@@ -110,19 +113,19 @@ fn registration(
     if let Some(complaint) = definition_complaint(tags, checks.len()) {
         return Err(HttpError::bad(complaint));
     }
-    for peer in peers {
-        validation::check_tenancy("", &body.partition, peer)
+    for peer_name in peer_names {
+        validation::check_tenancy(NO_NAMESPACE, &body.partition, peer_name)
             .map_err(|error| HttpError::bad(error.to_string()))?;
     }
 
     // The rows go into a new vector. `collect` would reuse and shrink the larger allocation of
     // `checks`, which leaves a hole in the heap for each registration.
-    let mut rows = Vec::with_capacity(checks.len());
+    let mut check_rows = Vec::with_capacity(checks.len());
     for mut check in checks {
         if check.kind.is_empty() {
             convert::kind_of(&check.definition).clone_into(&mut check.kind);
         }
-        rows.push(check.into());
+        check_rows.push(check.into());
     }
     let node = Node {
         id: body.id,
@@ -138,7 +141,7 @@ fn registration(
         node: node.into(),
         skip_node_update: body.skip_node_update,
         service: body.service.map(Into::into),
-        checks: rows,
+        checks: check_rows,
     })
 }
 
@@ -150,7 +153,7 @@ pub fn deregistration(request: CatalogDeregistration) -> Result<Deregister, Http
     if request.node.is_empty() {
         return Err(HttpError::internal(messages::MUST_PROVIDE_NODE));
     }
-    validation::check_tenancy("", &request.partition, &request.peer_name)
+    validation::check_tenancy(NO_NAMESPACE, &request.partition, &request.peer_name)
         .map_err(|error| HttpError::bad(error.to_string()))?;
     let non_empty = |id: String| if id.is_empty() { None } else { Some(id) };
     Ok(Deregister {

@@ -44,13 +44,18 @@ impl Exec {
     /// If the program cannot be started, or does not exit in time.
     pub async fn run(&self, change: &Change) -> io::Result<HandlerOutput> {
         let mut output = Vec::new();
-        let keep = |bytes: &[u8]| {
+        let keep_output = |bytes: &[u8]| {
             let remaining = OUTPUT_BYTES_MAX.saturating_sub(output.len());
             output.extend_from_slice(bytes.get(..remaining).unwrap_or(bytes));
         };
-        let ran =
-            tribune_subprocess::run(self.command(change), &change.json(), self.timeout, keep).await;
-        match ran.map_err(|error| self.failed(&error))? {
+        let exit = tribune_subprocess::run(
+            self.command(change),
+            &change.json(),
+            self.timeout,
+            keep_output,
+        )
+        .await;
+        match exit.map_err(|error| self.failed(&error))? {
             Some(status) => Ok(HandlerOutput { status, output }),
             None => {
                 let text = format!(

@@ -67,9 +67,9 @@ impl WatchPlan {
     /// # Errors
     /// The first mistake found in the description.
     pub fn parse(keys: Map<String, Value>) -> Result<WatchPlan, PlanError> {
-        let mut keys = WatchParams(keys);
-        let plan = keys.plan()?;
-        keys.refuse_unused()?;
+        let mut params = WatchParams { unused: keys };
+        let plan = params.plan()?;
+        params.refuse_unused()?;
         Ok(plan)
     }
 
@@ -165,15 +165,16 @@ impl ConfiguredWatch {
     /// # Errors
     /// The first mistake found in the block.
     pub fn parse(block: &Value) -> Result<ConfiguredWatch, PlanError> {
-        let mut keys = WatchParams::in_any_case(block.as_object().cloned().unwrap_or_default());
-        let token = Token::new(keys.text("token")?);
-        let watching = ConfiguredWatch {
+        let mut params =
+            WatchParams::case_insensitive(block.as_object().cloned().unwrap_or_default());
+        let token = Token::new(params.take_text("token")?);
+        let watch = ConfiguredWatch {
             token,
-            plan: keys.plan()?,
-            handler: keys.handler()?,
+            plan: params.plan()?,
+            handler: params.handler()?,
         };
-        keys.refuse_unused()?;
-        Ok(watching)
+        params.refuse_unused()?;
+        Ok(watch)
     }
 }
 
@@ -185,118 +186,133 @@ pub struct PlanError(String);
 
 /// The parameters of a watch that have not been used yet. Reading a parameter removes it, so that
 /// whatever remains at the end can be refused as unknown.
-struct WatchParams(Map<String, Value>);
+struct WatchParams {
+    unused: Map<String, Value>,
+}
 
 impl WatchParams {
-    fn in_any_case(keys: Map<String, Value>) -> WatchParams {
-        WatchParams(
-            keys.into_iter()
-                .map(|(key, value)| (key.to_lowercase(), value))
-                .collect(),
-        )
+    fn case_insensitive(keys: Map<String, Value>) -> WatchParams {
+        let unused = keys
+            .into_iter()
+            .map(|(key, value)| (key.to_lowercase(), value))
+            .collect();
+        WatchParams { unused }
     }
 
     fn plan(&mut self) -> Result<WatchPlan, PlanError> {
         let (kind, call) = self.request()?;
         check_path(&call)?;
-        let mut call = self.option(call, "dc", "datacenter")?;
-        if self.boolean("stale")? {
+        let mut call = self.add_query_param(call, "dc", "datacenter")?;
+        if self.take_boolean("stale")? {
             call = call.with_bare("stale");
         }
         // Accept the key `token`, but leave it out of the `WatchPlan`. The caller adds the token to
         // the HTTP requests itself.
-        self.text("token")?;
+        self.take_text("token")?;
         Ok(WatchPlan {
             kind,
             target: call.path_and_query(),
         })
     }
 
+    /// Builds the request for the watch's `type` from the parameters that this type accepts.
     fn request(&mut self) -> Result<(Kind, Call), PlanError> {
         let get = |route, name: &str| Call::new("GET", route, name);
-        let (kind, mut call) = match self.text("type")?.as_str() {
+        let (kind, mut call) = match self.take_text("type")?.as_str() {
             "" => return Err(PlanError("Watch type must be specified".to_owned())),
-            "key" => (Kind::Key, get("/v1/kv/", &self.required("key")?)),
+            "key" => (Kind::Key, get("/v1/kv/", &self.take_required("key")?)),
             "keyprefix" => (
                 Kind::KeyPrefix,
-                get("/v1/kv/", &self.required("prefix")?).with_bare("recurse"),
+                get("/v1/kv/", &self.take_required("prefix")?).with_bare("recurse"),
             ),
             "services" => (Kind::Services, get("/v1/catalog/services", "")),
             "nodes" => (Kind::Nodes, get("/v1/catalog/nodes", "")),
-            "service" => {
-                let mut call = get("/v1/health/service/", &self.required("service")?);
-                for tag in self.texts("tag")? {
-                    call = call.with("tag", tag);
-                }
-                if self.boolean("passingonly")? {
-                    call = call.with("passing", 1);
-                }
-                (Kind::Service, call)
-            }
-            "checks" => match (self.text("service")?.as_str(), self.text("state")?.as_str()) {
-                ("", "") => (Kind::Checks, get("/v1/health/state/", "any")),
-                ("", state) => (Kind::Checks, get("/v1/health/state/", state)),
-                (service, "") => (Kind::Checks, get("/v1/health/checks/", service)),
-                _ => return Err(PlanError("Cannot specify service and state".to_owned())),
-            },
+            "service" => (Kind::Service, self.service_request()?),
+            "checks" => (Kind::Checks, self.checks_request()?),
             "event" => (
                 Kind::Event,
-                self.option(get("/v1/event/list", ""), "name", "name")?,
+                self.add_query_param(get("/v1/event/list", ""), "name", "name")?,
             ),
             "agent_service" => (
                 Kind::AgentService,
-                get("/v1/agent/service/", &self.required("service_id")?),
+                get("/v1/agent/service/", &self.take_required("service_id")?),
             ),
             "connect_roots" => (Kind::ConnectRoots, get("/v1/agent/connect/ca/roots", "")),
             "connect_leaf" => (
                 Kind::ConnectLeaf,
-                get("/v1/agent/connect/ca/leaf/", &self.required("service")?),
+                get(
+                    "/v1/agent/connect/ca/leaf/",
+                    &self.take_required("service")?,
+                ),
             ),
             "query" => {
-                let path = format!("{}/execute", self.required("name")?);
+                let path = format!("{}/execute", self.take_required("name")?);
                 (Kind::Query, get("/v1/query/", &path).with_bare("watch"))
             }
             other => return Err(PlanError(format!("Unsupported watch type: {other}"))),
         };
-        let has_filter = matches!(
+        let supports_filter = matches!(
             kind,
             Kind::Services | Kind::Nodes | Kind::Service | Kind::Checks
         );
-        if has_filter {
-            call = self.option(call, "filter", "filter")?;
+        if supports_filter {
+            call = self.add_query_param(call, "filter", "filter")?;
         }
         Ok((kind, call))
     }
 
-    /// Adds the value of `key` to the request as the query parameter `option`, unless it is empty.
-    fn option(
+    fn service_request(&mut self) -> Result<Call, PlanError> {
+        let service = self.take_required("service")?;
+        let mut call = Call::new("GET", "/v1/health/service/", service.as_str());
+        for tag in self.take_texts("tag")? {
+            call = call.with("tag", tag);
+        }
+        if self.take_boolean("passingonly")? {
+            call = call.with("passing", 1);
+        }
+        Ok(call)
+    }
+
+    fn checks_request(&mut self) -> Result<Call, PlanError> {
+        let service = self.take_text("service")?;
+        let state = self.take_text("state")?;
+        match (service.as_str(), state.as_str()) {
+            ("", "") => Ok(Call::new("GET", "/v1/health/state/", "any")),
+            ("", state) => Ok(Call::new("GET", "/v1/health/state/", state)),
+            (service, "") => Ok(Call::new("GET", "/v1/health/checks/", service)),
+            _ => Err(PlanError("Cannot specify service and state".to_owned())),
+        }
+    }
+
+    /// Adds the value of `key` to the request as the query parameter `name`, unless it is empty.
+    fn add_query_param(
         &mut self,
         call: Call,
-        option: &'static str,
+        name: &'static str,
         key: &'static str,
     ) -> Result<Call, PlanError> {
-        let text = self.text(key)?;
+        let text = self.take_text(key)?;
         Ok(if text.is_empty() {
             call
         } else {
-            call.with(option, text)
+            call.with(name, text)
         })
     }
 
     fn handler(&mut self) -> Result<Handler, PlanError> {
-        let mut args = self.texts("args")?;
-        let shell = self.text("handler")?;
-        if args.is_empty() && !shell.is_empty() {
-            args = Exec::in_shell(&shell);
+        let mut args = self.take_texts("args")?;
+        let shell_command = self.take_text("handler")?;
+        if args.is_empty() && !shell_command.is_empty() {
+            args = Exec::in_shell(&shell_command);
         }
-        let timeout = self.duration("timeout")?;
-        let http = self.block("http_handler_config")?;
-        match (self.text("handler_type")?.as_str(), http) {
+        let timeout = self.take_duration("timeout")?;
+        let http_config = self.take_block("http_handler_config")?;
+        match (self.take_text("handler_type")?.as_str(), http_config) {
             ("" | "script", _) if !args.is_empty() => Ok(Handler::Exec(Exec {
                 args,
                 timeout: timeout.unwrap_or(Exec::TIMEOUT),
             })),
-            ("http", Some(config)) => WatchParams::in_any_case(config)
+            ("http", Some(config)) => WatchParams::case_insensitive(config)
                 .http_handler()
                 .map(Handler::Http),
             ("" | "script" | "http", _) => Err(PlanError(NO_HANDLER.to_owned())),
@@ -305,14 +321,15 @@ impl WatchParams {
     }
 
     fn http_handler(mut self) -> Result<HttpHandler, PlanError> {
-        let url = self.required("path")?;
+        let url = self.take_required("path")?;
         if !url.starts_with("http://") && !url.starts_with("https://") {
             return Err(expected("path", "an http:// or https:// URL"));
         }
-        let method = self.text("method")?;
+        let method = self.take_text("method")?;
         let mut headers = BTreeMap::new();
-        for (name, value) in self.block("header")?.unwrap_or_default() {
-            let values = texts(value).ok_or_else(|| expected("header", "a map of string lists"))?;
+        for (name, value) in self.take_block("header")?.unwrap_or_default() {
+            let values =
+                string_list(value).ok_or_else(|| expected("header", "a map of string lists"))?;
             headers.insert(name, values);
         }
         let handler = HttpHandler {
@@ -323,40 +340,40 @@ impl WatchParams {
                 method
             },
             headers,
-            timeout: self.duration("timeout")?.unwrap_or(HTTP_TIMEOUT),
-            tls_skip_verify: self.boolean("tls_skip_verify")?,
+            timeout: self.take_duration("timeout")?.unwrap_or(HTTP_TIMEOUT),
+            tls_skip_verify: self.take_boolean("tls_skip_verify")?,
         };
         self.refuse_unused()?;
         Ok(handler)
     }
 
-    fn text(&mut self, key: &str) -> Result<String, PlanError> {
-        match self.0.remove(key) {
+    fn take_text(&mut self, key: &str) -> Result<String, PlanError> {
+        match self.unused.remove(key) {
             None | Some(Value::Null) => Ok(String::new()),
             Some(Value::String(text)) => Ok(text),
             Some(_) => Err(expected(key, "a string")),
         }
     }
 
-    fn required(&mut self, key: &str) -> Result<String, PlanError> {
-        match self.text(key)? {
+    fn take_required(&mut self, key: &str) -> Result<String, PlanError> {
+        match self.take_text(key)? {
             text if text.is_empty() => Err(missing(key)),
             text => Ok(text),
         }
     }
 
-    fn texts(&mut self, key: &str) -> Result<Vec<String>, PlanError> {
-        match self.0.remove(key) {
+    fn take_texts(&mut self, key: &str) -> Result<Vec<String>, PlanError> {
+        match self.unused.remove(key) {
             None | Some(Value::Null) => Ok(Vec::new()),
             Some(Value::String(text)) if text.is_empty() => Ok(Vec::new()),
             Some(value) => {
-                texts(value).ok_or_else(|| expected(key, "a string or a list of strings"))
+                string_list(value).ok_or_else(|| expected(key, "a string or a list of strings"))
             }
         }
     }
 
-    fn boolean(&mut self, key: &str) -> Result<bool, PlanError> {
-        match self.0.remove(key) {
+    fn take_boolean(&mut self, key: &str) -> Result<bool, PlanError> {
+        match self.unused.remove(key) {
             None | Some(Value::Null) => Ok(false),
             Some(Value::Bool(flag)) => Ok(flag),
             Some(Value::String(text)) if text.is_empty() => Ok(false),
@@ -369,8 +386,8 @@ impl WatchParams {
         }
     }
 
-    fn duration(&mut self, key: &str) -> Result<Option<Duration>, PlanError> {
-        let text = self.text(key)?;
+    fn take_duration(&mut self, key: &str) -> Result<Option<Duration>, PlanError> {
+        let text = self.take_text(key)?;
         if text.is_empty() {
             return Ok(None);
         }
@@ -384,8 +401,8 @@ impl WatchParams {
     }
 
     /// Takes a parameter that is an object. HCL represents a block as a list with one object.
-    fn block(&mut self, key: &str) -> Result<Option<Map<String, Value>>, PlanError> {
-        let value = match self.0.remove(key) {
+    fn take_block(&mut self, key: &str) -> Result<Option<Map<String, Value>>, PlanError> {
+        let value = match self.unused.remove(key) {
             Some(Value::Array(mut list)) if list.len() == 1 => list.pop(),
             value => value,
         };
@@ -397,10 +414,10 @@ impl WatchParams {
     }
 
     fn refuse_unused(self) -> Result<(), PlanError> {
-        if self.0.is_empty() {
+        if self.unused.is_empty() {
             return Ok(());
         }
-        let names: Vec<&str> = self.0.keys().map(String::as_str).collect();
+        let names: Vec<&str> = self.unused.keys().map(String::as_str).collect();
         Err(PlanError(format!(
             "Invalid parameters: [{}]",
             names.join(" ")
@@ -409,7 +426,7 @@ impl WatchParams {
 }
 
 /// Converts a string or a list of strings to a list. Returns `None` for any other value.
-fn texts(value: Value) -> Option<Vec<String>> {
+fn string_list(value: Value) -> Option<Vec<String>> {
     match value {
         Value::String(text) => Some(vec![text]),
         Value::Array(items) => items
@@ -420,6 +437,7 @@ fn texts(value: Value) -> Option<Vec<String>> {
     }
 }
 
+/// Refuses a path that an HTTP server would shorten, because it would name something else.
 fn check_path(call: &Call) -> Result<(), PlanError> {
     if is_clean(&call.path) {
         Ok(())

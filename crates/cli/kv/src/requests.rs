@@ -1,4 +1,7 @@
-//! Blocking requests, flags and messages that the commands for history and pushes share.
+//! Blocking requests, flags and messages that the `kv` commands for history and pushes share. A
+//! push is a write of many keys at one index.
+//!
+//! A request's `path` is a pair of a route, such as `/v1/kv/`, and the key or prefix after it.
 
 use std::cell::Cell;
 
@@ -32,6 +35,7 @@ pub(super) const RECURSE: Flag = Flag::bool(
 );
 pub(super) const YES: Flag = Flag::bool("yes", "Do not ask for confirmation.");
 
+/// The names and values of a request's query parameters.
 pub(super) type Params = Vec<(&'static str, String)>;
 
 /// A client whose requests block until their response arrives.
@@ -70,7 +74,7 @@ impl Requests {
         self.last_error_is_transient.set(error.is_transient());
         let has_no_route = error.status() == Some(404);
         failure(if has_no_route {
-            EARLIER_VERSION.to_owned()
+            AGENT_TOO_OLD.to_owned()
         } else {
             error.to_string()
         })
@@ -86,7 +90,8 @@ impl Requests {
         path: (&str, &str),
         params: &Params,
     ) -> Result<T, Failure> {
-        Ok(self.get_with_index(path, params)?.0)
+        let (value, _index) = self.get_with_index(path, params)?;
+        Ok(value)
     }
 
     pub fn get_with_index<T: DeserializeOwned>(
@@ -117,15 +122,12 @@ impl Requests {
     ) -> Result<Option<Value>, Failure> {
         let route = route.replace("/v1/", "/v1/dry-run/");
         let params = borrowed(params);
-        match self.runtime.block_on(raw::send_with(
-            &self.client,
-            "PUT",
-            (&route, key),
-            &params,
-            body,
-        )) {
+        let request = raw::send_with(&self.client, "PUT", (&route, key), &params, body);
+        match self.block_on(request) {
+            Ok(answer) => return Ok(Some(answer)),
+            // The agent or the servers do not support dry runs.
             Err(error) if matches!(error.status(), Some(404 | 501)) => {}
-            answer => return answer.map(Some).map_err(failure),
+            Err(error) => return Err(failure(error)),
         }
         match self.newest_rollout_state(key)? {
             Some(RolloutState::Running) => Err(failure(
@@ -136,10 +138,8 @@ impl Requests {
     }
 
     pub fn newest_rollout_state(&self, prefix: &str) -> Result<Option<RolloutState>, Failure> {
-        Ok(self
-            .get::<Vec<Rollout>>((PUSH, prefix), &Vec::new())?
-            .first()
-            .map(|push| push.state))
+        let rollouts: Vec<Rollout> = self.get((PUSH, prefix), &Params::new())?;
+        Ok(rollouts.first().map(|newest| newest.state))
     }
 
     /// Returns all keys below a prefix, and the index of the response. Fails if the token may not
@@ -161,10 +161,8 @@ impl Requests {
     /// Fails if the token may not read all keys below `prefix`. This needs its own request, because
     /// a list does not tell a client without a token that keys were filtered out.
     pub fn require_read(&self, prefix: &str) -> Result<(), Failure> {
-        match self
-            .runtime
-            .block_on(raw::get(&self.client, "/v1/agent/kv/", prefix, &[]))
-        {
+        let request = raw::get(&self.client, "/v1/agent/kv/", prefix, &[]);
+        match self.block_on(request) {
             Err(error) if error.status() == Some(403) => Err(failure(error)),
             _ => Ok(()),
         }
@@ -177,29 +175,25 @@ impl Requests {
         params: &Params,
         body: &Value,
     ) -> Result<T, Failure> {
-        decode(self.wait(raw::send_with(
-            &self.client,
-            method,
-            path,
-            &borrowed(params),
-            body,
-        ))?)
+        let params = borrowed(params);
+        let request = raw::send_with(&self.client, method, path, &params, body);
+        decode(self.wait(request)?)
     }
 
     /// Fails if the agent is too old to know about history. Such an agent would ignore parameters
     /// like `?history`, and respond with the current keys.
     pub fn require_history(&self) -> Result<(), Failure> {
-        match self
-            .runtime
-            .block_on(raw::get(&self.client, PUSH, "-", &[("stale", "")]))
-        {
-            Err(error) if error.status() == Some(404) => Err(failure(EARLIER_VERSION)),
+        // Only the existence of the route matters, so any prefix will do.
+        let any_prefix = "-";
+        let request = raw::get(&self.client, PUSH, any_prefix, &[("stale", "")]);
+        match self.block_on(request) {
+            Err(error) if error.status() == Some(404) => Err(failure(AGENT_TOO_OLD)),
             _ => Ok(()),
         }
     }
 }
 
-const EARLIER_VERSION: &str = "the agent does not have this feature: it needs a newer Tribune";
+const AGENT_TOO_OLD: &str = "the agent does not have this feature: it needs a newer Tribune";
 
 fn borrowed(params: &Params) -> Vec<(&'static str, &str)> {
     params
@@ -255,12 +249,16 @@ pub(super) fn target(flags: &Parsed) -> Result<(&str, Params), Failure> {
 /// empty variable in a script cannot do it.
 pub(super) fn write_target(flags: &Parsed) -> Result<(&str, Params), Failure> {
     let key = without_slash(one_word(&flags.words)?.unwrap_or_default());
-    match (flags.bool("all"), key.is_empty()) {
-        (true, true) => Ok((key, vec![("recurse", String::new())])),
-        (true, false) => Err(failure("-all takes no key or prefix")),
-        (false, true) => Err(failure("Missing KEY argument. For all keys, pass -all")),
-        (false, false) => target(flags),
+    if flags.bool("all") {
+        if !key.is_empty() {
+            return Err(failure("-all takes no key or prefix"));
+        }
+        return Ok((key, vec![("recurse", String::new())]));
     }
+    if key.is_empty() {
+        return Err(failure("Missing KEY argument. For all keys, pass -all"));
+    }
+    target(flags)
 }
 
 /// Asks the user for confirmation, unless `-yes` is given. Fails if the user declines.

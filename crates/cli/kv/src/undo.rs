@@ -1,4 +1,7 @@
 //! `kv undo`: takes keys back to an earlier state, and names those that stay as they are.
+//!
+//! The command reads the history, asks the servers for a dry run, shows the difference, and writes
+//! after confirmation. Keys that have no history, or that a session has locked, are left out.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +15,7 @@ use super::difference::{self, Difference, PREVIEW_MAX};
 use super::history::author;
 use super::history::notes::{KeyHistory, burst_notes};
 use super::requests::{
-    ALL, DRY_RUN, REASON, RECURSE, Requests, YES, confirm, count, decode, failure, params,
+    ALL, DRY_RUN, Params, REASON, RECURSE, Requests, YES, confirm, count, decode, failure, params,
     print_left_out, with_params, write_target,
 };
 
@@ -51,70 +54,55 @@ const UNDO: &str = "/v1/kv-undo/";
 fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (key, target_params) = write_target(flags)?;
     let timeout = applied::timeout(flags)?;
+    let index_flag = flags.text("index");
     let is_prefix = key.ends_with('/') || !target_params.is_empty();
     let requests = Requests::new(console, flags)?;
     requests.require_history()?;
-    let past = KeyHistory {
+    let history = KeyHistory {
         requests: &requests,
         key,
         target_params: &target_params,
     };
-    // The servers refuse the undo if a key changes after the index `cas`. Read that index before
-    // computing the diff that the user confirms, so that nothing else can be written than what the
-    // user saw.
-    let (versions, cas) = past.recent()?;
+    // The servers refuse the undo if a key changes after the index `cas_index`. Read that index
+    // before computing the diff that the user confirms, so that nothing else can be written than
+    // what the user saw.
+    let (versions, cas_index) = history.recent()?;
     if versions.is_empty() && !is_prefix {
         return Err(failure(format!(
             "No history for: {key}. A prefix needs a trailing slash"
         )));
     }
-    describe_last_change(console, &past, &versions, flags.text("index"))?;
+    describe_last_change(console, &history, &versions, index_flag)?;
     let undo_params = [target_params.clone(), params(flags, &["index", "reason"])].concat();
     let dry_run_result = requests.dry_run((UNDO, key), &undo_params, &Value::Null)?;
-    if dry_run_result.is_none()
-        && flags.text("index").is_none()
+    let supports_dry_run = dry_run_result.is_some();
+    if !supports_dry_run
+        && index_flag.is_none()
         && requests.newest_rollout_state(key)? == Some(RolloutState::Undone)
     {
         return Err(failure(
             "a staged rollout has already been rolled back: pass -index",
         ));
     }
-    let mut keys = past.diff(flags.text("index"), Vec::new())?;
+    let mut diffs = history.diff(index_flag, Params::new())?;
     if is_prefix {
-        let index = flags.text("index").and_then(|index| index.parse().ok());
-        let index = index
-            .or(versions.first().map(|last| last.index - 1))
-            .unwrap_or(cas);
-        print_left_out(
-            console,
-            "Without history",
-            without_history(&requests, key, index, &keys)?,
-        );
+        let given_index = index_flag.and_then(|index| index.parse().ok());
+        let before_last_change = versions.first().map(|last| last.index - 1);
+        let target_index = given_index.or(before_last_change).unwrap_or(cas_index);
+        let unrevertable = without_history(&requests, key, target_index, &diffs)?;
+        print_left_out(console, "Without history", unrevertable);
     }
-    // The dry run lists the keys that the undo would really change. Any other key in `keys` is
-    // locked by a session, so the servers skip it. Leave it out of the diff too.
-    if let Some(changes) = dry_run_result.map(decode::<Vec<KeyDiff>>).transpose()? {
-        let changed: BTreeSet<_> = changes.into_iter().map(|change| change.key).collect();
-        let spared = keys.extract_if(.., |diff| !changed.contains(&diff.key));
-        print_left_out(console, "Of a session", spared.map(|diff| diff.key));
+    if let Some(result) = dry_run_result {
+        let changes: Vec<KeyDiff> = decode(result)?;
+        leave_out_locked_keys(console, &mut diffs, changes);
     }
+    show_reverted(console, &diffs);
+
     let mut undone = None;
-    if keys.is_empty() {
-        console.line("No differences");
-    } else {
-        let reverted: Vec<_> = keys
-            .iter()
-            .map(|diff| Difference::of_key(diff).reversed())
-            .collect();
-        difference::show(console, &reverted, PREVIEW_MAX);
-    }
-    if !keys.is_empty() && !flags.bool("dry-run") {
-        confirm(
-            console,
-            flags,
-            &format!("Write {}?", count(keys.len(), "key")),
-        )?;
-        let undo = requests.client.kv().undo(key).option("cas", cas);
+    if !diffs.is_empty() && !flags.bool("dry-run") {
+        let question = format!("Write {}?", count(diffs.len(), "key"));
+        confirm(console, flags, &question)?;
+        let undo = requests.client.kv().undo(key).option("cas", cas_index);
         let written = requests.wait(with_params(undo, &undo_params))?;
         console.line(&format!(
             "Wrote {} at index {}",
@@ -130,19 +118,41 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
 }
 
+/// Removes from `diffs` the keys that the dry run did not change, and names them. Those keys are
+/// locked by a session, so the servers skip them.
+fn leave_out_locked_keys(console: &mut Console, diffs: &mut Vec<KeyDiff>, dry_run: Vec<KeyDiff>) {
+    let changed: BTreeSet<_> = dry_run.into_iter().map(|change| change.key).collect();
+    let locked = diffs.extract_if(.., |diff| !changed.contains(&diff.key));
+    print_left_out(console, "Of a session", locked.map(|diff| diff.key));
+}
+
+/// Shows what the undo would write, which is the reverse of `diffs`.
+fn show_reverted(console: &mut Console, diffs: &[KeyDiff]) {
+    if diffs.is_empty() {
+        console.line("No differences");
+        return;
+    }
+    let reverted: Vec<_> = diffs
+        .iter()
+        .map(|diff| Difference::of_key(diff).reversed())
+        .collect();
+    difference::show(console, &reverted, PREVIEW_MAX);
+}
+
 /// Prints the index, author and reason of the last change. It also warns if that change was itself
 /// an undo, or if the history has dropped some of a rapid series of changes.
 fn describe_last_change(
     console: &mut Console,
-    past: &KeyHistory<'_>,
+    history: &KeyHistory<'_>,
     versions: &[KeyVersion],
     index: Option<&str>,
 ) -> Result<(), Failure> {
     let Some(last) = versions.first() else {
         return Ok(());
     };
-    if last.time.is_none() {
-        let key = past.key;
+    let is_recorded_change = last.time.is_some();
+    if !is_recorded_change {
+        let key = history.key;
         return Err(failure(format!(
             "The history has no change of {key}: see `tribune kv limits`"
         )));
@@ -158,7 +168,7 @@ fn describe_last_change(
         author(last)
     ));
     let undo_note = if index.is_none() {
-        past.undo_note(versions)
+        history.undo_note(versions)
     } else {
         None
     };
@@ -184,13 +194,14 @@ fn without_history(
     let (pairs, _) = requests.list(prefix)?;
     let written = pairs.into_iter().filter(|pair| pair.modify_index > index);
     let mut keys: BTreeSet<_> = written.map(|pair| pair.key).collect();
-    for known in differences {
-        keys.remove(&known.key);
+    for diff in differences {
+        keys.remove(&diff.key);
     }
     if !keys.is_empty() {
+        // A key that can be read as it was at `index` has a history too.
         let earlier = requests.wait(requests.client.kv().list(prefix).option("at", index))?;
-        for known in &earlier {
-            keys.remove(&known.key);
+        for pair in &earlier {
+            keys.remove(&pair.key);
         }
     }
     Ok(keys)

@@ -64,8 +64,8 @@ impl Cause {
 
     /// Whether the server answered a TLS handshake with something that is not TLS.
     pub(crate) fn is_plain_text(&self) -> bool {
-        let plain = rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType);
-        self.source().and_then(tls_error) == Some(&plain)
+        let not_tls = rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType);
+        self.source().and_then(find_tls_error) == Some(&not_tls)
     }
 
     /// Returns true if the operating system denied permission, in which case a retry cannot help.
@@ -157,10 +157,11 @@ impl From<hyper::Error> for Cause {
 /// Returns true if `error` was caused by the TLS protocol, such as a rejected certificate. A
 /// connection that merely breaks during the handshake does not count.
 pub(crate) fn is_tls(error: &(dyn Error + 'static)) -> bool {
-    tls_error(error).is_some()
+    find_tls_error(error).is_some()
 }
 
-fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
+/// Searches `error` and its chain of sources for an error of the TLS protocol.
+fn find_tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(tls_error) = error.downcast_ref() {

@@ -18,7 +18,7 @@ pub struct SortedMap<K, V> {
     len: usize,
 }
 
-/// Where an entry is, or where it would be inserted.
+/// Where an entry is, or where it would be inserted. The default is the start of the map.
 #[derive(Clone, Copy, Default)]
 struct Position {
     chunk: usize,
@@ -53,7 +53,8 @@ impl<K, V> SortedMap<K, V> {
         let Ok(at) = self.search(key) else {
             return None;
         };
-        Some(self.entry_at(at).1)
+        let (_key, value) = self.entry_at(at);
+        Some(value)
     }
 
     pub fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
@@ -97,6 +98,7 @@ impl<K, V> SortedMap<K, V> {
                 Ordering::Greater
             }
         };
+        // `compare` never returns `Equal`, so the search ends just after the last low key.
         let (Ok(at) | Err(at)) = self.search_by(compare);
         let offset = at.offset.checked_sub(1)?;
         Some(self.entry_at(Position { offset, ..at }))
@@ -188,6 +190,7 @@ impl<K, V> SortedMap<K, V> {
                 entries: &first[at.offset..],
                 chunks,
             },
+            // The map is empty.
             [] => self.iter(),
         }
     }
@@ -230,10 +233,16 @@ impl<K, V> SortedMap<K, V> {
     /// missing key that falls between two chunks belongs at the end of the earlier chunk, so its
     /// offset is 0 only if it is smaller than all keys in the map.
     fn search_by(&self, compare: impl Fn(&K) -> Ordering) -> Result<Position, Position> {
-        let [_, later @ ..] = self.chunks.as_slice() else {
+        let [_, later_chunks @ ..] = self.chunks.as_slice() else {
             return Err(Position::default());
         };
-        let chunk = match bisect(later.len(), &|index| compare(&later[index].as_slice()[0].0)) {
+        // Find the last chunk whose first key is not greater than the wanted key. The first chunk
+        // is the fallback and is not searched, so `later_chunks[index]` is chunk `index + 1`.
+        let compare_first_key = |index: usize| {
+            let (first_key, _) = &later_chunks[index].as_slice()[0];
+            compare(first_key)
+        };
+        let chunk = match bisect(later_chunks.len(), &compare_first_key) {
             Ok(index) => index + 1,
             Err(index) => index,
         };
@@ -314,6 +323,7 @@ impl<K, V> SortedMap<K, V> {
         self.chunks.as_mut_slice()[chunk].append(&mut next);
     }
 
+    /// Removes each entry that `matches`, and passes it to `on_removed`.
     fn remove_each(
         &mut self,
         matches: &mut dyn FnMut(&K, &mut V) -> bool,
@@ -422,6 +432,7 @@ impl<'a, K, V> IntoIterator for &'a mut SortedMap<K, V> {
 pub struct Entry<'a, K, V> {
     map: &'a mut SortedMap<K, V>,
     key: K,
+    /// `Ok` with the position of the key, or `Err` with the position at which to insert it.
     found: Result<Position, Position>,
 }
 

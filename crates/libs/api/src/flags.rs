@@ -41,35 +41,39 @@ pub fn scan(
     mut take: impl FnMut(&str, &str) -> Result<(), FlagError>,
 ) -> Result<&[String], FlagError> {
     let mut rest = words.iter();
+    // Peek at the next word, because the first word that is not a flag must stay in `rest`.
     while let Some(word) = rest.as_slice().first() {
-        let Some(flag) = word.strip_prefix('-').filter(|flag| !flag.is_empty()) else {
+        let Some(after_dash) = word.strip_prefix('-').filter(|text| !text.is_empty()) else {
             break;
         };
         rest.next();
-        // The word was `--`, which is consumed and ends the flags.
-        if flag == "-" {
+        if word == "--" {
             break;
         }
 
-        let flag = flag.strip_prefix('-').unwrap_or(flag);
-        if flag.is_empty() || flag.starts_with(['-', '=']) {
+        let after_dashes = after_dash.strip_prefix('-').unwrap_or(after_dash);
+        if after_dashes.is_empty() || after_dashes.starts_with(['-', '=']) {
             return Err(FlagError::Syntax(word.clone()));
         }
-        let (flag, inline) = match flag.split_once('=') {
-            Some((flag, value)) => (flag, Some(value)),
-            None => (flag, None),
+        let (name, inline_value) = match after_dashes.split_once('=') {
+            Some((name, value)) => (name, Some(value)),
+            None => (after_dashes, None),
         };
 
-        let value = match (inline, is_bool(flag)) {
-            (_, None) if flag == "h" || flag == "help" => return Err(FlagError::Help),
-            (_, None) => return Err(FlagError::Unknown(flag.to_owned())),
-            (Some(value), _) => value,
-            (None, Some(true)) => "true",
-            (None, _) => rest
-                .next()
-                .ok_or_else(|| FlagError::NoValue(flag.to_owned()))?,
+        let Some(is_bool_flag) = is_bool(name) else {
+            if name == "h" || name == "help" {
+                return Err(FlagError::Help);
+            }
+            return Err(FlagError::Unknown(name.to_owned()));
         };
-        take(flag, value)?;
+        let value = match inline_value {
+            Some(value) => value,
+            None if is_bool_flag => "true",
+            None => rest
+                .next()
+                .ok_or_else(|| FlagError::NoValue(name.to_owned()))?,
+        };
+        take(name, value)?;
     }
     Ok(rest.as_slice())
 }

@@ -1,4 +1,9 @@
 //! Implements the `Cluster` traits for a client agent, mostly by sending requests to a server.
+//!
+//! A request is an encoded `AgentWork` message, sent over the `ServerLink`. Before that,
+//! `check_rate` applies the agent's rate limit, and `admit` limits the bytes of pending requests.
+//! The `RequestKind` decides whether a request waits for a server, and whether it may be repeated.
+//! `ClusterError::UnknownRequest` stands for a request or reply that the other side does not know.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,14 +37,17 @@ use crate::dns_memory::AgentMemory;
 const EXPLANATION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The bytes that a write request may need in addition to its command.
-const REQUEST_FIXED_BYTES: usize = 1 << 10;
+const REQUEST_FIXED_BYTES: usize = 1024;
 
-/// Sends a write to a server. `work` wraps the write in the kind of message to send.
+/// The argument of `check_rate` for a request that always counts against the rate limit.
+const IS_RATE_LIMITED: bool = true;
+
+/// Sends a write to a server. `to_work` wraps the write in the kind of message to send.
 pub(super) async fn write_command(
     link: &Arc<ServerLink>,
     command: Command,
     write: Write,
-    work: impl FnOnce(Command, Write) -> AgentWork,
+    to_work: impl FnOnce(Command, Write) -> AgentWork,
 ) -> Result<Outcome, ClusterError> {
     check_datacenter(
         write.datacenter.as_deref(),
@@ -54,13 +62,15 @@ pub(super) async fn write_command(
         Source::Agent => RequestKind::Sync,
         _ => RequestKind::Write,
     };
-    let work = agent_message::encode(&work(command, write));
-    let have = work.len();
-    let limit = ENTRY_BYTES_MAX;
-    if have > limit + REQUEST_FIXED_BYTES {
-        return Err(ClusterError::TooLarge { have, limit });
+    let work = agent_message::encode(&to_work(command, write));
+    let bytes = work.len();
+    if bytes > ENTRY_BYTES_MAX + REQUEST_FIXED_BYTES {
+        return Err(ClusterError::TooLarge {
+            have: bytes,
+            limit: ENTRY_BYTES_MAX,
+        });
     }
-    link.admit(priority, have)?;
+    link.admit(priority, bytes)?;
     match link.request_reply(kind, work.into()).await?.as_ref() {
         Reply::Written(outcome) => Ok(outcome.clone()),
         _ => Err(ClusterError::UnknownRequest),
@@ -78,30 +88,29 @@ async fn send_signal(
         caller => agent_message::encode(&AgentWork::SignalOf(caller, signal)),
     };
     link.admit(priority, work.len())?;
-    match link
-        .request_reply(RequestKind::Read, work.into())
-        .await?
-        .as_ref()
-    {
+    let reply = link.request_reply(RequestKind::Read, work.into()).await?;
+    match reply.as_ref() {
         Reply::Signalled(outcome) => Ok(outcome.clone()),
         _ => Err(ClusterError::UnknownRequest),
     }
 }
 
+/// Begins an export of the state on a server, and returns its head and a stream of its parts. Each
+/// part is a request of its own, and a random id tells the server which export it belongs to.
 async fn export(
     link: Arc<ServerLink>,
     read: &Read,
     caller: Caller,
 ) -> Result<Export, ClusterError> {
     check_datacenter(read.datacenter.as_deref(), &link.dialer.greeting.datacenter)?;
-    link.check_rate(true)?;
+    link.check_rate(IS_RATE_LIMITED)?;
     let id = random_u64();
     let kind = if read.consistency == Consistency::Stale {
         RequestKind::Stale
     } else {
         RequestKind::Read
     };
-    let request = move |step| {
+    let request_step = move |step| {
         let work = match caller.clone() {
             Caller::Anonymous => AgentWork::Export(id, step),
             caller => AgentWork::ExportOf(caller, id, step),
@@ -110,16 +119,18 @@ async fn export(
         let work = agent_message::encode(&work);
         async move { link.request_reply(kind, work.into()).await }
     };
-    let Reply::ExportHead(head) = *request(ExportStep::Begin(read.consistency)).await? else {
+    let Reply::ExportHead(head) = *request_step(ExportStep::Begin(read.consistency)).await? else {
         return Err(ClusterError::UnknownRequest);
     };
-    let parts = stream::try_unfold(0, move |offset| {
-        let reply = request(ExportStep::Part(offset));
+    let first_offset = 0;
+    let parts = stream::try_unfold(first_offset, move |offset| {
+        let reply = request_step(ExportStep::Part(offset));
         async move {
             let Reply::ExportPart(Some(part)) = &*reply.await? else {
                 return Ok(None);
             };
-            Ok(Some((part.clone(), offset + part.len() as u64)))
+            let next_offset = offset + part.len() as u64;
+            Ok(Some((part.clone(), next_offset)))
         }
     });
     Ok(Export {
@@ -202,14 +213,13 @@ impl Cluster for ClientAgent {
     fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome> {
         Box::pin(async move {
             let send = |write| write_command(&self.link, command.clone(), write, AgentWork::Write);
+            // `write.note` holds the writer's address and reason, which servers with older versions
+            // of Tribune cannot decode. So a write with a note is tried as it is, and then without
+            // the note. A write without a note starts as if the first attempt had been rejected.
             let mut outcome = Err(ClusterError::UnknownRequest);
             if write.note.is_some() {
                 outcome = send(write.clone()).await;
             }
-            // `write.note` holds the writer's address and reason, which servers with older versions
-            // of Tribune cannot decode. If the server rejected the write above, send it again
-            // without the note. A write that has no note skips the attempt above, and is first sent
-            // here.
             if outcome == Err(ClusterError::UnknownRequest) {
                 let without_note = |caller| {
                     send(Write {
@@ -250,14 +260,13 @@ impl Cluster for ClientAgent {
     fn login(&self, login: Login) -> PendingResult<'_, LoginOutcome> {
         Box::pin(async {
             let work = agent_message::encode(&AgentWork::Login(Box::new(login)));
-            self.link.check_rate(true)?;
+            self.link.check_rate(IS_RATE_LIMITED)?;
             self.link.admit(Priority::Write, work.len())?;
-            match self
+            let reply = self
                 .link
                 .request_reply(RequestKind::Once, work.into())
-                .await?
-                .as_ref()
-            {
+                .await?;
+            match reply.as_ref() {
                 Reply::Login(outcome) => Ok(outcome.clone()),
                 _ => Err(ClusterError::UnknownRequest),
             }

@@ -1,5 +1,9 @@
-//! Turns the targets of a plan into backends of the load balancer. A target that stays the same in
-//! the next plan keeps its backend, and so its open connections.
+//! Turns the targets of a plan into backends of the load balancer. A plan is the configuration that
+//! the agent computes for this proxy, and a target is one destination in it. A target that stays
+//! the same in the next plan keeps its backend, and so its open connections.
+//!
+//! Instances arrive separately from plans, as one list for each `Source`: the service, prepared
+//! query or address that a target names.
 
 use std::sync::Arc;
 
@@ -28,6 +32,7 @@ const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
 /// application's own timeout takes effect first.
 const RESPONSE_TIMEOUT: GoDuration = GoDuration::from_secs(3600);
 
+/// The backends for the targets of the current plan.
 #[derive(Default)]
 pub(crate) struct Backends {
     pub all: Vec<Arc<Planned>>,
@@ -47,7 +52,9 @@ pub(crate) struct Planned {
     /// The counters of calls to the target, or `None` if the target is outside the mesh.
     pub sent: Option<Arc<SentCounters>>,
     limits: Limits,
+    /// The certificate with which the proxy calls the target, or `None` outside the mesh.
     identity: Option<Arc<Identity>>,
+    /// The service and datacenter that the certificates of the target's instances must name.
     expected: Arc<Expected>,
     /// The state of the target's TLS files just before they were read, to detect later changes.
     file_stamps: Vec<Option<FileStamp>>,
@@ -71,25 +78,26 @@ impl Backends {
     /// destination in `targets`, which is `None` if the proxy cannot call that destination.
     pub fn replace(
         &mut self,
-        Plan {
-            targets, limits, ..
-        }: &Plan,
+        plan: &Plan,
         identity: Option<&Arc<Identity>>,
         monitor: &Monitor,
     ) -> Vec<Option<Arc<Planned>>> {
+        let Plan {
+            targets, limits, ..
+        } = plan;
         self.instances
-            .retain(|known| targets.iter().any(|target| target.source == known.source));
+            .retain(|list| targets.iter().any(|target| target.source == list.source));
 
         let mut fault = None;
-        let mut all = Vec::with_capacity(targets.len());
+        let mut backends = Vec::with_capacity(targets.len());
         for target in targets {
-            let identity = caller_of(target, identity);
-            let known = self.find(target, limits, identity).cloned();
-            if known
+            let identity = identity_for(target, identity);
+            let existing = self.find(target, limits, identity).cloned();
+            let is_reusable = existing
                 .as_ref()
-                .is_some_and(|known| known.has_current_files())
-            {
-                all.push(known);
+                .is_some_and(|planned| planned.has_current_files());
+            if is_reusable {
+                backends.push(existing);
                 continue;
             }
             match Planned::new(target, *limits, identity, monitor) {
@@ -97,10 +105,10 @@ impl Backends {
                     for instances in &self.instances {
                         new.follow(instances);
                     }
-                    all.push(Some(Arc::new(new)));
+                    backends.push(Some(Arc::new(new)));
                 }
                 Err(error) => {
-                    let message = match known {
+                    let message = match existing {
                         Some(_) => {
                             "cannot load the new TLS files of a service: the old ones stay in use"
                         }
@@ -108,14 +116,14 @@ impl Backends {
                     };
                     monitor.warn(message, &target.source.name, &error.to_string());
                     fault = Some(format!("{}: {error}", target.source.name));
-                    all.push(known);
+                    backends.push(existing);
                 }
             }
         }
 
         self.fault = fault;
-        self.all = all.iter().flatten().cloned().collect();
-        all
+        self.all = backends.iter().flatten().cloned().collect();
+        backends
     }
 
     /// Returns the existing backend that was built from the same target, limits and identity.
@@ -125,10 +133,10 @@ impl Backends {
         limits: &Limits,
         identity: Option<&Arc<Identity>>,
     ) -> Option<&Arc<Planned>> {
-        self.all.iter().find(|known| {
-            known.target == *target
-                && known.limits == *limits
-                && known.identity.as_ref().map(Arc::as_ptr) == identity.map(Arc::as_ptr)
+        self.all.iter().find(|planned| {
+            planned.target == *target
+                && planned.limits == *limits
+                && planned.identity.as_ref().map(Arc::as_ptr) == identity.map(Arc::as_ptr)
         })
     }
 
@@ -137,19 +145,20 @@ impl Backends {
         let is_current = |target: &Target| {
             self.all
                 .iter()
-                .any(|known| known.target == *target && known.has_current_files())
+                .any(|planned| planned.target == *target && planned.has_current_files())
         };
         plan.targets
             .iter()
             .any(|target| target.files.ca.is_some() && !is_current(target))
     }
 
+    /// Passes a new list of instances to the backends of its source, and keeps it for later ones.
     pub fn follow(&mut self, instances: Instances) {
         for planned in &self.all {
             planned.follow(&instances);
         }
         self.instances
-            .retain(|known| known.source != instances.source);
+            .retain(|list| list.source != instances.source);
         self.instances.push(instances);
     }
 
@@ -157,7 +166,7 @@ impl Backends {
     /// query. If an earlier lookup succeeded, its instances stay in use. Otherwise, `source` is
     /// treated as having no instances.
     pub fn give_up(&mut self, source: Source) {
-        if self.instances.iter().all(|known| known.source != source) {
+        if self.instances.iter().all(|list| list.source != source) {
             self.follow(Instances {
                 service: source.name.clone(),
                 source,
@@ -199,12 +208,7 @@ impl Planned {
             SourceKind::Mesh | SourceKind::PreparedQuery => {
                 let identity = identity.ok_or(BackendError::NoCertificate)?;
                 let tls = mesh_tls(identity, expected.clone(), target.needs_tls13)?;
-                // An invalid server name is left out instead of being an error: only a gateway
-                // needs the name, and not every service name is valid in DNS.
-                let mut server_name = format!("{}{}", target.server_name, identity.trust_domain);
-                if ServerName::try_from(server_name.as_str()).is_err() {
-                    server_name = String::new();
-                }
+                let server_name = mesh_server_name(target, identity);
                 (Some(tls), server_name)
             }
         };
@@ -212,10 +216,10 @@ impl Planned {
         let settings = LoadBalancer {
             instance_server_name: server_name,
             limits,
-            ..settings(target)
+            ..balancer_settings(target)
         };
-        let (config, lifetimes) = tls.map(|tls| (Arc::new(tls.config), tls.lifetimes)).unzip();
-        let mut backend = Backend::new(settings, config)?;
+        let (tls_config, lifetimes) = tls.map(|tls| (Arc::new(tls.config), tls.lifetimes)).unzip();
+        let mut backend = Backend::new(settings, tls_config)?;
         backend.lifetimes = lifetimes;
         backend.is_http2 = target.is_http2;
         backend.rewrites_host = target.rewrites_host;
@@ -248,25 +252,24 @@ impl Planned {
         self.file_stamps == file_stamps(&self.target)
     }
 
-    fn follow(
-        &self,
-        Instances {
+    /// Makes the backend use these instances, unless they belong to another source.
+    fn follow(&self, instances: &Instances) {
+        let Instances {
             source,
             service,
             rows,
-            left,
-        }: &Instances,
-    ) {
+            left: departed_nodes,
+        } = instances;
         if *source == self.target.source {
             self.expected.service.send_replace(service.clone());
             self.backend
                 .instances
-                .take_over(rows.as_bytes(), &left.iter().cloned().collect());
+                .take_over(rows.as_bytes(), &departed_nodes.iter().cloned().collect());
         }
     }
 }
 
-fn settings(target: &Target) -> LoadBalancer {
+fn balancer_settings(target: &Target) -> LoadBalancer {
     let positive_or = |time: GoDuration, default| if time.0 > 0 { time } else { default };
     LoadBalancer {
         service: if target.source.kind == SourceKind::Address {
@@ -300,7 +303,7 @@ fn settings(target: &Target) -> LoadBalancer {
 }
 
 /// The identity with which a proxy calls a target. Only a target in the mesh needs one.
-fn caller_of<'a>(
+fn identity_for<'a>(
     target: &Target,
     identity: Option<&'a Arc<Identity>>,
 ) -> Option<&'a Arc<Identity>> {
@@ -308,6 +311,14 @@ fn caller_of<'a>(
         SourceKind::Mesh | SourceKind::PreparedQuery => identity,
         SourceKind::Address | SourceKind::Catalog => None,
     }
+}
+
+/// Returns the TLS server name for calls to a target in the mesh. An invalid name becomes empty
+/// instead of an error: only a gateway needs the name, and not every service name is valid in DNS.
+fn mesh_server_name(target: &Target, identity: &Identity) -> String {
+    let name = format!("{}{}", target.server_name, identity.trust_domain);
+    let is_valid = ServerName::try_from(name.as_str()).is_ok();
+    if is_valid { name } else { String::new() }
 }
 
 fn mesh_tls(

@@ -8,6 +8,7 @@ use tribune_http_api::HttpError;
 use tribune_mesh_control::memory::OverBudget;
 use tribune_xds::wire::RequestError;
 
+/// The ASCII characters that gRPC requires to be percent-encoded in `grpc-message`.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 pub(super) struct Status {
@@ -82,6 +83,7 @@ impl From<OverBudget> for Status {
     }
 }
 
+/// An error of HTTP/2 itself, such as a reset by the client, counts as an ordinary close.
 impl From<h2::Error> for Status {
     fn from(_: h2::Error) -> Status {
         Status::CLOSED

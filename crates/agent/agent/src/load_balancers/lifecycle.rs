@@ -1,5 +1,8 @@
 //! The lifecycle of every load balancer: it is prepared, started, changed by reloads, and stopped.
-//! Balancers differ only in their [`RouteSource`], which [`route_source`] chooses.
+//! Each stage has a type:
+//! 1. A [`RouteSource`] is a balancer's configuration. Preparing it reads the files that it names.
+//! 2. The resulting `PreparedSettings` start a new balancer, or change a running one.
+//! 3. A running `Balancer` is finally split into the parts of `Stopping`.
 //!
 //! Invariant: preparing never affects a running balancer, so a reload can still be abandoned.
 
@@ -16,8 +19,9 @@ use tribune_http_api::api::balancers::Observer;
 
 use super::draining::Draining;
 
-/// Chooses where a balancer gets its routes and instances. Plain settings are not converted into a
-/// route table, because requests would cost more. See ADR 39.
+/// Chooses where a balancer gets its routes and instances. A front door has a route table, built
+/// from its settings and from the tags of services. A plain balancer has none, because a table
+/// would make each request cost more. See ADR 39.
 pub(super) fn route_source(config: &BalancerConfig) -> &dyn RouteSource {
     match config {
         BalancerConfig::Plain(settings) => settings,
@@ -47,7 +51,7 @@ pub(super) struct Description<'a> {
     pub listener_names: Vec<&'a str>,
     /// The address as the user wrote it, if the settings keep that text.
     pub written_address: Option<&'a str>,
-    /// The status lists the balancers that have a route table last.
+    /// Whether the balancer has a route table. The status lists such balancers last.
     pub has_route_table: bool,
 }
 
@@ -71,6 +75,7 @@ pub(super) trait Balancer: Any + Send + Sync {
         draining: &mut Draining,
     ) -> Result<(), Failure>;
 
+    /// Returns the handle through which the HTTP API inspects this balancer.
     fn observer(&self) -> Box<dyn Observer>;
 
     /// Splits the balancer into the parts that the caller must end. This does not block.

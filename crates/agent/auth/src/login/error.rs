@@ -1,6 +1,6 @@
 //! Why an auth method or a binding rule is invalid, and why a login fails.
 //!
-//! Invariant: no credential, and no free text of a provider, appears in an error.
+//! Invariant: no credential, and no free text from an identity provider, appears in an error.
 //! Source: recording acl/login.
 
 use std::sync::Arc;
@@ -132,6 +132,7 @@ pub(super) enum LoginError {
     #[error(transparent)]
     Provider(#[from] ProviderError),
 
+    // Errors in verifying a JWT.
     #[error("missing jwt")]
     MissingJwt,
     #[error("error parsing token: go-jose/go-jose: compact JWS format must have three parts")]
@@ -149,11 +150,13 @@ pub(super) enum LoginError {
     #[error("the claim {0:?} is not a string, a number or a boolean")]
     ClaimNotScalar(String),
 
+    // Errors of a Kubernetes login.
     #[error("lookup failed: Kubernetes does not accept the token")]
     RefusedByKubernetes,
     #[error("lookup failed: the token is not that of a service account")]
     NotAServiceAccount,
 
+    // Errors of an OIDC login.
     #[error("{0:?} is not in AllowedRedirectURIs of the auth method")]
     RedirectNotAllowed(String),
     #[error("the provider does not advertise a login page")]

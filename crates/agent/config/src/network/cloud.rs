@@ -1,4 +1,5 @@
-//! An entry of `retry_join` that asks a cloud for addresses, such as `provider=aws tag_key=role`.
+//! Parses and validates a cloud auto-join entry: an entry of `retry_join` that asks a cloud for
+//! addresses, such as `provider=aws tag_key=role`.
 //!
 //! Invariant: no error and no printed form contains a secret.
 //! Source: Consul 1.21 documentation, "Automatically join clusters to a cloud provider"; the
@@ -52,6 +53,8 @@ pub enum Provider {
     Kubernetes,
 }
 
+/// Why an entry is invalid. A faulty pair is named by its position, counted from 1, because its
+/// text may be a secret.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CloudJoinError {
     #[error("word {0} is not KEY=VALUE: put a value with spaces in double quotes")]
@@ -75,8 +78,8 @@ pub enum CloudJoinError {
 /// A parsed and validated cloud auto-join entry.
 pub struct CloudJoin {
     pub provider: Provider,
-    /// The keys that the provider accepts, in the form that `PROVIDERS` lists them.
-    keys: &'static str,
+    /// The keys that the provider accepts, separated by spaces. A leading `!` marks a secret.
+    marked_keys: &'static str,
     values: BTreeMap<String, String>,
 }
 
@@ -90,14 +93,14 @@ impl CloudJoin {
     /// # Errors
     /// If the entry is malformed or incomplete, or its provider is not supported.
     pub fn parse(entry: &str) -> Result<CloudJoin, CloudJoinError> {
-        let values = pairs(entry)?;
+        let values = parse_pairs(entry)?;
         let name = values
             .get("provider")
             .ok_or(CloudJoinError::Missing("a provider"))?;
-        let known = PROVIDERS
+        let supported = PROVIDERS
             .into_iter()
             .find(|(known_name, ..)| known_name == name);
-        let Some((_, provider, keys)) = known else {
+        let Some((_, provider, marked_keys)) = supported else {
             // Quote only the first word, since the rest of a malformed value may be a secret.
             let first_word = name
                 .chars()
@@ -108,7 +111,7 @@ impl CloudJoin {
 
         let join = CloudJoin {
             provider,
-            keys,
+            marked_keys,
             values,
         };
         join.check()?;
@@ -153,26 +156,12 @@ impl CloudJoin {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let unknown = |name| format!("has no key {name:?}, so it is ignored");
         let mut warnings: Vec<String> = self.unknown_keys().map(unknown).collect();
-        let has = |key: &str| self.value(key).is_some();
-        let unused: &[&str] = match self.provider {
-            Provider::Aws if !has("access_key_id") || !has("secret_access_key") => {
-                &["access_key_id", "secret_access_key", "session_token"]
-            }
-            Provider::Azure if self.has_all(&["resource_group", "vm_scale_set"]) => {
-                &["tag_name", "tag_value"]
-            }
-            Provider::Azure => &["resource_group", "vm_scale_set"],
-            _ => &[],
-        };
-        for key in unused.iter().filter(|key| has(key)) {
-            let group = unused
-                .iter()
-                .take(2)
-                .copied()
-                .collect::<Vec<_>>()
-                .join(" and ");
+        let ignored_keys = self.ignored_key_group();
+        for key in ignored_keys.iter().filter(|key| self.has(key)) {
+            let required_pair = ignored_keys.iter().take(2).copied();
+            let required_pair = required_pair.collect::<Vec<_>>().join(" and ");
             warnings.push(format!(
-                "ignores {key}, because it does not have both {group}"
+                "ignores {key}, because it does not have both {required_pair}"
             ));
         }
         if self.provider == Provider::Aws {
@@ -191,8 +180,28 @@ impl CloudJoin {
         warnings
     }
 
+    /// Returns a group of keys that has no effect in this entry, because the group works only if
+    /// its first two keys are both given.
+    fn ignored_key_group(&self) -> &'static [&'static str] {
+        match self.provider {
+            Provider::Aws if !self.has_all(&["access_key_id", "secret_access_key"]) => {
+                &["access_key_id", "secret_access_key", "session_token"]
+            }
+            Provider::Azure if self.has_all(&["resource_group", "vm_scale_set"]) => {
+                &["tag_name", "tag_value"]
+            }
+            Provider::Azure => &["resource_group", "vm_scale_set"],
+            _ => &[],
+        }
+    }
+
+    /// Whether the entry gives `key` a value that is not empty.
+    fn has(&self, key: &str) -> bool {
+        self.value(key).is_some()
+    }
+
     fn has_all(&self, keys: &[&str]) -> bool {
-        keys.iter().all(|key| self.value(key).is_some())
+        keys.iter().all(|key| self.has(key))
     }
 
     fn unknown_keys(&self) -> impl Iterator<Item = &str> {
@@ -205,29 +214,30 @@ impl CloudJoin {
     fn is_known_key(&self, key: &str) -> bool {
         key == "provider"
             || self
-                .keys
+                .marked_keys
                 .split(' ')
                 .any(|marked| marked.trim_start_matches('!') == key)
     }
 
-    fn check(&self) -> Result<(), CloudJoinError> {
-        // Catch a missing space before a key whose value is secret, as in
-        // `region=xsecret_access_key=...`. The secret would become part of the previous value, and
-        // would be printed with it.
-        for key in self
-            .keys
+    /// Detects a missing space before a key whose value is secret, as in
+    /// `region=xsecret_access_key=...`. The secret would become part of the previous value, and
+    /// would be printed with it.
+    fn has_secret_inside_value(&self) -> bool {
+        let mut secret_keys = self
+            .marked_keys
             .split(' ')
-            .filter_map(|marked| marked.strip_prefix('!'))
-        {
-            if self
-                .values
+            .filter_map(|marked| marked.strip_prefix('!'));
+        secret_keys.any(|key| {
+            self.values
                 .values()
                 .any(|value| value.contains(&format!("{key}=")))
-            {
-                return Err(CloudJoinError::Missing("spaces between its keys"));
-            }
-        }
+        })
+    }
 
+    fn check(&self) -> Result<(), CloudJoinError> {
+        if self.has_secret_inside_value() {
+            return Err(CloudJoinError::Missing("spaces between its keys"));
+        }
         if self.provider == Provider::Kubernetes
             && self
                 .value("host_network")
@@ -250,17 +260,16 @@ impl CloudJoin {
 
     /// Describes the keys that the provider needs to select instances, if the entry lacks them.
     fn missing_keys(&self) -> Option<&'static str> {
-        let has = |key: &str| self.value(key).is_some();
         let (is_complete, needed) = match self.provider {
-            Provider::Aws => (has("tag_key"), "tag_key and tag_value"),
+            Provider::Aws => (self.has("tag_key"), "tag_key and tag_value"),
             Provider::Gce => {
                 let has_label = self.has_pair("label_key", "label_value");
-                let has_label_part = has("label_key") || has("label_value");
+                let has_label_part = self.has("label_key") || self.has("label_value");
                 if has_label_part && !has_label {
                     return Some("both label_key and label_value, or neither");
                 }
                 (
-                    has("tag_value") || has_label,
+                    self.has("tag_value") || has_label,
                     "tag_value, or label_key and label_value",
                 )
             }
@@ -283,7 +292,7 @@ impl CloudJoin {
     /// Whether the entry gives both the name and the value of a tag or label. The value may be
     /// empty.
     fn has_pair(&self, name_key: &str, value_key: &str) -> bool {
-        self.value(name_key).is_some() && self.values.contains_key(value_key)
+        self.has(name_key) && self.values.contains_key(value_key)
     }
 }
 
@@ -295,10 +304,11 @@ impl fmt::Display for CloudJoin {
             self.value("provider").unwrap_or_default()
         )?;
         let needs_quotes = |symbol: char| symbol.is_whitespace() || symbol == '=';
-        for marked in self.keys.split(' ') {
+        for marked in self.marked_keys.split(' ') {
+            let is_secret = marked.starts_with('!');
             let key = marked.trim_start_matches('!');
             match self.value(key) {
-                Some(_) if key != marked => write!(out, " {key}=hidden")?,
+                Some(_) if is_secret => write!(out, " {key}=hidden")?,
                 Some(value) if value.contains(needs_quotes) => write!(out, " {key}={value:?}")?,
                 Some(value) => write!(out, " {key}={value}")?,
                 None => {}
@@ -319,49 +329,57 @@ fn key_to_show(key: &str) -> &str {
 }
 
 /// Splits a `retry_join` entry, such as `provider=aws tag_key=role`, into its `key=value` pairs.
-fn pairs(entry: &str) -> Result<BTreeMap<String, String>, CloudJoinError> {
-    let mut all = BTreeMap::new();
+fn parse_pairs(entry: &str) -> Result<BTreeMap<String, String>, CloudJoinError> {
+    let mut pairs = BTreeMap::new();
     let mut rest = entry.trim();
     while !rest.is_empty() {
-        let number = all.len() + 1;
-        let (key, after) = word(rest, true).ok_or(CloudJoinError::OpenQuote(number))?;
-        let is_spaced = !after.starts_with('=');
+        let position = pairs.len() + 1;
+        let (key, after_key) = split_key(rest).ok_or(CloudJoinError::OpenQuote(position))?;
+        let has_space_before_equals = !after_key.starts_with('=');
         if key.is_empty() {
-            return Err(CloudJoinError::NotAPair(number));
+            return Err(CloudJoinError::NotAPair(position));
         }
-        let after = after
+        let after_equals = after_key
             .trim_start()
             .strip_prefix('=')
-            .ok_or(CloudJoinError::NotAPair(number))?;
-        // Skip the spaces after `=`, so that `a= b` gives `a` the value `b`. The exception is `a=
-        // b=c`, where another pair follows and the value of `a` is empty.
-        let start = if is_spaced || !starts_with_key(after) {
-            after.trim_start()
+            .ok_or(CloudJoinError::NotAPair(position))?;
+        // Skip the spaces after `=`, so that `a= b` gives `a` the value `b`. The exception is
+        // `a= b=c`, where another pair follows and the value of `a` is empty.
+        let value_start = if has_space_before_equals || !starts_with_key(after_equals) {
+            after_equals.trim_start()
         } else {
-            after
+            after_equals
         };
-        let (value, after) = word(start, false).ok_or(CloudJoinError::OpenQuote(number))?;
-        let previous = all.insert(key, value);
-        if previous.is_some() {
-            return Err(CloudJoinError::Repeated(number));
+        let (value, after_value) =
+            split_value(value_start).ok_or(CloudJoinError::OpenQuote(position))?;
+        let is_repeated = pairs.insert(key, value).is_some();
+        if is_repeated {
+            return Err(CloudJoinError::Repeated(position));
         }
-        rest = after.trim_start();
+        rest = after_value.trim_start();
     }
-    Ok(all)
+    Ok(pairs)
 }
 
 fn starts_with_key(text: &str) -> bool {
-    word(text.trim_start(), true).is_some_and(|(_, after)| after.trim_start().starts_with('='))
+    split_key(text.trim_start()).is_some_and(|(_, rest)| rest.trim_start().starts_with('='))
 }
 
-/// Splits off the first word and removes its quotes. Returns `None` if a quote is not closed.
-fn word(text: &str, is_key: bool) -> Option<(String, &str)> {
+fn split_key(text: &str) -> Option<(String, &str)> {
+    split_word(text, |symbol| symbol.is_whitespace() || symbol == '=')
+}
+
+fn split_value(text: &str) -> Option<(String, &str)> {
+    split_word(text, char::is_whitespace)
+}
+
+/// Returns the first word without its quotes, and the text after it. An unquoted word ends where
+/// `ends_word` is true. Returns `None` if a quote is not closed.
+fn split_word(text: &str, ends_word: fn(char) -> bool) -> Option<(String, &str)> {
     let Some(quoted) = text.strip_prefix('"') else {
-        let is_end_of_key = |symbol: char| is_key && symbol == '=';
-        let end = text.find(|symbol: char| symbol.is_whitespace() || is_end_of_key(symbol));
-        return text
-            .split_at_checked(end.unwrap_or(text.len()))
-            .map(|(word, rest)| (word.to_owned(), rest));
+        let end = text.find(ends_word).unwrap_or(text.len());
+        let (word, rest) = text.split_at_checked(end)?;
+        return Some((word.to_owned(), rest));
     };
     if let Ok(parts) = go_string(quoted) {
         return Some(parts);

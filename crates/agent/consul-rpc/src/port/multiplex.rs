@@ -38,7 +38,8 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
     let send_credit = Some(socket.send_credit.clone());
     let has_received = socket.has_received.clone();
     let connection = Arc::new(Connection::new(port, peer, send_credit));
-    let (close, closing) = oneshot::channel();
+    // Nothing is ever sent on this channel. Dropping the sender tells `carry_frames` to close.
+    let (keep_open, closing) = oneshot::channel();
     // Frames are handled in their own task, so that each frame does not also poll the rare events
     // of the `select!` below.
     let frames = tokio::spawn(boxed(carry_frames(connection.clone(), socket, closing)));
@@ -46,7 +47,7 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
     tokio::select! {
         ended = &mut frames => return ended?,
         () = silence(&has_received) => return Err(io::Error::other("the agent does not answer")),
-        () = drained(&connection) => drop(close),
+        () = drained(&connection) => drop(keep_open),
     }
     frames.await?
 }
@@ -74,10 +75,11 @@ async fn carry_frames(
     mut closing: oneshot::Receiver<Infallible>,
 ) -> io::Result<()> {
     let Connection { port, peer, .. } = &*connection;
-    let mut session = yamux::Connection::new(socket, settings(), yamux::Mode::Server);
-    let mut streams = JoinSet::new();
+    let mut session = yamux::Connection::new(socket, yamux_settings(), yamux::Mode::Server);
+    let mut stream_tasks = JoinSet::new();
     let limits = port.streams.of_connection(peer.address.ip());
     loop {
+        // `biased` lets yamux handle its pending frames before the connection is closed.
         let next = tokio::select! {
             biased;
             next = poll_fn(|context| session.poll_next_inbound(context)) => next,
@@ -86,10 +88,11 @@ async fn carry_frames(
         let Some(stream) = next.transpose().map_err(io::Error::other)? else {
             return Ok(());
         };
-        while streams.try_join_next().is_some() {}
+        // Discard the results of finished tasks, so that the set does not keep growing.
+        while stream_tasks.try_join_next().is_some() {}
         match limits.admit() {
             Ok(permit) => {
-                streams.spawn(boxed(serve_stream(connection.clone(), stream, permit)));
+                stream_tasks.spawn(boxed(serve_stream(connection.clone(), stream, permit)));
             }
             // Dropping the refused stream resets it. The connection's other streams are unaffected.
             Err(error) => {
@@ -121,7 +124,7 @@ async fn serve_stream(
     }
 }
 
-fn settings() -> yamux::Config {
+fn yamux_settings() -> yamux::Config {
     // When yamux reaches its stream limit, it closes the whole connection. Its limit is therefore
     // higher than Tribune's own, which refuses only the new stream.
     let streams_max = 2 * ADDRESS_STREAMS_MAX;

@@ -1,5 +1,6 @@
-//! Reads the catalog from an agent that has no feed, such as Consul's. Two blocking queries notice
-//! a change, and then each service with routing tags is read again.
+//! Reads the catalog from an agent that cannot stream its changes, such as Consul's. Two blocking
+//! queries, on the services and on the health checks, notice a change. Then every service whose
+//! tags declare routes is read again, and the result replaces the previous snapshot.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,9 +29,10 @@ const CHECKS: &str = "/v1/health/state/any";
 pub(super) async fn round(reader: &Reader) -> Result<(), CatalogError> {
     let checks_index = fetch(reader, Call::new("GET", CHECKS, "")).await?.index;
     let services = fetch(reader, Call::new("GET", SERVICES, "")).await?;
-    let names: BTreeMap<String, Option<Vec<String>>> = serde_json::from_slice(&services.body)?;
+    let tags_by_service: BTreeMap<String, Option<Vec<String>>> =
+        serde_json::from_slice(&services.body)?;
     let mut reads = Vec::new();
-    for (name, tags) in &names {
+    for (name, tags) in &tags_by_service {
         if tags
             .as_deref()
             .is_some_and(|tags| has_routing_tags(tags, &reader.settings))
@@ -48,11 +50,12 @@ pub(super) async fn round(reader: &Reader) -> Result<(), CatalogError> {
         .map(|instance| keyed_row(instance, reader))
         .collect();
     let nodes = list::<Node>(reader, Call::new("GET", "/v1/catalog/nodes", "")).await?;
+    let exists = true;
     let nodes: Vec<_> = nodes
         .into_iter()
-        .map(|node| (node.node.to_lowercase(), true))
+        .map(|node| (node.node.to_lowercase(), exists))
         .collect();
-    let sees_nothing = names.is_empty() || nodes.is_empty();
+    let sees_nothing = tags_by_service.is_empty() || nodes.is_empty();
     reader.report(sees_nothing.then_some(CatalogError::SeesNothing));
 
     let cause = if services.is_filtered {
@@ -69,13 +72,16 @@ pub(super) async fn round(reader: &Reader) -> Result<(), CatalogError> {
     let _ = reader.sender.send(CatalogEvent::Update(snapshot)).await;
 
     sleep(ROUND_PAUSE).await;
-    let after = |path, index: u64| fetch(reader, Call::new("GET", path, "").with("index", index));
+    // An index of 0 would not block, so the queries use at least 1.
+    let wait_for_change =
+        |path, index: u64| fetch(reader, Call::new("GET", path, "").with("index", index));
     tokio::select! {
-        answer = after(SERVICES, services.index.max(1)) => answer.map(drop),
-        answer = after(CHECKS, checks_index.max(1)) => answer.map(drop),
+        answer = wait_for_change(SERVICES, services.index.max(1)) => answer.map(drop),
+        answer = wait_for_change(CHECKS, checks_index.max(1)) => answer.map(drop),
     }
 }
 
+/// Returns the id of an instance and its row, which is `None` if the instance declares no route.
 fn keyed_row(instance: CheckServiceNode, reader: &Reader) -> (RowId, Option<Row>) {
     let id = RowId {
         node: instance.node.node.to_lowercase(),
@@ -84,6 +90,7 @@ fn keyed_row(instance: CheckServiceNode, reader: &Reader) -> (RowId, Option<Row>
     (id, Row::of(instance, &reader.settings))
 }
 
+/// Fetches a JSON array. A response of `null` counts as an empty one.
 async fn list<T: DeserializeOwned>(reader: &Reader, call: Call) -> Result<Vec<T>, CatalogError> {
     let rows: Option<Vec<T>> = serde_json::from_slice(&fetch(reader, call).await?.body)?;
     Ok(rows.unwrap_or_default())

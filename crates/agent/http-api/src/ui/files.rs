@@ -14,7 +14,7 @@ use crate::HttpError;
 static EMBEDDED: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/ui_files.rs"));
 
 /// The largest file that is served from `ui_config.dir`. It is far more than any UI script needs.
-const FILE_BYTES_MAX: u64 = 16 << 20;
+const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// The content type for each file extension. Files with other extensions are not served.
 const TYPES: [(&str, &str); 7] = [
@@ -34,30 +34,31 @@ const TYPES: [(&str, &str); 7] = [
 /// If the file exists and cannot be read.
 pub(super) async fn find(dir: &str, path: &str) -> Result<Option<(HeaderValue, Bytes)>, HttpError> {
     let extension = path.rsplit_once('.').map(|(_, extension)| extension);
-    let Some((_, content_type)) = TYPES.iter().find(|(known, _)| Some(*known) == extension) else {
+    let Some((_, content_type)) = TYPES.iter().find(|(served, _)| Some(*served) == extension)
+    else {
         return Ok(None);
     };
     let bytes = if dir.is_empty() {
         EMBEDDED
             .iter()
-            .find(|(known, _)| *known == path)
+            .find(|(name, _)| *name == path)
             .map(|(_, bytes)| Bytes::from_static(bytes))
     } else {
         let dir = PathBuf::from(dir);
         let file = path.to_owned();
-        let read = spawn_blocking(move || read(&dir, &file)).await;
-        let failed =
+        let task_result = spawn_blocking(move || read(&dir, &file)).await;
+        let to_http_error =
             |error| HttpError::internal(format!("cannot read {path:?} of the UI: {error}"));
-        read.map_err(io::Error::other).flatten().map_err(failed)?
+        let read_result = task_result.map_err(io::Error::other).flatten();
+        read_result.map_err(to_http_error)?
     };
     Ok(bytes.map(|bytes| (HeaderValue::from_static(content_type), bytes)))
 }
 
+/// Reads a file in `dir`. Returns `None` if it is missing or hidden, or lies outside `dir`.
 fn read(dir: &Path, path: &str) -> io::Result<Option<Bytes>> {
-    if path
-        .split('/')
-        .any(|name| name.is_empty() || name.starts_with('.'))
-    {
+    let is_forbidden = |name: &str| name.is_empty() || name.starts_with('.');
+    if path.split('/').any(is_forbidden) {
         return Ok(None);
     }
     let (Ok(dir), Ok(file)) = (dir.canonicalize(), dir.join(path).canonicalize()) else {
@@ -98,7 +99,7 @@ mod tests {
     }
 
     fn embedded(path: &str) -> Option<&'static str> {
-        let (_, bytes) = EMBEDDED.iter().find(|(known, _)| *known == path)?;
+        let (_, bytes) = EMBEDDED.iter().find(|(name, _)| *name == path)?;
         Some(str::from_utf8(bytes).unwrap())
     }
 

@@ -50,8 +50,9 @@ const SECTIONS: [&str; 14] = [
 /// The start page includes a summary of the catalog for browsers without JavaScript. This is the
 /// time limit for building that summary. It is short, because the UI must open even if no server
 /// answers.
-const PLAIN_TIME_MAX: Duration = Duration::from_secs(2);
+const NO_SCRIPT_TIME_MAX: Duration = Duration::from_secs(2);
 
+/// The Content-Security-Policy, which lets the UI load and call nothing but this agent.
 const POLICY: HeaderValue = HeaderValue::from_static(
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; font-src 'self'; \
      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
@@ -64,14 +65,16 @@ const POLICY: HeaderValue = HeaderValue::from_static(
 pub async fn serve(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let dir = &api.config.ui.dir;
     let path = call.rest_text();
-    let is_file = path
+    let is_in_static_directory = path
         .split_once('/')
         .is_some_and(|(first, _)| DIRECTORIES.contains(&first));
     let reply = match files::find(dir, &path).await? {
         // `index.html` is a template, and is never served as it is.
-        Some((content_type, bytes)) if path != INDEX => file(&call, content_type, bytes),
-        None if is_file => Reply::text(StatusCode::NOT_FOUND, "the UI has no such file"),
-        _ => page(&api, &call).await?,
+        Some((content_type, bytes)) if path != INDEX => file_reply(&call, content_type, bytes),
+        None if is_in_static_directory => {
+            Reply::text(StatusCode::NOT_FOUND, "the UI has no such file")
+        }
+        _ => index_page(&api, &call).await?,
     };
     Ok(reply
         .with(CONTENT_SECURITY_POLICY, POLICY)
@@ -101,21 +104,21 @@ fn is_page_of_datacenter(path: &[u8]) -> bool {
     let (Some(name), Some(section)) = (parts.next(), parts.next()) else {
         return false;
     };
-    !matches!(name, b"" | b"v1" | b"ui")
-        && name
-            .iter()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte))
+    let is_reserved = matches!(name, b"" | b"v1" | b"ui");
+    let is_name_byte = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
+    !is_reserved
+        && name.iter().all(is_name_byte)
         && SECTIONS.iter().any(|known| known.as_bytes() == section)
 }
 
 /// Serves a static file with an ETag. Browsers must revalidate it on every use, so that they never
 /// mix the files of two versions.
-fn file(call: &Call, content_type: HeaderValue, bytes: Bytes) -> Reply {
+fn file_reply(call: &Call, content_type: HeaderValue, bytes: Bytes) -> Reply {
     let mut hasher = DefaultHasher::new();
     bytes.hash(&mut hasher);
     let tag = format!("W/\"{:016x}\"", hasher.finish());
     let reply = match call.headers.get(IF_NONE_MATCH) {
-        Some(known) if *known == *tag => Reply::status(StatusCode::NOT_MODIFIED),
+        Some(cached_tag) if *cached_tag == *tag => Reply::status(StatusCode::NOT_MODIFIED),
         _ => Reply::bytes(StatusCode::OK, content_type, bytes),
     };
     reply
@@ -124,7 +127,7 @@ fn file(call: &Call, content_type: HeaderValue, bytes: Bytes) -> Reply {
 }
 
 /// Serves `index.html` with its placeholders filled in.
-async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
+async fn index_page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     let config = &api.config;
     let Some((_, template)) = files::find(&config.ui.dir, INDEX).await? else {
         let text = format!("ui_config.dir {:?} has no {INDEX}", config.ui.dir);
@@ -133,8 +136,13 @@ async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     let prefix = proxy_prefix(config, call);
     let base = &public_path(config, call);
 
-    let plain = if call.rest.is_empty() {
-        match tokio::time::timeout(PLAIN_TIME_MAX, no_script_page::content(api, &call.caller)).await
+    let is_start_page = call.rest.is_empty();
+    let no_script_html = if is_start_page {
+        match tokio::time::timeout(
+            NO_SCRIPT_TIME_MAX,
+            no_script_page::content(api, &call.caller),
+        )
+        .await
         {
             Ok(Ok(html)) => html,
             // Only a caller that sent its own token gets the error. A browser sends none, and needs
@@ -149,14 +157,16 @@ async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
         format!("<p>This page needs scripts. <a href=\"{base}\">See what fails</a>.</p>")
     };
 
-    // All placeholders are replaced in one pass, so that inserted data is never mistaken for one.
+    // A placeholder has the form `%%name%%`, so every second part is a name. All placeholders are
+    // replaced in one pass, so that inserted data is never mistaken for one.
     let mut html = String::new();
-    for (number, part) in String::from_utf8_lossy(&template).split("%%").enumerate() {
+    for (position, part) in String::from_utf8_lossy(&template).split("%%").enumerate() {
+        let is_placeholder = position % 2 == 1;
         match part {
             "base" => html.push_str(base),
             "settings" => html.push_str(&escape(&settings(config, base, prefix))),
-            "plain" => html.push_str(&plain),
-            _ if number % 2 == 1 => html.push_str(&format!("%%{part}%%")),
+            "plain" => html.push_str(&no_script_html),
+            _ if is_placeholder => html.push_str(&format!("%%{part}%%")),
             _ => html.push_str(part),
         }
     }

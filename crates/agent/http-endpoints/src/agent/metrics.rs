@@ -39,23 +39,25 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// slow reader misses some summaries.
 pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
-    let place = api.lifecycle.open_stream(call.transfer.client);
+    // The agent cancels this slot when it stops, or when too many newer streams are open.
+    let slot = api.lifecycle.open_stream(call.transfer.client);
     let telemetry = api.monitoring.telemetry.clone();
-    let state = (telemetry.intervals(), telemetry, place);
-    let parts = stream::unfold(state, move |(mut intervals, telemetry, place)| async move {
+    let state = (telemetry.intervals(), telemetry, slot);
+    let summaries = stream::unfold(state, move |(mut intervals, telemetry, slot)| async move {
         tokio::select! {
-            () = place.ended.cancelled() => return None,
-            ended = intervals.changed() => ended.ok()?,
+            () = slot.ended.cancelled() => return None,
+            next_interval = intervals.changed() => next_interval.ok()?,
         }
-        let mut part = to_json(&telemetry.summary(), layout);
+        let mut json = to_json(&telemetry.summary(), layout);
         if layout == Layout::Compact {
-            part.push(b'\n');
+            json.push(b'\n');
         }
-        Some((Bytes::from(part), (intervals, telemetry, place)))
+        Some((Bytes::from(json), (intervals, telemetry, slot)))
     });
+    let access_revoked = access::stream_denied(api, call.caller);
     Ok(Reply::streaming(
         TYPE_JSON_UTF8,
-        parts.take_until(access::stream_denied(api, call.caller)),
+        summaries.take_until(access_revoked),
     ))
 }
 
@@ -71,12 +73,17 @@ fn accepts_prometheus(headers: &HeaderMap) -> bool {
         .get_all(ACCEPT)
         .iter()
         .filter_map(|value| value.to_str().ok());
-    values.flat_map(|value| value.split(',')).any(|kind| {
-        let mut parts = kind.split(';').map(str::trim);
-        match parts.next().unwrap_or_default() {
-            "application/openmetrics-text" => true,
-            "text/plain" => parts.any(|part| part == "version=0.4.0" || part == "version=0.0.4"),
-            _ => false,
-        }
-    })
+    values
+        .flat_map(|value| value.split(','))
+        .any(is_prometheus_type)
+}
+
+/// True for a media type that Prometheus asks for, such as `text/plain; version=0.0.4`.
+fn is_prometheus_type(media_type: &str) -> bool {
+    let mut parts = media_type.split(';').map(str::trim);
+    match parts.next().unwrap_or_default() {
+        "application/openmetrics-text" => true,
+        "text/plain" => parts.any(|part| part == "version=0.4.0" || part == "version=0.0.4"),
+        _ => false,
+    }
 }

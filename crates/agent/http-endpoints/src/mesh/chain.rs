@@ -1,5 +1,7 @@
-//! `/v1/discovery-chain/`: where the traffic for a service goes. Source: recording
-//! discovery_chain/basic.
+//! Serves `/v1/discovery-chain/`, which compiles a service's configuration entries into a
+//! description of where its traffic goes.
+//!
+//! Source: recording discovery_chain/basic.
 
 use std::sync::Arc;
 
@@ -28,12 +30,12 @@ struct Response {
 pub async fn read(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let consistency = Options::parse(&call, &api.config)?.read.consistency;
     let service = &call.rest_or("Missing chain name")?;
-    let overrides = overrides(&mut call).await?;
-    let given = call
+    let overrides = read_overrides(&mut call).await?;
+    let compile_dc = call
         .params
         .find("compile-dc")
         .filter(|name| !name.is_empty());
-    let datacenter = given.unwrap_or(&api.config.node.datacenter);
+    let datacenter = compile_dc.unwrap_or(&api.config.node.datacenter);
     let request = ChainRequest {
         service,
         subset: "",
@@ -41,37 +43,37 @@ pub async fn read(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
         overrides,
     };
     api.mesh().require_enabled()?;
-    let which = EntryQuery::Related {
+    let query = EntryQuery::Related {
         chains: vec![service.clone()],
         destinations: Vec::new(),
     };
-    let mut found = Entries::read(&api, &call, which).await?;
-    found.meta.effective = Some(consistency);
+    let mut entries = Entries::read(&api, &call, query).await?;
+    entries.meta.effective = Some(consistency);
     let chain = ChainFacts::read(&api, &call.caller, service)
         .await?
-        .compile(&found.rows, &request)?;
-    found.reply(&Response { chain })
+        .compile(&entries.rows, &request)?;
+    entries.reply(&Response { chain })
 }
 
 /// Reads the overrides for the discovery chain from the body of a `POST`. As in Consul, unknown
 /// fields are ignored.
-async fn overrides(call: &mut Call) -> Result<ChainOverrides, HttpError> {
+async fn read_overrides(call: &mut Call) -> Result<ChainOverrides, HttpError> {
     if call.method != Method::POST {
         return Ok(ChainOverrides::default());
     }
     let mut decoder = Decoder::default();
-    let sent: ChainOverrides = codec::decode(&body(call, UNDECODABLE).await?, &mut decoder);
+    let overrides: ChainOverrides = codec::decode(&body(call, UNDECODABLE).await?, &mut decoder);
     if !decoder.mistakes.is_empty() {
         return Err(HttpError::bad(format!(
             "{UNDECODABLE}: {}",
             DecodeError::Mistakes(decoder.mistakes)
         )));
     }
-    if sent.mesh_gateway.mode.is_unknown() {
+    if overrides.mesh_gateway.mode.is_unknown() {
         return Err(HttpError::bad("Invalid OverrideMeshGateway.Mode parameter"));
     }
     Ok(ChainOverrides {
-        protocol: sent.protocol.to_lowercase(),
-        ..sent
+        protocol: overrides.protocol.to_lowercase(),
+        ..overrides
     })
 }

@@ -33,8 +33,9 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
     let audience = audience(&api);
     let request = ask_server(&api, audience, &call.caller);
-    let is_own_server = api.config.role.server && !audience.is_remote;
-    let outcome = if is_own_server {
+    // Only a diagnosis that comes from another machine needs a time limit.
+    let is_diagnosed_here = api.config.role.server && !audience.is_remote;
+    let outcome = if is_diagnosed_here {
         request.await
     } else {
         let is_cut_off = !audience.is_remote && api.cluster.current_server().is_none();
@@ -55,19 +56,17 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             let value = value.map_err(|error| HttpError::internal(error.to_string()))?;
             return Ok(Reply::json(&value, layout));
         }
+        // The server is too old to make a diagnosis.
         Ok(_) | Err(ClusterError::UnknownRequest) => {
             let rows = if audience.blocks_catalog {
                 FailingRows::default()
             } else {
                 failing_rows(&api, &call.caller).await?
             };
-            of_old_servers(
-                datacenter,
-                &rows,
-                audience.is_remote.then_some(datacenter.as_str()),
-            )
+            let remote_datacenter = audience.is_remote.then_some(datacenter.as_str());
+            of_old_servers(datacenter, &rows, remote_datacenter)
         }
-        Err(error) if is_own_server => return Err(error.into()),
+        Err(error) if is_diagnosed_here => return Err(error.into()),
         Err(error) => without_answer(&api, audience, error).await?,
     };
     Ok(Reply::json(&diagnosis, layout))
@@ -100,8 +99,10 @@ fn before_first_election(outcome: CallOutcome) -> CallOutcome {
         return outcome;
     };
     let diagnosis = serde_json::from_slice(json).map(Diagnosis::before_first_election);
-    let json = diagnosis.and_then(|diagnosis| serde_json::to_vec(&diagnosis));
-    json.map_or(outcome, |json| CallOutcome::Diagnosis(json.into()))
+    match diagnosis.and_then(|diagnosis| serde_json::to_vec(&diagnosis)) {
+        Ok(adapted) => CallOutcome::Diagnosis(adapted.into()),
+        Err(_) => outcome,
+    }
 }
 
 /// If `error` means that no server answers, builds a diagnosis that says so. Any other error is
@@ -127,6 +128,7 @@ async fn without_answer(
     Ok(without_servers(datacenter, cause, last_heard_ms(api)))
 }
 
+/// Returns when this agent last heard from a server, in milliseconds since 1970.
 fn last_heard_ms(api: &Api) -> Option<u64> {
     api.cluster
         .server_silence()
@@ -159,26 +161,28 @@ async fn failing_rows(api: &Api, caller: &Caller) -> Result<FailingRows, Cluster
     Ok(rows)
 }
 
+/// Describes this agent to the server: whether it is in another datacenter than the one that is
+/// asked about, and which kinds of data its `block_endpoints` setting hides.
 fn audience(api: &Api) -> Audience {
-    let blocks = |paths: &[&str]| {
+    let blocks_any = |paths: &[&str]| {
         paths
             .iter()
             .any(|path| access::refuse_blocked(api, path).is_err())
     };
-    let home = api
+    let home_datacenter = api
         .membership
         .federation
         .as_ref()
         .map(|federation| federation.home());
     Audience {
-        is_remote: home.is_some_and(|home| home != api.config.node.datacenter),
-        blocks_catalog: blocks(&[
+        is_remote: home_datacenter.is_some_and(|home| home != api.config.node.datacenter),
+        blocks_catalog: blocks_any(&[
             "/v1/health/service/",
             "/v1/health/state/",
             "/v1/catalog/nodes",
         ]),
-        blocks_calls: blocks(&["/v1/connect/traffic"]),
-        blocks_keys: blocks(&["/v1/kv/"]),
-        blocks_operator: blocks(&["/v1/operator/autopilot/state"]),
+        blocks_calls: blocks_any(&["/v1/connect/traffic"]),
+        blocks_keys: blocks_any(&["/v1/kv/"]),
+        blocks_operator: blocks_any(&["/v1/operator/autopilot/state"]),
     }
 }

@@ -34,8 +34,12 @@ pub struct CaConfiguration {
 pub struct StoredRoots {
     /// The roots of this datacenter.
     pub own: Rows<Vec<Arc<PublicCaRoot>>>,
+    /// The roots that the mesh trusts, and the intermediate certificates that lead to them. In a
+    /// secondary datacenter, these roots are the primary's.
     pub trust: Trust,
+    /// The id in the mesh's trust domain, `ID.consul`.
     pub cluster_id: Uuid,
+    /// The index and the other headers of the response.
     pub meta: Meta,
 }
 
@@ -54,12 +58,13 @@ impl StoredRoots {
                 roots: own.to_vec(),
                 chain: Vec::new(),
             },
-            trust => Trust::clone(&*trust?),
+            Err(error) => return Err(error.into()),
+            Ok(stored) => Trust::clone(&stored),
         };
-        let cluster_id = match trust
+        let id_in_active_root = trust
             .active()
-            .and_then(|root| trust_domain_id(&root.root_cert))
-        {
+            .and_then(|root| trust_domain_id(&root.root_cert));
+        let cluster_id = match id_in_active_root {
             Some(id) => id,
             None => lookup::system(api).await?.cluster_id,
         };

@@ -42,6 +42,7 @@ change nothing unless every datacenter can follow.
 };
 
 const ROUTE: &str = "/v1/operator/keyring";
+const RELAY_FACTOR_MAX: u64 = 5;
 
 /// One of the things that the command can do.
 struct Action {
@@ -107,7 +108,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(Failure::text("Only a single action is allowed"));
     }
     let relay_factor = flags.uint("relay-factor").unwrap_or_default();
-    if relay_factor > 5 {
+    if relay_factor > RELAY_FACTOR_MAX {
         return Err(Failure::text(
             "Error parsing relay factor: Relay factor must be in range: [0, 5]",
         ));

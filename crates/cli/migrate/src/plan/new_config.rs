@@ -1,8 +1,11 @@
-//! Makes the configuration of Tribune's servers from that of a Consul server.
+//! Makes the configuration of Tribune's servers from that of a Consul server. `OldConfig` holds the
+//! settings in Consul's files, and `Survey` what the running Consul cluster has reported.
 //!
-//! The empty cluster must accept the operator's token for the restore. Unless Consul's
-//! configuration already contains that token, it goes into a file that the server deletes once it
-//! has stored the token. The restore then replaces it with Consul's record of the same token.
+//! The new cluster starts empty, yet must accept the operator's token in order to restore Consul's
+//! snapshot. Unless Consul's configuration already contains that token, it goes into a file that
+//! the server deletes once it has stored the token. The restore then replaces it with Consul's
+//! record of the same token.
+//!
 //! Invariant: the move adds no token, and no secret to a configuration file.
 
 use std::collections::BTreeMap;
@@ -59,8 +62,10 @@ const MANAGEMENT_KEY: &str = "acl.tokens.initial_management";
 
 /// The inputs for the new servers' configuration that do not come from Consul's files.
 pub(super) struct Layout<'a> {
+    /// The address of each new server, by its name.
     pub servers: &'a BTreeMap<String, IpAddr>,
     pub data_dir: &'a str,
+    /// The secret of the operator's token.
     pub token: Option<&'a str>,
     /// Whether Consul's KV store contains keys that Tribune's key validation would refuse.
     pub has_invalid_keys: bool,
@@ -72,7 +77,8 @@ pub(super) fn files(
     survey: &Survey,
     layout: &Layout,
 ) -> Result<BTreeMap<String, String>, Failure> {
-    if survey.token.is_some() && !old.is_on("acl.enabled") {
+    let consul_has_acls = survey.token.is_some();
+    if consul_has_acls && !old.is_on("acl.enabled") {
         return Err(Failure::text(
             "Consul has access control, but the files of -consul-config do not turn it on. Give \
              all configuration files of a server",
@@ -80,24 +86,9 @@ pub(super) fn files(
     }
     let mut files = BTreeMap::new();
     for (name, ip) in layout.servers {
-        if survey
-            .agents()
-            .any(|member| member.name.eq_ignore_ascii_case(name))
-        {
-            return Err(Failure::text(format!(
-                "A Consul agent has the name {name}: choose another"
-            )));
-        }
-        let mut old_servers = survey.agents().filter(|member| member.is_server());
-        if let Some(server) = old_servers.find(|member| member.addr.parse() == Ok(*ip)) {
-            return Err(Failure::text(format!(
-                "Consul's server {} has the address {ip}. Tribune's servers must run at the same \
-                 time as Consul's, so give {name} another address",
-                server.name
-            )));
-        }
+        refuse_name_or_address_in_use(survey, name, *ip)?;
 
-        let mut settings = settings(old, survey, layout, name, *ip);
+        let mut settings = server_settings(old, survey, layout, name, *ip);
         if let Some(token) = &survey.token
             && let Some(secret) = layout.token
             && old
@@ -123,7 +114,29 @@ pub(super) fn files(
     Ok(files)
 }
 
-fn settings(
+/// Fails if a new server would have the name of a Consul agent, or the address of a Consul server.
+fn refuse_name_or_address_in_use(survey: &Survey, name: &str, ip: IpAddr) -> Result<(), Failure> {
+    if survey
+        .agents()
+        .any(|member| member.name.eq_ignore_ascii_case(name))
+    {
+        return Err(Failure::text(format!(
+            "A Consul agent has the name {name}: choose another"
+        )));
+    }
+    let mut old_servers = survey.agents().filter(|member| member.is_server());
+    if let Some(server) = old_servers.find(|member| member.addr.parse() == Ok(ip)) {
+        return Err(Failure::text(format!(
+            "Consul's server {} has the address {ip}. Tribune's servers must run at the same \
+             time as Consul's, so give {name} another address",
+            server.name
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the settings of the new server `name`, by their dotted keys.
+fn server_settings(
     old: &OldConfig,
     survey: &Survey,
     layout: &Layout,
@@ -145,8 +158,10 @@ fn settings(
         .iter()
         .filter_map(|member| member.gossip_address());
     let new_servers = layout.servers.values().filter(|other| **other != ip);
-    let joins = old_servers.map(|address| address.to_string());
-    let joins: Vec<_> = joins.chain(new_servers.map(IpAddr::to_string)).collect();
+    let retry_join: Vec<_> = old_servers
+        .map(|address| address.to_string())
+        .chain(new_servers.map(IpAddr::to_string))
+        .collect();
     settings.extend([
         ("server", json!(true)),
         ("serve_consul_agents", json!(true)),
@@ -156,7 +171,7 @@ fn settings(
         ("bind_addr", json!(ip)),
         ("data_dir", json!(layout.data_dir)),
         ("bootstrap_expect", json!(layout.servers.len())),
-        ("retry_join", json!(joins)),
+        ("retry_join", json!(retry_join)),
     ]);
     if layout.has_invalid_keys {
         settings.insert("disable_kv_key_validation", json!(true));
@@ -203,14 +218,15 @@ pub(super) fn security(old: &OldConfig, survey: &Survey) -> SecuritySettings {
 }
 
 fn is_replaced(row: &Row) -> bool {
-    REPLACED.iter().any(|start| row.key.starts_with(start))
+    REPLACED.iter().any(|prefix| row.key.starts_with(prefix))
 }
 
 fn is_left_out(row: &Row) -> bool {
+    // `Guard::Obeyed` marks a security setting that Tribune enforces, which must be kept.
     let has_no_effect = !row.used && row.guard != Guard::Obeyed;
     has_no_effect
         || OLD_NODE_KEYS.contains(&row.key)
-        || LEFT_OUT.iter().any(|start| row.key.starts_with(start))
+        || LEFT_OUT.iter().any(|prefix| row.key.starts_with(prefix))
 }
 
 /// Turns dotted keys such as `acl.enabled` into nested JSON objects.
@@ -228,32 +244,31 @@ fn nested(settings: SortedMap<&'static str, Json>) -> Json {
 
 /// What the operator must know about the written files.
 pub(super) fn findings(old: &OldConfig) -> Vec<Finding> {
-    let left_out = old
+    let left_out: Vec<_> = old
         .rows()
-        .filter(|(row, _)| !is_replaced(row) && is_left_out(row));
-    let left_out = left_out
+        .filter(|(row, _)| !is_replaced(row) && is_left_out(row))
         .map(|(row, _)| row.key)
-        .chain(old.unknown.iter().map(String::as_str));
-    let left_out: Vec<_> = left_out.collect();
+        .chain(old.unknown.iter().map(String::as_str))
+        .collect();
     let tls_files = old.rows().filter(|(row, _)| {
         let is_path = row.key.ends_with("_file") || row.key.ends_with("_path");
         row.key.starts_with("tls.") && is_path
     });
     let paths: SortedSet<&str> = tls_files.filter_map(|(_, path)| path.as_str()).collect();
-    let mut found = Vec::new();
+    let mut notes = Vec::new();
     if !left_out.is_empty() {
         let keys = left_out.join(", ");
-        found.push(Finding::note(format!(
+        notes.push(Finding::note(format!(
             "The new files leave out these settings: {keys}."
         )));
     }
     if !paths.is_empty() {
-        found.push(Finding::note(format!(
+        notes.push(Finding::note(format!(
             "Copy these to each new server: {}.",
             listed(paths)
         )));
     }
-    found
+    notes
 }
 
 /// Writes the files, validates their settings, and returns their paths. Unless `replaces` is set,

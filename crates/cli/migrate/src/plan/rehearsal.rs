@@ -35,6 +35,7 @@ const START_TIME_MAX: Duration = Duration::from_secs(60);
 /// The file for the output of the temporary server.
 const LOG: &str = "log";
 
+/// What a trial restore of Consul's snapshot has shown.
 pub(super) struct Rehearsal {
     pub report: RestoreReport,
     pub usage: Usage,
@@ -49,13 +50,15 @@ impl Rehearsal {
     }
 }
 
+/// Saves a snapshot from the Consul server `source`, and restores it into a temporary server.
 pub(super) async fn rehearse(
     source: &Client,
     directory: &Directory,
     datacenter: &str,
 ) -> Result<Rehearsal, Failure> {
+    let is_stale = true;
     let mut began = Instant::now();
-    let archive = match consul::snapshot(source, true).await {
+    let archive = match consul::snapshot(source, is_stale).await {
         Ok(archive) => archive,
         // Consul refuses to take a snapshot while its last log entry is a Raft membership change.
         // Append a harmless entry and retry. This is done only after a failure, because `migrate
@@ -63,7 +66,7 @@ pub(super) async fn rehearse(
         Err(_) => {
             consul::allow_snapshot(source).await;
             began = Instant::now();
-            consul::snapshot(source, true).await?
+            consul::snapshot(source, is_stale).await?
         }
     };
     let save_time = began.elapsed();
@@ -115,11 +118,13 @@ async fn start_and_restore(
         .prefix("rehearsal")
         .tempdir_in(directory.path(""))?;
     let mut ports = PortBlock::claim()?;
-    let (mut server, client) = start(temp_dir.path(), datacenter, &mut ports)?;
+    let (mut server, client) = start_server(temp_dir.path(), datacenter, &mut ports)?;
     await_start(&mut server.process, &client, &temp_dir.path().join(LOG)).await?;
     restore_into(&client, archive).await
 }
 
+/// Waits until the server has elected itself and accepts its token. If it exits or takes too long,
+/// the error quotes the last line of its log.
 async fn await_start(server: &mut Child, api: &Client, log: &Path) -> Result<(), RehearsalError> {
     let began = Instant::now();
     while api.get("/v1/acl/token/self").consistent().await.is_err() {
@@ -140,13 +145,13 @@ async fn restore_into(
     archive: Bytes,
 ) -> Result<(RestoreReport, Duration), RehearsalError> {
     let began = Instant::now();
-    let report = raw::restore(
+    let request = raw::restore(
         server,
         "/v1/snapshot",
         &[("save", "false")],
         Cursor::new(archive),
     );
-    let mut report = report.await?;
+    let mut report = request.await?;
     // This restore went into a temporary test server. Omit the token changes from its report,
     // because they do not apply to the real Tribune cluster.
     report.tokens = None;
@@ -192,14 +197,16 @@ impl Drop for TemporaryServer {
     }
 }
 
-fn start(
+/// Runs this program as a single server with its data in `temp_dir`. Returns the server, and a
+/// client that has its management token.
+fn start_server(
     temp_dir: &Path,
     datacenter: &str,
     ports: &mut PortBlock,
 ) -> io::Result<(TemporaryServer, Client)> {
-    let http = ports.take()?;
-    let server = ports.take()?;
-    let gossip = ports.take()?;
+    let http_port = ports.take()?;
+    let server_port = ports.take()?;
+    let gossip_port = ports.take()?;
     let token = uuid::Uuid::new_v4().to_string();
     let config = json!({
         "server": true,
@@ -214,22 +221,22 @@ fn start(
             "enabled": true, "default_policy": "deny", "tokens": { "initial_management": token },
         },
         "ports": {
-            "http": http, "server": server, "serf_lan": gossip,
+            "http": http_port, "server": server_port, "serf_lan": gossip_port,
             "serf_wan": -1, "dns": -1, "grpc_tls": -1,
         },
     });
-    let file = temp_dir.join("config.json");
+    let config_file = temp_dir.join("config.json");
     let log = File::create(temp_dir.join(LOG))?;
-    private_file::write(&file, config.to_string().as_bytes())?;
-    let client = Config {
+    private_file::write(&config_file, config.to_string().as_bytes())?;
+    let client_config = Config {
         token: Some(Token::new(token)),
-        ..Config::new(format!("127.0.0.1:{http}"))
+        ..Config::new(format!("127.0.0.1:{http_port}"))
     };
-    let client = Client::new(client).map_err(io::Error::other)?;
+    let client = Client::new(client_config).map_err(io::Error::other)?;
     let mut command = Command::new(tribune_os::process::program::path()?);
     command
         .args(["agent", "-config-file"])
-        .arg(file)
+        .arg(config_file)
         .env_remove("NOTIFY_SOCKET");
     let child = command
         .stdin(Stdio::null())

@@ -59,7 +59,7 @@ impl Entry {
 
     /// Returns the names of the services to which this entry refers.
     fn linked_services(&self) -> Vec<&String> {
-        let named = |name: &&String| !name.is_empty();
+        let is_set = |name: &&String| !name.is_empty();
         match self {
             Entry::ServiceIntentions(entry) => {
                 entry.sources.iter().map(|source| &source.name).collect()
@@ -69,26 +69,28 @@ impl Entry {
                 .services
                 .iter()
                 .map(|service| &service.name)
-                .filter(named)
+                .filter(is_set)
                 .collect(),
             Entry::ServiceRouter(entry) => entry
                 .destinations()
                 .map(|destination| &destination.service)
-                .filter(named)
+                .filter(is_set)
                 .collect(),
             Entry::ServiceSplitter(entry) => entry
                 .splits
                 .iter()
                 .map(|split| &split.service)
-                .filter(named)
+                .filter(is_set)
                 .collect(),
             Entry::ServiceResolver(entry) => {
                 let failovers = entry.failover.values();
-                let targets = failovers.clone().flat_map(|failover| &failover.targets);
-                let redirects = entry.redirect.iter().chain(targets).map(|to| &to.service);
-                redirects
-                    .chain(failovers.map(|failover| &failover.service))
-                    .filter(named)
+                let failover_targets = failovers.clone().flat_map(|failover| &failover.targets);
+                let targets = entry.redirect.iter().chain(failover_targets);
+                let failover_services = failovers.map(|failover| &failover.service);
+                targets
+                    .map(|target| &target.service)
+                    .chain(failover_services)
+                    .filter(is_set)
                     .collect()
             }
             _ => Vec::new(),
@@ -114,7 +116,7 @@ fn new_row(kind: &str, name: &str, entry: &dyn Field) -> EntryRow {
     }
 }
 
-/// The fields of an entry, and what the servers add to them.
+/// A configuration entry with its Raft indexes, as an API response or a snapshot contains it.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct StoredEntry {
@@ -122,6 +124,7 @@ pub struct StoredEntry {
     /// include fields that only newer versions of Tribune know.
     #[serde(flatten)]
     fields: Value,
+    /// The first 8 bytes of the SHA-256 of the stored JSON. Snapshots leave it out.
     #[serde(skip_serializing_if = "Option::is_none")]
     hash: Option<u64>,
     create_index: u64,
@@ -151,10 +154,8 @@ pub fn shown(row: &EntryRow) -> StoredEntry {
 /// # Errors
 /// Fails if Consul has no such kind of entry.
 pub fn archived(row: &EntryRow) -> Result<StoredEntry, DecodeError> {
-    let (entry, _) = Entry::decode_as(&row.kind, &stored_json(row))?;
-    Ok(StoredEntry::new(
-        row,
-        entry.as_field().encode(DurationForm::Nanos),
-        None,
-    ))
+    let (entry, _unknown_keys) = Entry::decode_as(&row.kind, &stored_json(row))?;
+    let fields = entry.as_field().encode(DurationForm::Nanos);
+    let hash = None;
+    Ok(StoredEntry::new(row, fields, hash))
 }

@@ -1,4 +1,9 @@
-//! The listeners of an ingress gateway, which calls services for clients outside the mesh.
+//! Builds the listeners of an ingress gateway, which calls services for clients outside the mesh.
+//! They go into the gateway's plan, the configuration that its agent computes for it.
+//!
+//! Each listener of the gateway's configuration entry has a list of items. An item names one
+//! service, or all services with the wildcard `*`. A plan has a memory limit, so memory is reserved
+//! before anything is added, and whatever does not fit is left out.
 
 use std::cmp::Reverse;
 
@@ -28,6 +33,7 @@ pub(super) fn add_listeners(builder: &mut Builder<'_>) {
     }
     let entry = entry.unwrap_or_default();
     builder.plan.identities.push(name.clone());
+    // A gateway with an access restriction that Tribune cannot enforce gets no listeners.
     if builder.restriction(name).is_some() {
         return;
     }
@@ -42,7 +48,8 @@ pub(super) fn add_listeners(builder: &mut Builder<'_>) {
         add_probe_listener(builder, registered_port);
     }
     for listener in entry.listeners.iter() {
-        if builder.reserve_site(&[]).is_ok() {
+        let no_intentions = &[];
+        if builder.reserve_site(no_intentions).is_ok() {
             add_listener(builder, &entry, listener);
         }
     }
@@ -74,53 +81,21 @@ fn add_probe_listener(builder: &mut Builder<'_>, port: i64) {
 }
 
 fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &IngressListener) {
+    // The listener's TLS settings come first, because they override those of the gateway.
     let layers: Vec<&GatewayTls> = listener.tls.iter().chain([&entry.tls]).collect();
-    if layers.iter().any(|tls| tls.sds.is_set())
-        || listener.services.iter().any(|service| service.tls.is_set())
-    {
+    // Tribune does not fetch certificates from Envoy's Secret Discovery Service (SDS).
+    let needs_sds = layers.iter().any(|tls| tls.sds.is_set())
+        || listener.services.iter().any(|service| service.tls.is_set());
+    if needs_sds {
         let port = listener.port;
-        return builder.warn(format!(
+        builder.warn(format!(
             "port {port} is closed: it needs a certificate from SDS"
         ));
+        return;
     }
 
     let protocol = listener.protocol.known().unwrap_or_default();
-    let defaults = entry.defaults.clone().unwrap_or_default();
-    let mut routes = Vec::new();
-    for (service, item) in gateway::expand(&listener.services, builder.inputs.wildcard) {
-        match routes_to(
-            builder,
-            service,
-            protocol,
-            &upstream_config(&defaults, item),
-        ) {
-            Ok(Some(found)) => {
-                let bytes = copies_bytes(builder, &found, item);
-                if builder.routing.reserve(bytes).is_err() {
-                    break;
-                }
-                routes.extend(for_hosts(found, service, item));
-            }
-            // A wildcard covers only the services that have the listener's protocol, so a service
-            // with another protocol is skipped without a warning.
-            Ok(None) if item.name != service => {}
-            Ok(None) => builder.warn(format!(
-                "port {} does not serve {service:?}, whose protocol is not {protocol}: change the \
-                 listener or the service's defaults",
-                listener.port
-            )),
-            Err(ChainError::PlanTooLarge(_)) => break,
-            Err(error) => builder.warn(error.to_string()),
-        }
-    }
-    // Sort the routes so that the most specific host is tried first.
-    routes.order_by_key(|route: &Route| {
-        (
-            route.host.ends_with('*'),
-            route.host.starts_with('*'),
-            Reverse(route.host.len()),
-        )
-    });
+    let routes = listener_routes(builder, entry, listener, protocol);
 
     let has_tls = layers.iter().any(|tls| tls.enabled);
     // All listeners share one certificate, so its host names are computed only once.
@@ -144,6 +119,50 @@ fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &In
         }],
         ..Listener::default()
     });
+}
+
+/// Returns the routes to all services of a listener, with the most specific hosts first.
+fn listener_routes(
+    builder: &mut Builder<'_>,
+    entry: &IngressGateway,
+    listener: &IngressListener,
+    protocol: Protocol,
+) -> Vec<Route> {
+    let defaults = entry.defaults.clone().unwrap_or_default();
+    let mut routes = Vec::new();
+    for (service, item) in gateway::expand(&listener.services, builder.inputs.wildcard) {
+        let config = upstream_config(&defaults, item);
+        let is_from_wildcard = item.name != service;
+        match routes_to(builder, service, protocol, &config) {
+            Ok(Some(service_routes)) => {
+                let bytes = bytes_for_hosts(builder, &service_routes, item);
+                if builder.routing.reserve(bytes).is_err() {
+                    break;
+                }
+                routes.extend(for_hosts(service_routes, service, item));
+            }
+            // A wildcard covers only the services that have the listener's protocol, so a service
+            // with another protocol is skipped without a warning.
+            Ok(None) if is_from_wildcard => {}
+            Ok(None) => builder.warn(format!(
+                "port {} does not serve {service:?}, whose protocol is not {protocol}: change the \
+                 listener or the service's defaults",
+                listener.port
+            )),
+            Err(ChainError::PlanTooLarge(_)) => break,
+            Err(error) => builder.warn(error.to_string()),
+        }
+    }
+    // Exact hosts come first, then `*.suffix`, then `prefix.*`. In each group, longer hosts come
+    // before shorter ones.
+    routes.order_by_key(|route: &Route| {
+        (
+            route.host.ends_with('*'),
+            route.host.starts_with('*'),
+            Reverse(route.host.len()),
+        )
+    });
+    routes
 }
 
 /// Sets the host names for the gateway's certificate. Names such as `server.dc1.consul` are left
@@ -244,17 +263,18 @@ fn routes_to(
 }
 
 /// Estimates the additional memory that [`for_hosts`] needs for these routes, in bytes.
-fn copies_bytes(builder: &Builder<'_>, routes: &[Route], item: &IngressService) -> usize {
+fn bytes_for_hosts(builder: &Builder<'_>, routes: &[Route], item: &IngressService) -> usize {
     let headers = HeaderRules::new(&item.request_headers, &item.response_headers);
     let splits: usize = routes.iter().map(|route| route.splits.len()).sum();
     let header_bytes = splits * headers.as_ref().map_or(0, size::of_headers);
-    let route_bytes = routes
+    let route_sizes = routes
         .iter()
         .map(|route| size::of_route(route, &builder.routing.targets));
+    let bytes_per_copy = route_sizes.sum::<usize>() + header_bytes;
+    let host_name_bytes = routes.len() * item.hosts.heap_bytes();
+    // The routes for the first host are already counted, except for their added headers.
     let further_hosts = item.hosts.len().saturating_sub(1);
-    further_hosts * (route_bytes.sum::<usize>() + header_bytes)
-        + header_bytes
-        + routes.len() * item.hosts.heap_bytes()
+    header_bytes + further_hosts * bytes_per_copy + host_name_bytes
 }
 
 /// Prepares the routes of one service behind an ingress gateway. Adds the header changes from
@@ -266,9 +286,9 @@ fn for_hosts(mut routes: Vec<Route>, service: &str, item: &IngressService) -> Ve
             split.headers.push(headers.clone());
         }
     }
-    let default = [format!("{service}.ingress.*")];
+    let default_hosts = [format!("{service}.ingress.*")];
     let hosts = if item.hosts.is_empty() {
-        &default[..]
+        &default_hosts[..]
     } else {
         &item.hosts
     };

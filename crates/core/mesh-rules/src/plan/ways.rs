@@ -1,4 +1,8 @@
 //! Answers questions about a proxy's plan: which services the proxy can call, and by which route.
+//!
+//! A plan is the configuration that an agent computes for a mesh proxy. Each of its listeners has
+//! sites (one for each service behind the listener), and each site has routes. A route divides its
+//! traffic among splits, and each split lists its targets in failover order.
 
 use std::collections::BTreeSet;
 
@@ -32,30 +36,31 @@ impl CallPath {
     /// its traffic to `service`.
     pub fn find(plan: &Plan, service: &str) -> Option<CallPath> {
         let routes = live_routes(plan);
-        let ends_there = |target: &&Target| target.source.name.eq_ignore_ascii_case(service);
+        let is_wanted_service = |target: &&Target| target.source.name.eq_ignore_ascii_case(service);
         let direct_route = routes
             .iter()
             .find(|live| live.route.service.eq_ignore_ascii_case(service));
-        let first = direct_route.or_else(|| {
+        let chosen = direct_route.or_else(|| {
             routes.iter().find(|live| {
-                live.choices(plan)
+                live.targets_by_split(plan)
                     .flatten()
-                    .any(|target| ends_there(&target))
+                    .any(|target| is_wanted_service(&target))
             })
         })?;
 
-        let same_service = routes.iter().filter(|live| {
-            live.listener.address == first.listener.address
-                && live.route.service == first.route.service
+        // The listener may have several routes for the service that the client asks for.
+        let sibling_routes = routes.iter().filter(|live| {
+            live.listener.address == chosen.listener.address
+                && live.route.service == chosen.route.service
         });
-        let all = same_service.flat_map(|live| live.choices(plan));
+        let splits = sibling_routes.flat_map(|live| live.targets_by_split(plan));
         let mut choices: Vec<Vec<Target>> = match direct_route {
-            Some(_) => all
+            Some(_) => splits
                 .map(|failover| failover.into_iter().cloned().collect())
                 .collect(),
-            None => all
+            None => splits
                 .flatten()
-                .filter(ends_there)
+                .filter(is_wanted_service)
                 .map(|target| vec![target.clone()])
                 .collect(),
         };
@@ -65,11 +70,12 @@ impl CallPath {
         let through = if direct_route.is_some() {
             None
         } else {
-            Some(first.route.service.clone())
+            Some(chosen.route.service.clone())
         };
+        let port_text = chosen.listener.address.rsplit(':').next()?;
         Some(CallPath {
-            port: first.listener.address.rsplit(':').next()?.parse().ok()?,
-            protocol: first.site.protocol,
+            port: port_text.parse().ok()?,
+            protocol: chosen.site.protocol,
             through,
             choices,
         })
@@ -100,6 +106,7 @@ pub fn callees(plan: &Plan) -> BTreeSet<Callee<'_>> {
     callees
 }
 
+/// A mesh service that a proxy may call.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Callee<'a> {
     pub service: &'a str,
@@ -110,7 +117,8 @@ pub struct Callee<'a> {
 }
 
 impl<'a> LiveRoute<'a> {
-    fn choices(&self, plan: &'a Plan) -> impl Iterator<Item = Vec<&'a Target>> + use<'a> {
+    /// Returns the targets of each split that gets traffic, in failover order.
+    fn targets_by_split(&self, plan: &'a Plan) -> impl Iterator<Item = Vec<&'a Target>> + use<'a> {
         let splits = self.route.splits.iter().filter(|split| split.weight > 0);
         splits.map(|split| plan.targets_of(split).collect())
     }
@@ -124,9 +132,9 @@ fn live_routes(plan: &Plan) -> Vec<LiveRoute<'_>> {
         |listener: &&Listener| listener.role == Role::Upstream || listener.role.is_ingress();
     for listener in plan.listeners.iter().filter(is_outbound) {
         for site in &listener.sites {
-            let mut served_hosts = BTreeSet::<&str>::new();
+            let mut hosts_with_catch_all = BTreeSet::<&str>::new();
             for route in &site.routes {
-                if !served_hosts.contains(route.host.as_str()) {
+                if !hosts_with_catch_all.contains(route.host.as_str()) {
                     live.push(LiveRoute {
                         listener,
                         site,
@@ -134,7 +142,7 @@ fn live_routes(plan: &Plan) -> Vec<LiveRoute<'_>> {
                     });
                 }
                 if matches_every_request(&route.condition.condition()) {
-                    served_hosts.insert(route.host.as_str());
+                    hosts_with_catch_all.insert(route.host.as_str());
                 }
             }
         }

@@ -77,11 +77,14 @@ impl DeletedKeys {
     /// Returns a command that erases the history of the keys that were deleted since the last tick.
     /// Returns `None` unless disk space is low and some key has changed.
     pub fn tick(&mut self, space: DiskSpace, view: &View) -> Option<Command> {
-        let after = self.last_index.replace(view.index())?;
-        if space != DiskSpace::Low || view.kv().newest_index() <= after {
+        // The first tick has no previous index, and only records the current one.
+        let previous_index = self.last_index.replace(view.index())?;
+        if space != DiskSpace::Low || view.kv().newest_index() <= previous_index {
             return None;
         }
-        Some(Command::History(HistoryCommand::PurgeDeleted { after }))
+        Some(Command::History(HistoryCommand::PurgeDeleted {
+            after: previous_index,
+        }))
     }
 }
 
@@ -103,19 +106,22 @@ fn frees_space(command: &Command) -> bool {
         Command::Push(command) => matches!(command, PushCommand::Stop { .. }),
         Command::Prepared(command) => matches!(command, PreparedCommand::Delete(_)),
         Command::Entries(command) => command.put.is_empty(),
-        Command::Copies(command) => match &**command {
-            CopyCommand::Store(part) => !part
-                .changes
-                .iter()
-                .any(|change| matches!(change, RowChange::Put(..) | RowChange::Merge(..))),
-            // A primary datacenter with a full disk must still be able to make another datacenter
-            // the primary, and to delete an intention.
-            command => matches!(
-                command,
-                CopyCommand::SetOwnership(_) | CopyCommand::DeleteIntention(_)
-            ),
-        },
+        Command::Copies(command) => copy_frees_space(command),
         Command::Connect(_) | Command::System(_) | Command::Coordinate(_) => false,
+    }
+}
+
+/// Like `frees_space`, for a command that replicates data between datacenters.
+fn copy_frees_space(command: &CopyCommand) -> bool {
+    match command {
+        CopyCommand::Store(part) => !part
+            .changes
+            .iter()
+            .any(|change| matches!(change, RowChange::Put(..) | RowChange::Merge(..))),
+        // A primary datacenter with a full disk must still be able to make another datacenter the
+        // primary, and to delete an intention.
+        CopyCommand::SetOwnership(_) | CopyCommand::DeleteIntention(_) => true,
+        _ => false,
     }
 }
 
@@ -125,6 +131,7 @@ fn op_frees_space(op: &TxnOp) -> bool {
         TxnOp::Node(verb, _) | TxnOp::Service(verb, ..) | TxnOp::Check(verb, _) => {
             matches!(verb, Verb::Delete | Verb::DeleteCas)
         }
+        // An operation that is already refused writes nothing.
         TxnOp::Refused(_) => true,
     }
 }

@@ -23,7 +23,8 @@ pub(crate) fn answer(
     }
     let is_forced = matches!(reason, LeaveReason::Gone | LeaveReason::Pruned);
     if is_forced && running.contains(&raft_id) {
-        return Some(Outcome::Flag(false));
+        let has_left = false;
+        return Some(Outcome::Flag(has_left));
     }
     works_without(members, running, raft_id)
         .err()
@@ -40,15 +41,15 @@ pub(crate) fn works_without(
     raft_id: u64,
 ) -> Result<(), Refusal> {
     let others = members.voters.iter().filter(|id| **id != raft_id);
-    let voters = others.clone().count();
-    let running = others.filter(|id| running.contains(id)).count();
-    if running > voters / 2 {
+    let other_voters = others.clone().count();
+    let running_voters = others.filter(|id| running.contains(id)).count();
+    if running_voters > other_voters / 2 {
         return Ok(());
     }
-    let count = |number| u32::try_from(number).unwrap_or(u32::MAX);
+    let to_u32 = |count| u32::try_from(count).unwrap_or(u32::MAX);
     Err(Refusal::TooFewServers {
-        running: count(running),
-        voters: count(voters),
+        running: to_u32(running_voters),
+        voters: to_u32(other_voters),
     })
 }
 

@@ -1,4 +1,8 @@
 //! Converts between ACL rows and the types of the HTTP API, which Consul's archives also use.
+//!
+//! The API has a separate type for policies, roles, tokens, auth methods and binding rules. The
+//! state stores them all as an `AclRow`. The API's lists of policies, roles, identities and
+//! templated policies become a single list of `Grant`s.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -15,6 +19,7 @@ use super::{
 use crate::Index;
 
 /// Builds an `AclRow`, taking the description and the indexes from any of the five API types.
+/// It is a macro because those types have these fields in common, but no trait.
 macro_rules! row {
     ($sent:ident, $id:expr, $name:expr, $details:expr) => {
         AclRow {
@@ -57,12 +62,8 @@ impl From<wire::Role> for AclRow {
             templated_policies,
             ..wire::Token::default()
         };
-        row!(
-            sent,
-            sent.id,
-            sent.name,
-            Details::Role(grants_of(grant_holder))
-        )
+        let grants = grants_of(grant_holder);
+        row!(sent, sent.id, sent.name, Details::Role(grants))
     }
 }
 
@@ -92,7 +93,9 @@ impl From<wire::AuthMethod> for AclRow {
             token_name_format: sent.token_name_format,
             config: sent.config.to_string().as_str().into(),
         };
-        row!(sent, sent.name.clone(), sent.name, Details::Method(method))
+        // An auth method has no id of its own, and is identified by its name.
+        let id = sent.name.clone();
+        row!(sent, id, sent.name, Details::Method(method))
     }
 }
 
@@ -113,7 +116,8 @@ impl From<wire::BindingRule> for AclRow {
             bind_name,
             variable,
         };
-        row!(sent, sent.id, String::new(), Details::BindingRule(rule))
+        let no_name = String::new();
+        row!(sent, sent.id, no_name, Details::BindingRule(rule))
     }
 }
 
@@ -239,6 +243,7 @@ fn to_wire_token(row: &AclRow, token: TokenDetails, hash: Base64) -> wire::Token
     }
 }
 
+/// Converts a row to the JSON of its API type.
 impl From<&AclRow> for Value {
     fn from(row: &AclRow) -> Value {
         let create_index = row.create_index.0;

@@ -19,7 +19,9 @@ pub(crate) fn removable_tokens(tables: &Tables) -> impl Iterator<Item = &String>
 /// Returns the accessors of the expired tokens that share their accessor or secret with a new
 /// token. Clients cannot see an expired token, so it must not keep them from reusing its ids.
 pub(crate) fn expired_conflicting_tokens(tables: &Tables, new: &AclRow) -> Vec<String> {
-    if tables.system.age_clock.is_none() || new.kind() != AclKind::Token {
+    // A cluster whose data format is too old to measure its running time keeps such tokens.
+    let measures_running_time = tables.system.age_clock.is_some();
+    if !measures_running_time || new.kind() != AclKind::Token {
         return Vec::new();
     }
     let same_accessor = tables.acl.get(AclKind::Token, &new.id);
@@ -48,6 +50,7 @@ pub(super) fn past_lifetime<'a>(
     })
 }
 
+/// Returns the time from a token's creation to its expiry, or `u64::MAX` if it never expires.
 fn lifetime_ms(row: &AclRow) -> u64 {
     let Some(token) = row.token() else {
         return u64::MAX;

@@ -76,7 +76,7 @@ fn translate_node(node: &mut Arc<NodeRow>) {
 
 fn translate_service(service: &mut Arc<ServiceRow>) {
     let tagged_addresses = service.tagged_addresses.as_ref();
-    let Some(wan) = tagged_addresses.and_then(|all| all.get(WAN)).cloned() else {
+    let Some(wan) = tagged_addresses.and_then(|by_tag| by_tag.get(WAN)).cloned() else {
         return;
     };
     let service = Arc::make_mut(service);

@@ -1,10 +1,12 @@
 //! The indexes that catalog queries report. Clients wait for an index to rise, and with a single
 //! index every write would wake them all. Each service and node therefore has its own. Once a
 //! service or node is removed, its queries report the index of the latest removal instead.
+//! Names are stored `folded`, which means in lower case.
 //!
 //! Invariant: an index never decreases, even if its row is removed and registered again, and it
-//! rises whenever the answer changes. Source: Consul 2.1 documentation, "Blocking queries";
-//! transcripts catalog/basic, health/*.
+//! rises whenever the answer changes.
+//!
+//! Source: Consul 2.1 documentation, "Blocking queries"; transcripts catalog/basic, health/*.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -48,7 +50,7 @@ impl WatchIndexes {
         self.by_service
             .get(&service.folded())
             .copied()
-            .unwrap_or_else(|| self.absent())
+            .unwrap_or_else(|| self.of_absent_service())
     }
 
     /// Returns the index that a query for a service's checks reports if it also filters by node
@@ -72,7 +74,7 @@ impl WatchIndexes {
     pub fn of_connect(&self, service: &ServiceName) -> Index {
         match self.by_connect.get(&service.folded()) {
             Some(index) => *index,
-            None if self.all.extinct == Index(0) => self.of_service(service),
+            None if self.no_service_ever_removed() => self.of_service(service),
             None => self.all.extinct,
         }
     }
@@ -98,7 +100,7 @@ impl WatchIndexes {
     /// Returns the kind of change that must wake a blocking query for a service without instances.
     /// These are the changes that raise the index which such a query reports.
     pub fn topic_of_absent(&self) -> Topic {
-        if self.all.extinct == Index(0) {
+        if self.no_service_ever_removed() {
             Topic::Services
         } else {
             Topic::ServiceRemoved
@@ -106,12 +108,16 @@ impl WatchIndexes {
     }
 
     /// The index that is reported for a service without instances.
-    fn absent(&self) -> Index {
-        if self.all.extinct == Index(0) {
+    fn of_absent_service(&self) -> Index {
+        if self.no_service_ever_removed() {
             self.all.nodes.max(self.all.services)
         } else {
             self.all.extinct
         }
+    }
+
+    fn no_service_ever_removed(&self) -> bool {
+        self.all.extinct == Index(0)
     }
 
     pub fn set_service(&mut self, service: &ServiceName, index: Index) {

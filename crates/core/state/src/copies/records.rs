@@ -1,4 +1,5 @@
-//! Converts `CopyTables` to and from the records that a snapshot stores.
+//! Converts `CopyTables`, the state of replication between datacenters, to and from the records
+//! that a snapshot stores.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -13,28 +14,43 @@ use crate::Index;
 use crate::history::KeyOrPrefix;
 use crate::table::section;
 
+const BEFORE_FIRST_INDEX: Index = Index(0);
+
 /// One piece of `CopyTables` in a snapshot. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) enum CopyRecord {
+    /// A row of the bookkeeping of which writes this datacenter has made or seen.
     Lineage(LineageRow),
+    /// The bounds of the list of recent changes to one kind of row. The list is complete after
+    /// `floor`, and `last` is the latest change that was not replicated from elsewhere.
     Log {
         family: RowFamily,
         floor: Index,
         last: Index,
     },
+    /// One entry of a list of recent changes: a row, and the index at which it changed.
     Changed(RowId, Index),
+    /// A row that differs from its source, and waits for an operator to settle the difference.
     Conflict(RowId, Conflict),
+    /// The state of replicating one set of rows from another datacenter.
     Stream(CopyScope, Stream),
+    /// A replicated change that waits for the other changes with which it must take effect.
     Staged(CopyScope, RowChange),
+    /// A key or prefix whose old values were purged, and the index of the purge.
     Purge(KeyOrPrefix, Index),
+    /// Which datacenter is the primary. `configured` holds the `primary_datacenter` setting that
+    /// each server has reported, by Raft id.
     Ownership {
         ownership: Option<Ownership>,
         configured: SortedMap<u64, String>,
         index: Index,
     },
     DeletedIntention(IntentionId, Deletion),
+    /// A token that was deleted in this datacenter, and the index of the deletion.
     Revoked(RowId, Index),
+    /// The index of the last command that purged or limited the history of keys.
     Erased(Index),
+    /// When an auth method was last deleted, in milliseconds since 1970.
     DeletedMethod {
         name: String,
         deleted_ms: u64,
@@ -45,14 +61,15 @@ pub(crate) enum CopyRecord {
 /// support these records, because older versions of Tribune cannot decode them.
 pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
     if !tables.has_begun() {
+        // No sections, in the same type of iterator as the result below.
         return Vec::new().into_iter().flatten();
     }
 
-    let logs = RowFamily::ALL.into_iter().flat_map(|family| {
+    let change_logs = RowFamily::ALL.into_iter().flat_map(|family| {
         let log = &tables.lines.of(family).log;
         let changed = log
             .rows
-            .after(Index(0))
+            .after(BEFORE_FIRST_INDEX)
             .map(|(index, id)| CopyRecord::Changed(id.clone(), *index));
         changed.chain([CopyRecord::Log {
             family,
@@ -77,13 +94,13 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
         .purges
         .iter()
         .map(|(target, index)| CopyRecord::Purge(target.clone(), *index));
-    let deleted = tables
+    let deleted_intentions = tables
         .deleted_intentions
         .iter()
         .map(|(id, deletion)| CopyRecord::DeletedIntention(id.clone(), *deletion));
-    let revoked = tables
+    let revoked_tokens = tables
         .revoked
-        .after(Index(0))
+        .after(BEFORE_FIRST_INDEX)
         .map(|(index, id)| CopyRecord::Revoked(id.clone(), *index));
     let deleted_methods =
         tables
@@ -102,13 +119,13 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
 
     let sections = vec![
         section(lineage),
-        section(logs),
+        section(change_logs),
         section(conflicts),
         section(streams),
         section(staged),
         section(purges),
-        section(deleted),
-        section(revoked),
+        section(deleted_intentions),
+        section(revoked_tokens),
         section(deleted_methods),
         section([ownership, CopyRecord::Erased(tables.erased_at)]),
     ];

@@ -1,5 +1,6 @@
-//! The rule that protects locks from pushes, rollouts, undo and partial restores. These operations
-//! write keys from another time or place, so they cannot know which programs hold those keys now.
+//! The rule that protects locks from pushes (atomic writes of many keys), rollouts, undo and
+//! partial restores. These operations write keys from another time or place, so they cannot know
+//! which programs hold those keys now.
 //!
 //! Invariant: none of these operations writes or deletes a held key. A plain write still does,
 //! because locks are advisory.
@@ -31,10 +32,9 @@ fn is_semaphore_in_use(tables: &Tables, row: &KvRow) -> bool {
     if !directory.is_empty() && !directory.ends_with(b"/") {
         return false;
     }
-    tables
-        .kv
-        .under(&directory.into())
-        .any(|row| row.session().is_some() && is_direct_child(row.key(), directory))
+    tables.kv.under(&directory.into()).any(|contender| {
+        contender.session().is_some() && is_direct_child(contender.key(), directory)
+    })
 }
 
 /// True if `key`, which begins with `directory`, is not in one of its subdirectories.
@@ -42,6 +42,8 @@ fn is_direct_child(key: &[u8], directory: &[u8]) -> bool {
     !key.iter().skip(directory.len()).any(|byte| *byte == b'/')
 }
 
+/// True unless `edit` would change a held key. The rule applies only once the cluster's format
+/// version includes it, which `has_lock_rule` tells.
 pub(super) fn allows(tables: &Tables, edit: &Edit) -> bool {
     !(tables.has_lock_rule() && is_held(tables, edit.row.key()))
 }

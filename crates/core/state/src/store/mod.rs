@@ -5,6 +5,7 @@
 //!
 //! Applying an entry cannot fail: a rejected command returns [`Outcome::Refused`]. Each outcome is
 //! folded into a running hash, the chain hash, with which servers detect that their states differ.
+//! The store also keeps a journal of the recently changed rows, which client agents follow.
 
 mod tables;
 
@@ -48,7 +49,9 @@ const INDEX_END: u64 = 1 << 53;
 pub struct Store {
     tables: Tables,
     at: LogIndex,
+    /// The running hash of all applied entries and their outcomes.
     chain: u64,
+    /// The recent changes to rows, which client agents follow.
     journal: FeedJournal,
 }
 
@@ -92,20 +95,32 @@ impl Restore {
                     }
                 },
             };
-            match (record, self.expected_records) {
-                (Record::Header(header), None) => {
-                    self.store.at = header.at;
-                    self.store.chain = header.chain;
-                    self.expected_records = Some(header.records);
+            self.load_record(record)?;
+        }
+        Ok(())
+    }
+
+    /// Loads one record. The first record, and no other, must be the header.
+    fn load_record(&mut self, record: Record) -> Result<(), RestoreError> {
+        let has_header = self.expected_records.is_some();
+        match record {
+            Record::Header(header) => {
+                if has_header {
+                    return Err(RestoreError::Header);
                 }
-                (Record::Header(_), Some(_)) | (_, None) => return Err(RestoreError::Header),
-                (record, Some(_)) => {
-                    self.loaded_records += 1;
-                    if let Record::System(system) = &record {
-                        level::known(system.level)?;
-                    }
-                    codec::load(&mut self.store.tables, record);
+                self.store.at = header.at;
+                self.store.chain = header.chain;
+                self.expected_records = Some(header.records);
+            }
+            record => {
+                if !has_header {
+                    return Err(RestoreError::Header);
                 }
+                self.loaded_records += 1;
+                if let Record::System(system) = &record {
+                    level::known(system.level)?;
+                }
+                codec::load(&mut self.store.tables, record);
             }
         }
         Ok(())
@@ -181,7 +196,7 @@ impl Store {
         );
         let tables_before = may_change_mesh.then(|| Box::new(self.tables.clone()));
 
-        let (mut applied, keys) = self.run(entry, Answers::Kept);
+        let (mut applied, key_changes) = self.run(entry, Answers::Kept);
 
         if !is_kv {
             let index = applied.index;
@@ -190,21 +205,25 @@ impl Store {
                 .session_deletions
                 .record(entry.at, index, wall_ms, &applied.events);
         }
-        let catalogs = catalog_before
+        let catalogs_before_and_after = catalog_before
             .as_ref()
             .map(|before| [before, &self.tables.catalog]);
         let mesh_changes = match tables_before {
             Some(before) => feed::mesh_changes([&before, &self.tables], &applied.events),
             None => Vec::new(),
         };
-        let has_turned =
-            self.journal
-                .record(applied.index, &applied.events, keys, catalogs, mesh_changes);
+        let must_wake_subscribers = self.journal.record(
+            applied.index,
+            &applied.events,
+            key_changes,
+            catalogs_before_and_after,
+            mesh_changes,
+        );
 
         // `JournalTurned` says that half of the journal of recent changes was overwritten, which
         // happens at a different entry on each server. The event is added after `run` has hashed
         // the events, or else the servers' state hashes would differ.
-        if has_turned {
+        if must_wake_subscribers {
             applied.events.push(Event::JournalTurned);
         }
         if matches!(&entry.command, Command::History(command) if command.forgets_values()) {
@@ -212,6 +231,8 @@ impl Store {
             applied.events.push(Event::JournalTurned);
         }
 
+        // Removing the tombstones of deleted keys, or raising `kv.floor` (the lowest index of any
+        // prefix), can change the index of a prefix although no row has changed.
         let reaps_tombstones = matches!(
             entry.command,
             Command::System(SystemCommand::ReapOldest { .. })
@@ -238,6 +259,8 @@ impl Store {
         applied.events
     }
 
+    /// Runs an entry's command, and updates the KV history and the running hash, but not the
+    /// journal. Also returns the old and the new row of each changed key.
     fn run(&mut self, entry: &Entry, answers: Answers) -> (AppliedEntry, KeyChanges) {
         assert!(
             entry.at > self.at,
@@ -251,16 +274,16 @@ impl Store {
         }
 
         let mut writer = Writer::new(&mut self.tables, index);
-        let mut by = Authorship::from(&entry.stamp);
-        let mut run =
-            |writer: &mut Writer<'_>| run_command(writer, &entry.command, answers, &mut by);
+        let mut authorship = Authorship::from(&entry.stamp);
+        let mut run_entry =
+            |writer: &mut Writer<'_>| run_command(writer, &entry.command, answers, &mut authorship);
         let outcome = match &entry.stamp.origin {
-            Some(origin) => run_once(&mut writer, entry.at, origin, run),
-            None => run(&mut writer),
+            Some(origin) => run_once(&mut writer, entry.at, origin, run_entry),
+            None => run_entry(&mut writer),
         };
 
         copies::track(&mut writer, &entry.command, &outcome);
-        record_history(&mut writer, &entry.command, by);
+        record_history(&mut writer, &entry.command, authorship);
         let Writer { events, keys, .. } = writer;
         if self.tables.has_safety_rules() {
             self.tables
@@ -273,22 +296,20 @@ impl Store {
         // version must produce the same outcome and the same events, in the same order, for a given
         // entry. Any change to them must depend on a new `Level`, the format version that all
         // servers switch to together.
-        self.fold(&(index, &outcome, &events));
-        (
-            AppliedEntry {
-                outcome,
-                index,
-                events,
-            },
-            keys,
-        )
+        self.mix_into_chain(&(index, &outcome, &events));
+        let applied = AppliedEntry {
+            outcome,
+            index,
+            events,
+        };
+        (applied, keys)
     }
 
     /// Mixes the checksum of a log entry's bytes into the running hash by which servers compare
     /// their states. Call this before applying the entry. Without it, two states that differ only
     /// in a stored value would have the same hash.
     pub fn fold_data(&mut self, checksum: u32) {
-        self.fold(&checksum);
+        self.mix_into_chain(&checksum);
     }
 
     /// Moves past an entry without a command, such as the first entry of a new leader. This also
@@ -319,6 +340,8 @@ impl Store {
         let index = Index(at.checked_add(system.index_base)?);
         system.recoveries.push(Recovery { id, index });
         let last_index = Index(self.at.0 + system.index_base);
+        // Replication between datacenters identifies the log after a recovery by a new number,
+        // called an epoch. Half of the recovery's id serves as that number.
         let (_, epoch) = id.as_u64_pair();
         copies::recover(
             Arc::make_mut(&mut self.tables.copies),
@@ -328,7 +351,7 @@ impl Store {
         );
         self.at = LogIndex(at);
         self.journal = FeedJournal::default();
-        (index.0 < INDEX_END).then_some(())
+        if index.0 < INDEX_END { Some(()) } else { None }
     }
 
     /// Returns an immutable view of the current state. Later entries do not affect the view.
@@ -360,8 +383,8 @@ impl Store {
         self.chain
     }
 
-    fn fold(&mut self, value: &impl Hash) {
-        let mut hasher = ChainHasher(self.chain ^ CHAIN_START);
+    fn mix_into_chain(&mut self, value: &impl Hash) {
+        let mut hasher = ChainHasher(self.chain ^ FNV_OFFSET_BASIS);
         value.hash(&mut hasher);
         self.chain = hasher.finish();
     }
@@ -385,19 +408,19 @@ fn run_once(
 
 /// Fills in an author and a reason for keys that were deleted because their session ended. Nobody
 /// asked for those deletions, so the history would otherwise not explain them.
-fn explain_session_end(mut by: Authorship) -> Authorship {
-    if by.author == Author::Unknown {
-        by.author = Author::Server;
+fn explain_session_end(mut authorship: Authorship) -> Authorship {
+    if authorship.author == Author::Unknown {
+        authorship.author = Author::Server;
     }
-    if by.reason.is_empty() {
-        "session ended".clone_into(&mut by.reason);
+    if authorship.reason.is_empty() {
+        "session ended".clone_into(&mut authorship.reason);
     }
-    by
+    authorship
 }
 
 /// Records the keys that a log entry changed in the KV history, which stores old values. Recording
 /// starts once the cluster's format version (`level`) reaches `LEVEL_HISTORY`.
-fn record_history(writer: &mut Writer<'_>, command: &Command, by: Authorship) {
+fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Authorship) {
     let Writer {
         tables,
         index,
@@ -409,14 +432,15 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, by: Authorship) {
         tables.system.age_clock.as_ref(),
         tables.backup.history.restored,
     );
-    if ages.is_some() {
+    let measures_running_time = ages.is_some();
+    if measures_running_time {
         // A cluster that measures ages by its running time drops old KV versions in index order,
         // not in date order. The KV history may still be in date order if this entry has just
         // enabled that measurement or restored a backup.
         tables.history.order_by_index();
     }
     if tables.history.has_begun() {
-        let at = (*index, tables.system.stamp_ms);
+        let index_and_time = (*index, tables.system.stamp_ms);
         let may_end_session = matches!(
             command,
             Command::Session(_) | Command::Catalog(_) | Command::Txn(_)
@@ -430,26 +454,32 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, by: Authorship) {
                 .flat_map(|(_, keys)| keys)
                 .map(Key::as_bytes)
                 .collect();
-            let (ended, others): (KeyChanges, KeyChanges) =
-                keys.iter().cloned().partition(|(before, after)| {
-                    before
-                        .iter()
-                        .chain(after)
-                        .any(|row| deleted_keys.contains(row.key()))
-                });
-            tables
-                .history
-                .record(&tables.kv, at, ages, by.clone(), &others);
-            tables
-                .history
-                .record(&tables.kv, at, ages, explain_session_end(by), &ended);
+            let (deleted_with_session, others) = partition_changes(keys, &deleted_keys);
+            tables.history.record(
+                &tables.kv,
+                index_and_time,
+                ages,
+                authorship.clone(),
+                &others,
+            );
+            tables.history.record(
+                &tables.kv,
+                index_and_time,
+                ages,
+                explain_session_end(authorship),
+                &deleted_with_session,
+            );
         } else {
-            tables.history.record(&tables.kv, at, ages, by, keys);
+            tables
+                .history
+                .record(&tables.kv, index_and_time, ages, authorship, keys);
         }
         push::drop_abandoned(tables);
     } else if tables.system.level >= level::LEVEL_HISTORY {
+        // The cluster has just reached the format version that has a history, so begin it.
         tables.history = tables.history.emptied(tables.kv.index);
         if tables.has_safety_rules() {
+            // The history must not keep the secrets that Vault destroys.
             tables
                 .history
                 .turn_off(*index, &history::VAULT_PREFIX.into());
@@ -457,11 +487,21 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, by: Authorship) {
     }
 }
 
+/// Splits `changes` into the changes to one of `keys`, and all others.
+fn partition_changes(changes: &KeyChanges, keys: &SortedSet<&[u8]>) -> (KeyChanges, KeyChanges) {
+    changes.iter().cloned().partition(|(before, after)| {
+        before
+            .iter()
+            .chain(after)
+            .any(|row| keys.contains(row.key()))
+    })
+}
+
 fn run_command(
     writer: &mut Writer<'_>,
     command: &Command,
     answers: Answers,
-    by: &mut Authorship,
+    authorship: &mut Authorship,
 ) -> Outcome {
     if let Some(refusal) = copies::refusal(writer.tables, command) {
         return refusal;
@@ -469,9 +509,12 @@ fn run_command(
     match command {
         Command::Copies(command) => copies::apply(writer, command),
         Command::History(command) => history::apply(writer, command),
-        Command::Push(command) => push::apply(writer, command, by),
+        Command::Push(command) => push::apply(writer, command, authorship),
         Command::Prepared(command) => prepared_query::apply(writer, command),
-        Command::Entries(command) => copies::write_entries(writer, command, true),
+        Command::Entries(command) => {
+            let is_from_this_datacenter = true;
+            copies::write_entries(writer, command, is_from_this_datacenter)
+        }
         Command::Kv(command) => kv::apply(writer, command),
         Command::Session(command) => session::apply(writer, command),
         Command::Catalog(command) => catalog::apply(writer, command),
@@ -489,8 +532,8 @@ fn run_command(
 /// attacker.
 struct ChainHasher(u64);
 
-const CHAIN_START: u64 = 0xcbf2_9ce4_8422_2325;
-const CHAIN_PRIME: u64 = 0x0000_0100_0000_01b3;
+const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
 impl Hasher for ChainHasher {
     fn finish(&self) -> u64 {
@@ -499,7 +542,7 @@ impl Hasher for ChainHasher {
 
     fn write(&mut self, bytes: &[u8]) {
         for byte in bytes {
-            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(CHAIN_PRIME);
+            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
         }
     }
 }

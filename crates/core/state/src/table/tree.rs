@@ -1,8 +1,10 @@
-//! A persistent B+ tree for sets of pointers to rows.
+//! A persistent B+ tree for sets of pointers to rows. Clones share their nodes, and a write copies
+//! only those on its path. Leaves hold the items, and a branch repeats the first item of each
+//! child.
 //!
-//! The tree differs from imbl's in two ways. Each node is allocated at exactly its length, so a
-//! half-full node wastes no memory. And a branch never holds an item that has left the set, which
-//! would keep a replaced row alive with its whole value.
+//! The tree differs from that of the `imbl` crate in two ways. Each node is allocated at exactly
+//! its length, so a half-full node wastes no memory. And a branch never holds an item that has left
+//! the set, which would keep a replaced row alive with its whole value.
 //!
 //! Invariant: all leaves have the same depth, and every node but the root has [`NODE_ITEMS_MIN`] to
 //! [`NODE_ITEMS_MAX`] items. A branch has at least two children.
@@ -40,7 +42,11 @@ impl<T> Tree<T> {
         loop {
             match search(node.items(), key) {
                 Ok(at) => return node.items().get(at),
-                Err(after) => node = node.children().get(after.checked_sub(1)?)?,
+                Err(smaller_items) => {
+                    // The key can only be below the last child that starts with a smaller item.
+                    let child = smaller_items.checked_sub(1)?;
+                    node = node.children().get(child)?;
+                }
             }
         }
     }
@@ -49,8 +55,8 @@ impl<T> Tree<T> {
     pub fn last_before<Q: Comparable<T> + ?Sized>(&self, key: &Q) -> Option<&T> {
         let mut node = &self.root;
         loop {
-            let (Ok(end) | Err(end)) = search(node.items(), key);
-            let at = end.checked_sub(1)?;
+            let smaller_items = count_smaller(search(node.items(), key));
+            let at = smaller_items.checked_sub(1)?;
             match node.children().get(at) {
                 Some(child) => node = child,
                 None => return node.items().get(at),
@@ -59,11 +65,11 @@ impl<T> Tree<T> {
     }
 
     pub fn iter(&self) -> Iter<'_, T> {
-        let mut later = SmallVec::new();
-        later.push(slice::from_ref(&self.root).iter());
+        let mut unvisited = SmallVec::new();
+        unvisited.push(slice::from_ref(&self.root).iter());
         Iter {
             leaf: [].iter(),
-            later,
+            unvisited,
         }
     }
 
@@ -74,18 +80,19 @@ impl<T> Tree<T> {
 
     /// Iterates over the items that are not less than `key`.
     pub fn starting_at<Q: Comparable<T> + ?Sized>(&self, key: &Q) -> Iter<'_, T> {
-        let mut later = SmallVec::new();
+        let mut unvisited = SmallVec::new();
         let mut node = &self.root;
         loop {
             let found = search(node.items(), key);
-            let Some([child, rest @ ..]) = node.children().get(child_at(found)..) else {
-                let (Ok(at) | Err(at)) = found;
+            let Some([child, siblings @ ..]) = node.children().get(child_at(found)..) else {
+                // The node has no children, so it is the leaf in which the iteration starts.
+                let at = count_smaller(found);
                 return Iter {
                     leaf: node.items().get(at..).unwrap_or_default().iter(),
-                    later,
+                    unvisited,
                 };
             };
-            later.push(rest.iter());
+            unvisited.push(siblings.iter());
             node = child;
         }
     }
@@ -99,6 +106,7 @@ impl<T: Clone + Ord> Tree<T> {
             self.len += 1;
         }
         if self.root.items().len() > NODE_ITEMS_MAX {
+            // Split the root, which makes the tree one level deeper.
             let children = regrouped(slice::from_ref(&self.root)).into_boxed_slice();
             let firsts = firsts_of(&children).into();
             self.root = Node::Branch(Arc::new(Branch { firsts, children }));
@@ -109,8 +117,8 @@ impl<T: Clone + Ord> Tree<T> {
     pub fn remove<Q: Comparable<T> + ?Sized>(&mut self, key: &Q) -> Option<T> {
         let old = self.root.remove(key)?;
         self.len -= 1;
-        if let [only] = self.root.children() {
-            self.root = only.clone();
+        if let [only_child] = self.root.children() {
+            self.root = only_child.clone();
         }
         Some(old)
     }
@@ -133,9 +141,10 @@ impl<T: fmt::Debug> fmt::Debug for Tree<T> {
 
 /// An iterator over the items of a [`Tree`], in ascending order.
 pub(crate) struct Iter<'a, T> {
+    /// The remaining items of the current leaf.
     leaf: slice::Iter<'a, T>,
     /// For each level from the root down, the nodes that have not been visited yet.
-    later: SmallVec<[slice::Iter<'a, Node<T>>; 6]>,
+    unvisited: SmallVec<[slice::Iter<'a, Node<T>>; 6]>,
 }
 
 impl<'a, T> Iterator for Iter<'a, T> {
@@ -147,11 +156,11 @@ impl<'a, T> Iterator for Iter<'a, T> {
             if let Some(item) = self.leaf.next() {
                 return Some(item);
             }
-            match self.later.last_mut()?.next() {
+            match self.unvisited.last_mut()?.next() {
                 Some(Node::Leaf(items)) => self.leaf = items.iter(),
-                Some(Node::Branch(branch)) => self.later.push(branch.children.iter()),
+                Some(Node::Branch(branch)) => self.unvisited.push(branch.children.iter()),
                 None => {
-                    self.later.pop();
+                    self.unvisited.pop();
                 }
             }
         }
@@ -166,16 +175,16 @@ impl<'a, T> Iterator for Descending<'a, T> {
     type Item = &'a T;
 
     fn next(&mut self) -> Option<&'a T> {
-        let Iter { leaf, later } = &mut self.0;
+        let Iter { leaf, unvisited } = &mut self.0;
         loop {
             if let Some(item) = leaf.next_back() {
                 return Some(item);
             }
-            match later.last_mut()?.next_back() {
+            match unvisited.last_mut()?.next_back() {
                 Some(Node::Leaf(items)) => *leaf = items.iter(),
-                Some(Node::Branch(branch)) => later.push(branch.children.iter()),
+                Some(Node::Branch(branch)) => unvisited.push(branch.children.iter()),
                 None => {
-                    later.pop();
+                    unvisited.pop();
                 }
             }
         }
@@ -274,13 +283,15 @@ impl<T: Clone> Branch<T> {
         let at = child_at(found);
         let child = self.children.get_mut(at)?;
         let old = change(child);
-        let has_new_first = matches!(found, Ok(_) | Err(0));
+        // The child's first item can change only if the key equals it, or precedes all items.
+        let may_have_new_first = matches!(found, Ok(_) | Err(0));
         if child.items().len() > NODE_ITEMS_MAX {
             self.regroup(at..at + 1);
         } else if child.items().len() < NODE_ITEMS_MIN {
+            // Merge with the left neighbour, or with the right one if this is the first child.
             let left = at.saturating_sub(1);
             self.regroup(left..left + 2);
-        } else if has_new_first
+        } else if may_have_new_first
             && let Some(new) = child.items().first()
             && let Some(first) = Arc::make_mut(&mut self.firsts).get_mut(at)
         {
@@ -289,10 +300,11 @@ impl<T: Clone> Branch<T> {
         old
     }
 
-    fn regroup(&mut self, children: Range<usize>) {
-        let new = regrouped(self.children.get(children.clone()).unwrap_or_default());
-        self.firsts = branch_list_with(&self.firsts, children.clone(), &firsts_of(&new)).into();
-        self.children = branch_list_with(&self.children, children, &new).into_boxed_slice();
+    /// Replaces the children in `range` with one or two nodes that are within the size limits.
+    fn regroup(&mut self, range: Range<usize>) {
+        let new = regrouped(self.children.get(range.clone()).unwrap_or_default());
+        self.firsts = branch_list_with(&self.firsts, range.clone(), &firsts_of(&new)).into();
+        self.children = branch_list_with(&self.children, range, &new).into_boxed_slice();
     }
 }
 
@@ -327,9 +339,9 @@ fn firsts_of<T: Clone>(nodes: &[Node<T>]) -> Vec<T> {
 
 /// Copies a leaf with `new` in place of the items in `range`. Most writes call this function, so it
 /// is written to allocate only once.
-fn leaf_with<T: Clone>(all: &[T], range: Range<usize>, new: Option<T>) -> Arc<[T]> {
-    let before = all.get(..range.start).unwrap_or_default();
-    let after = all.get(range.end..).unwrap_or_default();
+fn leaf_with<T: Clone>(old: &[T], range: Range<usize>, new: Option<T>) -> Arc<[T]> {
+    let before = old.get(..range.start).unwrap_or_default();
+    let after = old.get(range.end..).unwrap_or_default();
     before
         .iter()
         .cloned()
@@ -339,9 +351,9 @@ fn leaf_with<T: Clone>(all: &[T], range: Range<usize>, new: Option<T>) -> Arc<[T
 }
 
 /// Copies the `firsts` or the `children` of a branch with `new` in place of a range.
-fn branch_list_with<T: Clone>(all: &[T], range: Range<usize>, new: &[T]) -> Vec<T> {
-    let before = all.get(..range.start).unwrap_or_default();
-    let after = all.get(range.end..).unwrap_or_default();
+fn branch_list_with<T: Clone>(old: &[T], range: Range<usize>, new: &[T]) -> Vec<T> {
+    let before = old.get(..range.start).unwrap_or_default();
+    let after = old.get(range.end..).unwrap_or_default();
     let mut copy = Vec::with_capacity(before.len() + new.len() + after.len());
     copy.extend_from_slice(before);
     copy.extend_from_slice(new);
@@ -352,6 +364,7 @@ fn branch_list_with<T: Clone>(all: &[T], range: Range<usize>, new: &[T]) -> Vec<
 /// A binary search with the result of `slice::binary_search_by`. The standard version makes extra
 /// comparisons to avoid branches, which is slower here because each comparison reads a row.
 fn search<T, Q: Comparable<T> + ?Sized>(mut items: &[T], key: &Q) -> Result<usize, usize> {
+    // `items` shrinks to the part that may hold the key. `skipped` counts the items to its left.
     let mut skipped = 0;
     while let (before, [middle, after @ ..]) = items.split_at(items.len() / 2) {
         match key.compare(middle) {
@@ -369,7 +382,14 @@ fn search<T, Q: Comparable<T> + ?Sized>(mut items: &[T], key: &Q) -> Result<usiz
 /// Returns the position of the child in which a key belongs, given the result of searching a
 /// branch's `firsts` for that key.
 fn child_at(found: Result<usize, usize>) -> usize {
-    found.unwrap_or_else(|after| after.saturating_sub(1))
+    found.unwrap_or_else(|smaller_items| smaller_items.saturating_sub(1))
+}
+
+/// Returns how many items are less than a key, given the result of searching for that key.
+fn count_smaller(found: Result<usize, usize>) -> usize {
+    match found {
+        Ok(position) | Err(position) => position,
+    }
 }
 
 /// The maximum number of items in a node. A write copies one node on each level, so smaller nodes

@@ -1,5 +1,6 @@
 //! The JSON types of pushes, which write many keys at once, and of the reports in which nodes say
-//! which keys they have applied.
+//! which keys they have applied. A staged rollout is a push that reaches the nodes in steps.
+//!
 //! Invariant: agents also exchange the reports in a binary form, so their fields never change.
 
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,7 @@ use crate::time::GoTime;
 /// The maximum number of keys in one push, which is an atomic write of many KV keys.
 pub const PUSH_KEYS_MAX: usize = 10_000;
 /// The maximum total size of the values in one push (an atomic write of many KV keys).
-pub const PUSH_BYTES_MAX: usize = 16 << 20;
+pub const PUSH_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The change to one key within a push, which is an atomic write of many KV keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +48,7 @@ pub struct Rollout {
     pub time: GoTime,
     pub author: String,
     pub reason: String,
+    /// The number of KV keys that the rollout changes.
     pub keys: u64,
     /// For each step of the rollout, the names of the nodes that get the new values in that step.
     /// After these steps, the values are written to the KV store, where all nodes see them.
@@ -68,6 +70,7 @@ pub enum RolloutState {
     #[default]
     Running,
     Done,
+    /// The staged rollout was stopped, and its new values were taken back.
     Undone,
     /// The staged rollout failed after its new values were written to the KV store. The write was
     /// not undone, because somebody has changed the keys since.
@@ -129,6 +132,7 @@ pub struct SyncStatus {
     /// The directory, file or program that receives the keys.
     pub name: String,
     pub prefix: String,
+    /// The version of the KV keys that was last applied, if any.
     pub applied: Option<KeysVersion>,
     /// The SHA-256 hash of the content that was last written to the files, or passed to the
     /// program.
@@ -149,6 +153,7 @@ pub struct Listener {
     pub node: String,
     pub address: String,
     pub key: String,
+    /// True if `key` is a prefix, and the client watches all keys below it.
     pub recurse: bool,
     /// True if the client streams changes from `/v1/feed`, and false if it uses a blocking query.
     pub feed: bool,

@@ -1,4 +1,5 @@
 //! The limits of this process: open files, memory, and the environment of its children.
+//! `cfg!(linux_forms)` is true if the build uses the code for Linux rather than the portable code.
 //!
 //! Source: the manual pages setrlimit(2), getrusage(2) and execve(2) of Linux and macOS;
 //! XNU's `sys/syslimits.h`, `kern_resource.c` and `vm_map.c`.
@@ -11,9 +12,9 @@ use rustix::process::{Resource, Rlimit, Signal, getpid, getrlimit, kill_process,
 /// The size of all environment variables that a new program can safely get: half of the usual
 /// limit, which is 2 MiB on Linux and 1 MiB on macOS, and also covers the arguments.
 pub const ENVIRONMENT_BYTES_MAX: usize = if cfg!(linux_forms) {
-    1 << 20
+    1024 * 1024
 } else {
-    512 << 10
+    512 * 1024
 };
 
 /// `OPEN_MAX`, which the manual of macOS advises as the highest soft limit. The kernel accepts
@@ -35,20 +36,19 @@ pub fn open_files_max() -> Option<u64> {
 /// If the system refuses.
 pub fn raise_open_files(wanted: u64) -> io::Result<()> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let wanted = if cfg!(linux_forms) {
+    let supported = if cfg!(linux_forms) {
         wanted
     } else {
         wanted.min(PORTABLE_OPEN_FILES_MAX)
     };
-    let wanted = maximum.map_or(wanted, |maximum| maximum.min(wanted));
-    if current.is_some_and(|current| current < wanted) {
-        setrlimit(
-            Resource::Nofile,
-            Rlimit {
-                current: Some(wanted),
-                maximum,
-            },
-        )?;
+    // In an `Rlimit`, `None` means unlimited.
+    let allowed = maximum.map_or(supported, |maximum| maximum.min(supported));
+    if current.is_some_and(|current| current < allowed) {
+        let raised = Rlimit {
+            current: Some(allowed),
+            maximum,
+        };
+        setrlimit(Resource::Nofile, raised)?;
     }
     Ok(())
 }
@@ -94,6 +94,7 @@ fn guard_memory(bytes_max: u64) {
 
 #[expect(unsafe_code, reason = "rustix has no getrusage")]
 fn resident_bytes_peak() -> u64 {
+    // `ru_maxrss` counts bytes on macOS, and kibibytes elsewhere.
     const UNIT_BYTES: u64 = if cfg!(target_os = "macos") { 1 } else { 1024 };
     // SAFETY: the struct holds only numbers, and the call writes only to it.
     let usage = unsafe {

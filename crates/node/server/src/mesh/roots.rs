@@ -1,6 +1,7 @@
-//! Keeps the mesh's roots the same in all datacenters. A secondary copies the primary's roots, and
-//! has the primary sign its own key. A secondary that becomes the primary creates a root for the
-//! same trust domain.
+//! Keeps the mesh's CA roots the same in all datacenters. A secondary datacenter copies the
+//! primary's roots, and has the primary sign its key, which gives it an intermediate certificate.
+//! It stores both in the field `primary` of `MeshCa`. A secondary that becomes the primary creates
+//! a root for the same trust domain.
 //!
 //! Invariant: moving the primary changes nothing that a proxy must learn at once. The new root has
 //! the name and the key of the intermediate certificate with which the promoted datacenter signed
@@ -45,32 +46,34 @@ const WARN_AFTER: Duration = Duration::from_secs(15);
 pub fn run(server: Server) -> Task {
     boxed(async move {
         let mesh = &server.profile.calls.mesh;
-        let mut logged = String::new();
-        let mut moves = copies::state(&server).announcement();
+        let mut last_logged = String::new();
+        // Wakes this task when, among other things, another datacenter becomes the primary.
+        let mut primary_changes = copies::state(&server).announcement();
         loop {
-            moves.mark_unchanged();
+            primary_changes.mark_unchanged();
             let is_primary = copies::is_primary(&server);
-            let failure = match round(&server, is_primary).await {
+            let failure = match update_roots(&server, is_primary).await {
                 Ok(()) => None,
                 Err(MeshError::Cluster(error)) => Some(copies::source_error(error).to_string()),
                 Err(error) => Some(error.to_string()),
             };
-            let Some(since) = mesh.set_root_error(failure.clone()) else {
-                logged.clear();
+            let Some(failing_since) = mesh.set_root_error(failure.clone()) else {
+                // The update succeeded. A secondary has already waited for the next change.
+                last_logged.clear();
                 if is_primary {
-                    let _ = tokio::time::timeout(QUIET_TIME_MAX, moves.changed()).await;
+                    let _ = tokio::time::timeout(QUIET_TIME_MAX, primary_changes.changed()).await;
                 }
                 continue;
             };
             if let Some(reason) = failure
-                && since.elapsed() > WARN_AFTER
-                && reason != logged
+                && failing_since.elapsed() > WARN_AFTER
+                && reason != last_logged
             {
                 tracing::warn!(
                     why = reason,
                     "cannot update the mesh's roots: the server will retry"
                 );
-                logged = reason;
+                last_logged = reason;
             }
             sleep(INTERVAL).await;
         }
@@ -79,7 +82,7 @@ pub fn run(server: Server) -> Task {
 
 /// Updates this datacenter's stored CA roots once. In a secondary datacenter, this then waits until
 /// the CA changes here or in the primary.
-async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
+async fn update_roots(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     if is_primary {
         // If this datacenter still stores the CA roots of a former primary, it has just become the
         // primary. It must then create its own root, which `signing_view` does.
@@ -96,14 +99,14 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     if context.view.system().level < LEVEL_MESH {
         return Err("the service mesh needs this version on all servers".into());
     }
-    let source = context.primary().to_owned();
+    let primary_name = context.primary().to_owned();
     let token = context.token();
-    let primary = server.link(&source).await?;
+    let primary = server.link(&primary_name).await?;
     let trust = primary.read(query::trust(), Read::of(&token)).await?;
     // Ask the primary which datacenters have its active CA root. That only matters for changing
     // this datacenter's certificate chain, which only the leader does.
     let report = if context.is_leader {
-        ledger::copy_from_primary(server, &source, &token).await
+        ledger::copy_from_primary(server, &primary_name, &token).await
     } else {
         None
     };
@@ -114,36 +117,33 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
             .lagging_except(&server.mesh().settings.datacenter)
             .is_empty()
     });
-    if let Some(wanted) = wanted_trust(server, &source, &token, &trust, may_be_lagging).await? {
+    if let Some(wanted) =
+        wanted_trust(server, &primary_name, &token, &trust, may_be_lagging).await?
+    {
         let view = server.view();
         let ca = MeshCa {
             primary: Some(wanted),
             ..view.mesh_ca().clone()
         };
-        ca::store(server, &view, ca, None).await?;
+        let new_own_root = None;
+        ca::store(server, &view, ca, new_own_root).await?;
     }
     server.mesh().set_root_error(None);
 
-    let known = RoundInputs {
+    let inputs = UpdateInputs {
         ca_index: server.view().connect().index,
-        primary: source.clone(),
+        primary: primary_name.clone(),
         is_leader: context.is_leader,
     };
     drop(current);
     let local_change = async {
-        while RoundInputs::of(server) == known {
+        while UpdateInputs::of(server) == inputs {
             sleep(INTERVAL).await;
         }
     };
+    // Pause briefly, so that frequent changes do not keep this task busy.
     sleep(began.elapsed().min(INTERVAL)).await;
-    let leaf_life = ca::settings(server, &server.view()).lifetimes.leaf;
-    let is_early = chains::has_early_signer(ca::context(server, &server.view()), &trust);
-    let quiet_time = if is_early {
-        EARLY_SIGNER_PAUSE
-    } else {
-        QUIET_TIME_MAX
-    };
-    let max = quiet_time.min(leaf_life / COMPARISONS_PER_LIFE);
+    let max = comparison_interval(server, &trust);
     let wait = Some(Wait {
         index: trust.shared().answer().index,
         max,
@@ -155,20 +155,33 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     Ok(())
 }
 
-/// The local state on which an update of the CA roots depends. When it changes, `round` stops
-/// waiting, so that the roots are updated again.
+/// Returns the longest time that a secondary may wait before it compares its roots again.
+fn comparison_interval(server: &Server, primary_trust: &Trust) -> Duration {
+    let leaf_lifetime = ca::settings(server, &server.view()).lifetimes.leaf;
+    let is_intermediate_not_valid_yet =
+        chains::has_early_signer(ca::context(server, &server.view()), primary_trust);
+    let quiet_time = if is_intermediate_not_valid_yet {
+        EARLY_SIGNER_PAUSE
+    } else {
+        QUIET_TIME_MAX
+    };
+    quiet_time.min(leaf_lifetime / COMPARISONS_PER_LIFE)
+}
+
+/// The local state on which an update of the CA roots depends. When it changes, `update_roots`
+/// stops waiting, so that the roots are updated again.
 #[derive(PartialEq)]
-struct RoundInputs {
+struct UpdateInputs {
     ca_index: Index,
     primary: String,
     is_leader: bool,
 }
 
-impl RoundInputs {
-    fn of(server: &Server) -> RoundInputs {
+impl UpdateInputs {
+    fn of(server: &Server) -> UpdateInputs {
         let current = CurrentContext::of(server);
         let context = current.context();
-        RoundInputs {
+        UpdateInputs {
             ca_index: context.view.connect().index,
             primary: context.primary().to_owned(),
             is_leader: context.is_leader,
@@ -181,24 +194,26 @@ impl RoundInputs {
 /// primary's active root.
 async fn wanted_trust(
     server: &Server,
-    source: &str,
+    primary_name: &str,
     token: &Caller,
     primary_trust: &Trust,
     may_be_lagging: bool,
 ) -> Result<Option<Trust>, MeshError> {
     let current = CurrentContext::of(server);
     let view = current.context().view;
-    check_origin(server, view, primary_trust).await?;
+    check_may_adopt_roots(server, view, primary_trust).await?;
     if primary_trust.active().is_none() {
         return Err("the primary datacenter has no root yet".into());
     }
 
-    let kept = chains::reusable_chain(ca::context(server, view), primary_trust, may_be_lagging);
-    let kept = kept.map(|chain| Trust {
+    let reusable_chain =
+        chains::reusable_chain(ca::context(server, view), primary_trust, may_be_lagging);
+    let reusable = reusable_chain.map(|chain| Trust {
         roots: primary_trust.roots.clone(),
         chain,
     });
-    let is_stored = kept.is_some() && kept == view.mesh_ca().primary;
+    let is_stored = reusable.is_some() && reusable == view.mesh_ca().primary;
+    // The leader tries to replace an intermediate certificate that is not valid yet.
     let needs_valid_signer = current.context().is_leader
         && chains::has_early_signer(ca::context(server, view), primary_trust);
     if is_stored && !needs_valid_signer {
@@ -209,10 +224,11 @@ async fn wanted_trust(
             "this datacenter's leader has not stored the primary's roots: see its log".into(),
         );
     }
-    if kept.is_some() && !is_stored {
-        return Ok(kept);
+    if reusable.is_some() && !is_stored {
+        return Ok(reusable);
     }
 
+    // This datacenter needs a new intermediate certificate, so ask the primary to sign its key.
     let request = signing::signing_request(rotation::active_root(view)?);
     let call =
         MeshCall::SignIntermediate(request.ok_or("this datacenter's root has no usable key")?);
@@ -222,7 +238,8 @@ async fn wanted_trust(
         .is_some_and(|owner| owner.is_taking_over)
         && view.mesh_ca().primary.is_none()
         && !current.context().was_primary();
-    match ask_primary(server, source, call, token.clone()).await {
+    match ask_primary(server, primary_name, call, token.clone()).await {
+        // The new certificate is not valid yet either, so keep the stored one.
         Ok(MeshOutcome::Signed { pem, .. })
             if is_stored && ca::context(server, view).is_early(&pem) =>
         {
@@ -255,7 +272,7 @@ async fn wanted_trust(
 /// A change of trust domain breaks all calls between datacenters. It is refused while any ACL data
 /// or configuration entries here conflict with the primary's, because the primary may then have
 /// been replaced by mistake.
-async fn check_origin(
+async fn check_may_adopt_roots(
     server: &Server,
     view: &View,
     primary_trust: &Trust,

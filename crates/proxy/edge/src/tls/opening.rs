@@ -1,4 +1,5 @@
-//! Reads the first bytes of a connection, which decide where it goes.
+//! Reads the first bytes of a connection, which decide where it goes. They may be a header of the
+//! PROXY protocol, a PostgreSQL client's request for TLS, or the start of a TLS handshake.
 //!
 //! Invariant: bytes that were read but not consumed here are passed on to the next reader.
 
@@ -13,6 +14,7 @@ use tribune_balancer::proxy::router::{Addresses, Socket};
 
 use super::proxy_protocol::{self, HeaderError};
 
+/// A new connection, with the bytes that have been read from it but not consumed yet.
 pub(super) struct ConnectionStart {
     socket: Socket,
     /// What the client has sent, after any header of the PROXY protocol.
@@ -23,7 +25,7 @@ pub(super) struct ConnectionStart {
 pub(super) struct Hello {
     pub accepted: Accepted,
     /// How many bytes at the start of the received data `accepted` has consumed.
-    bytes: usize,
+    consumed_bytes: usize,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -32,6 +34,7 @@ pub(super) enum StartError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Header(#[from] HeaderError),
+    /// The second field is the TLS alert to send to the client.
     #[error("its TLS handshake is invalid: {0}")]
     Hello(rustls::Error, Vec<u8>),
 }
@@ -69,13 +72,13 @@ impl ConnectionStart {
     pub async fn accept_postgres(&mut self) -> io::Result<bool> {
         let wants_gss = self.take_message(POSTGRES_GSS_REQUEST).await?;
         if wants_gss {
-            self.socket.write_all(b"N").await?;
+            self.socket.write_all(POSTGRES_DECLINE).await?;
         }
-        let has_asked = self.take_message(POSTGRES_TLS_REQUEST).await?;
-        if has_asked {
-            self.socket.write_all(b"S").await?;
+        let wants_tls = self.take_message(POSTGRES_TLS_REQUEST).await?;
+        if wants_tls {
+            self.socket.write_all(POSTGRES_ACCEPT).await?;
         }
-        Ok(has_asked)
+        Ok(wants_tls)
     }
 
     /// Consumes `message` and returns true if the client's data starts with it. More data is read
@@ -84,23 +87,32 @@ impl ConnectionStart {
         while self.received.len() < message.len() && message.starts_with(&self.received) {
             self.read_more().await?;
         }
-        let is_there = self.received.starts_with(message);
-        if is_there {
+        let has_message = self.received.starts_with(message);
+        if has_message {
             self.received.drain(..message.len());
         }
-        Ok(is_there)
+        Ok(has_message)
     }
 
+    /// Reads until the ClientHello is complete. Its bytes stay in `received`, so that the
+    /// connection can still be passed on without being decrypted.
     pub async fn read_hello(&mut self) -> Result<Box<Hello>, StartError> {
         let mut acceptor = Box::<Acceptor>::default();
-        let mut bytes = 0;
+        let mut consumed_bytes = 0;
         loop {
-            if bytes == self.received.len() {
+            if consumed_bytes == self.received.len() {
                 self.read_more().await?;
             }
-            bytes += acceptor.read_tls(&mut self.received.get(bytes..).unwrap_or_default())?;
+            let mut unread = self.received.get(consumed_bytes..).unwrap_or_default();
+            consumed_bytes += acceptor.read_tls(&mut unread)?;
             match acceptor.accept() {
-                Ok(Some(accepted)) => return Ok(Box::new(Hello { accepted, bytes })),
+                Ok(Some(accepted)) => {
+                    return Ok(Box::new(Hello {
+                        accepted,
+                        consumed_bytes,
+                    }));
+                }
+                // The ClientHello is still incomplete.
                 Ok(None) => {}
                 Err((error, mut accepted_alert)) => {
                     let mut alert = Vec::new();
@@ -122,7 +134,7 @@ impl ConnectionStart {
         hello: Box<Hello>,
         config: Arc<ServerConfig>,
     ) -> io::Result<Box<TlsStream<Socket>>> {
-        self.received.drain(..hello.bytes);
+        self.received.drain(..hello.consumed_bytes);
         let start = StartHandshake::from_parts(hello.accepted, self.into_socket());
         Box::pin(start.into_stream(config)).await.map(Box::new)
     }
@@ -145,11 +157,13 @@ impl ConnectionStart {
     }
 }
 
-/// Source: RFC 8446, section 5.1.
+/// The first byte of a TLS handshake. Source: RFC 8446, section 5.1.
 const HANDSHAKE_RECORD: u8 = 22;
 /// Source: PostgreSQL 17, "Message Formats", SSLRequest and GSSENCRequest.
 const POSTGRES_TLS_REQUEST: &[u8] = &[0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 const POSTGRES_GSS_REQUEST: &[u8] = &[0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x30];
+const POSTGRES_ACCEPT: &[u8] = b"S";
+const POSTGRES_DECLINE: &[u8] = b"N";
 /// The buffer space to reserve for each read. A browser's ClientHello takes about 2 KiB.
-const READ_BYTES: usize = 4 << 10;
-const RECEIVED_BYTES_MAX: usize = 64 << 10;
+const READ_BYTES: usize = 4 * 1024;
+const RECEIVED_BYTES_MAX: usize = 64 * 1024;

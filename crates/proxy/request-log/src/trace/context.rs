@@ -1,4 +1,6 @@
-//! The headers `traceparent` and `tracestate`.
+//! Reads and rewrites the headers that carry a distributed trace from one service to the next.
+//! `traceparent` has the form `VERSION-TRACE_ID-PARENT_ID-FLAGS`, in hexadecimal. `tracestate` is a
+//! list of `key=value` members in which tracing systems keep data of their own.
 //!
 //! Source: W3C Trace Context, Level 2, sections 3 and 4.
 
@@ -14,6 +16,7 @@ pub(crate) struct SpanContext {
     pub trace_id: u128,
     pub span_id: u64,
     pub parent_id: Option<u64>,
+    /// The bits `SAMPLED` and `RANDOM_TRACE_ID`.
     pub flags: u8,
     /// The request's `tracestate` header. The string is empty unless the span is sampled.
     pub state: String,
@@ -29,35 +32,31 @@ struct TraceParent {
 impl SpanContext {
     /// Starts a span that continues the request's trace, or that begins a new trace. Rewrites
     /// `traceparent` in `headers`, so that the service that receives the request uses this span as
-    /// its parent.
+    /// its parent. Only a client that `is_trusted` may decide whether the span is sampled.
     pub fn continue_in(headers: &mut HeaderMap, sampling: Sampling, is_trusted: bool) -> Self {
-        let sent = only_value(headers, &TRACEPARENT).and_then(|value| value.to_str().ok());
-        let sent = sent.and_then(TraceParent::parse);
-        let is_sampled = match sent {
-            Some(sent) if is_trusted && sampling.follows_parent => sent.flags & SAMPLED != 0,
+        let header = only_value(headers, &TRACEPARENT).and_then(|value| value.to_str().ok());
+        let incoming = header.and_then(TraceParent::parse);
+        let is_sampled = match incoming {
+            Some(parent) if is_trusted && sampling.follows_parent => parent.flags & SAMPLED != 0,
             // Sample at random, and not by the trace id, because a client can choose its trace id.
-            _ => ((random() >> 11) as f64) < sampling.ratio * (1_u64 << 53) as f64,
+            _ => is_chosen_at_random(sampling.ratio),
         };
+        let inherited_flags = incoming.map_or(0, |parent| parent.flags & RANDOM_TRACE_ID);
+        let sampled_flag = if is_sampled { SAMPLED } else { 0 };
+        // An id of zero is invalid, so new ids are at least 1.
         let outgoing = TraceParent {
-            trace_id: sent.map_or_else(|| random_u128().max(1), |sent| sent.trace_id),
+            trace_id: incoming.map_or_else(|| random_u128().max(1), |parent| parent.trace_id),
             parent_id: random().max(1),
-            flags: sent.map_or(0, |sent| sent.flags & RANDOM_TRACE_ID) | u8::from(is_sampled),
+            flags: inherited_flags | sampled_flag,
         };
 
         // `tracestate` is passed on only if it is valid, and comes with a valid `traceparent`.
-        let members = if sent.is_some() {
-            state_members(headers)
+        let valid_state = if incoming.is_some() {
+            state_for_span(headers, is_sampled)
         } else {
             None
         };
-        let state = members.map(|members| {
-            if is_sampled {
-                members.join(",")
-            } else {
-                String::new()
-            }
-        });
-        if state.is_none() {
+        if valid_state.is_none() {
             headers.remove(TRACESTATE);
         }
         if let Ok(value) = HeaderValue::from_bytes(&outgoing.format()) {
@@ -67,9 +66,9 @@ impl SpanContext {
         SpanContext {
             trace_id: outgoing.trace_id,
             span_id: outgoing.parent_id,
-            parent_id: sent.map(|sent| sent.parent_id),
+            parent_id: incoming.map(|parent| parent.parent_id),
             flags: outgoing.flags,
-            state: state
+            state: valid_state
                 .filter(|state| state.len() <= STATE_BYTES_MAX)
                 .unwrap_or_default(),
         }
@@ -83,12 +82,12 @@ impl SpanContext {
 impl TraceParent {
     fn parse(text: &str) -> Option<TraceParent> {
         let mut fields = text.split('-');
-        let mut hex = |digits: usize| parse_hex(fields.next()?, digits);
-        let version = hex(2).filter(|version| *version != 0xff)?;
+        let mut next_field = |digits: usize| parse_hex(fields.next()?, digits);
+        let version = next_field(2).filter(|version| *version != INVALID_VERSION)?;
         let parsed = TraceParent {
-            trace_id: hex(32).filter(|id| *id != 0)?,
-            parent_id: hex(16).filter(|id| *id != 0)?.try_into().ok()?,
-            flags: hex(2)?.try_into().ok()?,
+            trace_id: next_field(32).filter(|id| *id != 0)?,
+            parent_id: next_field(16).filter(|id| *id != 0)?.try_into().ok()?,
+            flags: next_field(2)?.try_into().ok()?,
         };
         // Version 0 has exactly four fields, but later versions may add more.
         if version == 0 && fields.next().is_some() {
@@ -99,11 +98,37 @@ impl TraceParent {
 
     fn format(self) -> [u8; 55] {
         let mut text = *b"00-00000000000000000000000000000000-0000000000000000-00";
-        let numbers = [0, self.trace_id, self.parent_id.into(), self.flags.into()];
+        let version = 0;
+        let numbers = [
+            version,
+            self.trace_id,
+            self.parent_id.into(),
+            self.flags.into(),
+        ];
         for (digits, number) in text.split_mut(|byte| *byte == b'-').zip(numbers) {
             write_hex(digits.iter_mut(), number);
         }
         text
+    }
+}
+
+/// Returns true with the probability `ratio`.
+fn is_chosen_at_random(ratio: f64) -> bool {
+    // Use 53 random bits, because an `f64` holds that many exactly.
+    const BITS: u32 = f64::MANTISSA_DIGITS;
+    let drawn = (random() >> (u64::BITS - BITS)) as f64;
+    let possible_values = (1_u64 << BITS) as f64;
+    drawn < ratio * possible_values
+}
+
+/// Returns the `tracestate` to record in the span, or `None` if the header is invalid. A span that
+/// is not sampled records an empty string.
+fn state_for_span(headers: &HeaderMap, is_sampled: bool) -> Option<String> {
+    let members = state_members(headers)?;
+    if is_sampled {
+        Some(members.join(","))
+    } else {
+        Some(String::new())
     }
 }
 
@@ -119,14 +144,18 @@ fn parse_hex(field: &str, digits: usize) -> Option<u128> {
 /// Returns the `key=value` members of the `tracestate` header, or `None` if the list is invalid.
 fn state_members(headers: &HeaderMap) -> Option<SmallVec<[&str; 4]>> {
     let mut members = SmallVec::<[&str; 4]>::new();
-    for value in headers.get_all(TRACESTATE) {
-        let listed = value.to_str().ok()?.split(',').map(str::trim_ascii);
+    for header in headers.get_all(TRACESTATE) {
+        let listed = header.to_str().ok()?.split(',').map(str::trim_ascii);
         for member in listed.filter(|member| !member.is_empty()) {
             let (key, value) = member.split_once('=')?;
             let is_repeated = members
                 .iter()
                 .any(|other| other.split('=').next() == Some(key));
-            if members.len() == MEMBERS_MAX || is_repeated || !is_key(key) || !is_value(value) {
+            if members.len() == MEMBERS_MAX
+                || is_repeated
+                || !is_valid_key(key)
+                || !is_valid_value(value)
+            {
                 return None;
             }
             members.push(member);
@@ -135,7 +164,7 @@ fn state_members(headers: &HeaderMap) -> Option<SmallVec<[&str; 4]>> {
     Some(members)
 }
 
-fn is_key(key: &str) -> bool {
+fn is_valid_key(key: &str) -> bool {
     let is_plain = |symbol: char| symbol.is_ascii_lowercase() || symbol.is_ascii_digit();
     key.len() <= MEMBER_PART_BYTES_MAX
         && key.starts_with(is_plain)
@@ -144,12 +173,14 @@ fn is_key(key: &str) -> bool {
             .all(|symbol| is_plain(symbol) || "_-*/@".contains(symbol))
 }
 
-fn is_value(value: &str) -> bool {
+fn is_valid_value(value: &str) -> bool {
     (1..=MEMBER_PART_BYTES_MAX).contains(&value.len()) && !value.contains(['=', '\t'])
 }
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
+const INVALID_VERSION: u128 = 0xff;
+/// The flag that says that the trace is being recorded.
 const SAMPLED: u8 = 1;
 /// The flag that marks a trace id as random. The proxy passes the flag on but never sets it, since
 /// older libraries refuse a header that has it.

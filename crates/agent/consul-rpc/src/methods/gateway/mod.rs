@@ -1,4 +1,9 @@
-//! The services behind an ingress or terminating gateway, for its agent and for Consul's web UI.
+//! Serves the RPC methods that list the services behind an ingress or terminating gateway, for its
+//! agent and for Consul's web UI. A link is one such service, as the gateway's configuration entry
+//! names it. An entry with the wildcard `*` takes its services from the catalog.
+//!
+//! An encoded reply is cached with the query result that it was built from. Its cache key contains
+//! all its other inputs, such as the gateway and the caller's permissions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -45,7 +50,7 @@ struct Services {
 async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply, RpcError> {
     let gateway = arguments.gateway;
     context.require(Resource::Service.read(&gateway)).await?;
-    let all_entries = || query::entries(EntryQuery::List(String::new()));
+    let all_entries = || query::entries(entries_of_all_kinds());
     let mut non_blocking = context.read_options();
     non_blocking.read.wait = None;
     let mut options = context.read_options();
@@ -60,17 +65,23 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
         let entries = context.read(all_entries()).await?;
         if !has_wildcard(&entries, &gateway) {
             let permissions = context.permissions().await?;
-            let variant = format!("{gateway:?} {:?}", permissions.id());
+            let cache_key = format!("{gateway:?} {:?}", permissions.id());
             let encode = move |entries: &Vec<Arc<EntryRow>>| {
-                encode_links(links(&permissions, entries, &[], &gateway)?, &[])
+                let no_catalog: &[Instance] = &[];
+                let links = find_links(&permissions, entries, no_catalog, &gateway)?;
+                encode_links(links, no_catalog)
             };
-            return context.variant_reply(&entries, &variant, encode).await;
+            return context.variant_reply(&entries, &cache_key, encode).await;
         }
         // While this blocking call waited, the gateway's configuration entry was changed to include
         // all services (`*`). The call must report that change, so the read below must not block.
         options = non_blocking;
     }
     reply_with_catalog(&context, &options, gateway, encode_links).await
+}
+
+fn entries_of_all_kinds() -> EntryQuery {
+    EntryQuery::List(String::new())
 }
 
 fn encode_links(links: Vec<GatewayService>, _catalog: &[Instance]) -> Result<Bytes, RpcError> {
@@ -163,46 +174,44 @@ async fn reply_with_catalog(
     gateway: String,
     encode: fn(Vec<GatewayService>, &[Instance]) -> Result<Bytes, RpcError>,
 ) -> Result<Reply, RpcError> {
-    let entries = query::entries(EntryQuery::List(String::new()));
+    let entries_query = query::entries(entries_of_all_kinds());
     let BothAnswers {
         first: catalog,
         second: entries,
         meta,
-    } = read_both(&context.api, query::all_instances(), entries, options).await?;
+    } = read_both(&context.api, query::all_instances(), entries_query, options).await?;
     let permissions = context.permissions().await?;
-    let variant = format!(
+    let cache_key = format!(
         "{gateway:?} {:?} {:?}",
         permissions.id(),
         entries.shared().answer().index
     );
-    let encode = move |catalog: &Vec<Instance>| {
-        encode(links(&permissions, &entries, catalog, &gateway)?, catalog)
+    let encode_catalog = move |catalog: &Vec<Instance>| {
+        let links = find_links(&permissions, &entries, catalog, &gateway)?;
+        encode(links, catalog)
     };
-    let fields = context.shared_fields(&catalog, &variant, encode).await?;
+    let fields = context
+        .shared_fields(&catalog, &cache_key, encode_catalog)
+        .await?;
     Reply::with_encoded(meta.into(), &fields)
 }
 
 /// Lists the services that are linked to a gateway, and fails if they exceed `ANSWER_BYTES_MAX`.
-fn links(
+fn find_links(
     permissions: &Permissions,
     entries: &[Arc<EntryRow>],
     catalog: &[Instance],
     gateway: &str,
 ) -> Result<Vec<GatewayService>, HttpError> {
     let mut bytes_left = ANSWER_BYTES_MAX;
-    linked_services(
-        permissions,
-        entries,
-        catalog,
-        gateway,
-        &mut |bytes: usize| {
-            let Some(remaining) = bytes_left.checked_sub(bytes) else {
-                return Err(HttpError::bad(format!(
-                    "the gateway {gateway:?} has too many services"
-                )));
-            };
-            bytes_left = remaining;
-            Ok(())
-        },
-    )
+    let mut reserve_bytes = |bytes: usize| {
+        let Some(remaining) = bytes_left.checked_sub(bytes) else {
+            return Err(HttpError::bad(format!(
+                "the gateway {gateway:?} has too many services"
+            )));
+        };
+        bytes_left = remaining;
+        Ok(())
+    };
+    linked_services(permissions, entries, catalog, gateway, &mut reserve_bytes)
 }

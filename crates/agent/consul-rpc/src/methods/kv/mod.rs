@@ -1,4 +1,5 @@
-//! The methods `KVS.*`. Keys and values are bytes.
+//! Serves the RPC methods `KVS.*`, with which Consul's agents read and write the KV store. Keys and
+//! values are handled as bytes, so they need not be UTF-8.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ pub(super) static METHODS: &[Method] = &[
     method!(Write, "KVS.Apply", apply),
     method!(Read, "KVS.Get", get),
     method!(Read, "KVS.List", list),
-    method!(Read, "KVS.ListKeys", keys),
+    method!(Read, "KVS.ListKeys", list_keys),
 ];
 
 /// A KV entry. `B` is [`Bytes`] in a request, and [`RawBytes`] in a reply.
@@ -107,16 +108,16 @@ impl Operation {
 /// reply to an unconditional write.
 async fn apply(context: Context, request: WriteRequest) -> Result<Reply, RpcError> {
     let audit = Audit::begin(&context).await?;
-    let notes = audit.notes.clone();
+    let audit_notes = audit.notes.clone();
     // An empty prefix selects all keys, so the audit log shows it as `/`.
     let key = if request.entry.key.is_empty() {
         &b"/"[..]
     } else {
         &request.entry.key
     };
-    notes.name(request.op.audit_label(), &String::from_utf8_lossy(key));
+    audit_notes.name(request.op.audit_label(), &String::from_utf8_lossy(key));
     let write = async {
-        let command = Command::Kv(command(request, &context.home.config)?);
+        let command = Command::Kv(to_command(request, &context.home.config)?);
         match context
             .api
             .cluster
@@ -124,8 +125,9 @@ async fn apply(context: Context, request: WriteRequest) -> Result<Reply, RpcErro
             .await?
         {
             Outcome::Refused(refusal) => Err(refusal.into()),
+            // The condition of a check-and-set, a lock or an unlock did not hold.
             Outcome::Flag(false) => {
-                notes.failed();
+                audit_notes.failed();
                 Reply::of(&false)
             }
             _ => Reply::of(&true),
@@ -134,7 +136,7 @@ async fn apply(context: Context, request: WriteRequest) -> Result<Reply, RpcErro
     audit.run(write).await
 }
 
-fn command(
+fn to_command(
     WriteRequest { op, entry }: WriteRequest,
     config: &RuntimeConfig,
 ) -> Result<KvCommand, RpcError> {
@@ -151,12 +153,12 @@ fn command(
     if key.is_empty() && op != Operation::DeleteTree {
         return Err(RpcError::failed(messages::TXN_MUST_PROVIDE_KEY));
     }
-    let set = |key| checked(KvSet { key, value, flags }, config);
+    let checked_set = |key| check_size_and_key(KvSet { key, value, flags }, config);
     Ok(match op {
-        Operation::Set => KvCommand::Set(set(key)?),
-        Operation::Cas => KvCommand::Cas(set(key)?, index),
-        Operation::Lock => KvCommand::Lock(set(key)?, session),
-        Operation::Unlock => KvCommand::Unlock(set(key)?, session),
+        Operation::Set => KvCommand::Set(checked_set(key)?),
+        Operation::Cas => KvCommand::Cas(checked_set(key)?, index),
+        Operation::Lock => KvCommand::Lock(checked_set(key)?, session),
+        Operation::Unlock => KvCommand::Unlock(checked_set(key)?, session),
         Operation::Delete => KvCommand::Delete(key),
         Operation::DeleteCas => KvCommand::DeleteCas(key, index),
         Operation::DeleteTree => KvCommand::DeleteTree(key),
@@ -164,7 +166,7 @@ fn command(
     })
 }
 
-fn checked(set: KvSet, config: &RuntimeConfig) -> Result<KvSet, RpcError> {
+fn check_size_and_key(set: KvSet, config: &RuntimeConfig) -> Result<KvSet, RpcError> {
     let bytes = set.value.len();
     let bytes_max = config.limits.kv_value_bytes_max;
     if bytes > bytes_max {
@@ -182,22 +184,26 @@ fn checked(set: KvSet, config: &RuntimeConfig) -> Result<KvSet, RpcError> {
 
 async fn get(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
     let rows = context.read(query::kv_get(Key(request.key))).await?;
-    context.shared_reply(&rows, |rows| entries(rows)).await
+    context
+        .shared_reply(&rows, |rows| encode_entries(rows))
+        .await
 }
 
 async fn list(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
     let rows = context.read(query::kv_list(Key(request.key))).await?;
-    context.shared_reply(&rows, |rows| entries(rows)).await
+    context
+        .shared_reply(&rows, |rows| encode_entries(rows))
+        .await
 }
 
-fn entries(rows: &[Arc<KvRow>]) -> Result<Bytes, CodecError> {
+fn encode_entries(rows: &[Arc<KvRow>]) -> Result<Bytes, CodecError> {
     list_field(
         "Entries",
         rows.iter().map(|row| KvEntry::from(row.as_ref())),
     )
 }
 
-async fn keys(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
+async fn list_keys(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
     let query = query::kv_keys(Key(request.prefix), request.separator.into());
     let keys = context.read(query).await?;
     context
