@@ -2,7 +2,7 @@
 
 use tribune_api::health::{CheckServiceNode, HealthCheck};
 
-use crate::call::{Call, Read, Transport, list};
+use crate::call::{Call, Read, Transport, list as decode_list};
 
 /// The health API, which [`crate::Client::health`] returns.
 #[derive(Debug)]
@@ -17,7 +17,11 @@ impl Health<'_> {
     /// # Ok(()) }
     /// ```
     pub fn service(&self, name: &str) -> Read<Vec<CheckServiceNode>> {
-        Read::new(self.0, Call::new("GET", "/v1/health/service/", name), list)
+        Read::new(
+            self.0,
+            Call::new("GET", "/v1/health/service/", name),
+            decode_list,
+        )
     }
 
     /// The instances whose checks all pass, including their nodes' checks.
@@ -31,7 +35,7 @@ impl Health<'_> {
     /// ```
     pub fn passing(&self, name: &str) -> Read<Vec<CheckServiceNode>> {
         let call = Call::new("GET", "/v1/health/service/", name).with_bare("passing");
-        Read::new(self.0, call, list)
+        Read::new(self.0, call, decode_list)
     }
 
     /// The checks of a service.
@@ -45,7 +49,7 @@ impl Health<'_> {
         Read::new(
             self.0,
             Call::new("GET", "/v1/health/checks/", service),
-            list,
+            decode_list,
         )
     }
 
@@ -57,7 +61,11 @@ impl Health<'_> {
     /// # Ok(()) }
     /// ```
     pub fn node(&self, node: &str) -> Read<Vec<HealthCheck>> {
-        Read::new(self.0, Call::new("GET", "/v1/health/node/", node), list)
+        Read::new(
+            self.0,
+            Call::new("GET", "/v1/health/node/", node),
+            decode_list,
+        )
     }
 
     /// All checks in a state: `passing`, `warning`, `critical` or `any`.
@@ -68,6 +76,10 @@ impl Health<'_> {
     /// # Ok(()) }
     /// ```
     pub fn state(&self, state: &str) -> Read<Vec<HealthCheck>> {
-        Read::new(self.0, Call::new("GET", "/v1/health/state/", state), list)
+        Read::new(
+            self.0,
+            Call::new("GET", "/v1/health/state/", state),
+            decode_list,
+        )
     }
 }

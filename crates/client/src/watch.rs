@@ -19,6 +19,11 @@ use crate::error::Error;
 /// The pause after an unchanged response. It prevents a busy loop if the agent does not block.
 const PAUSE_UNCHANGED: Duration = Duration::from_millis(100);
 
+/// The index with which a request reads the current result, without blocking.
+const NO_INDEX: u64 = 0;
+/// The backoff doubles at most this many times.
+const DOUBLINGS_MAX: u32 = 16;
+
 /// Follows the result of a [`Read`] as it changes. Create one with [`Read::watch`].
 ///
 /// ```no_run
@@ -35,12 +40,14 @@ const PAUSE_UNCHANGED: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct Watch<T> {
     read: Read<T>,
-    /// The index that the next request blocks on. Zero reads the current result without blocking.
+    /// The index that the next request blocks on, or `NO_INDEX`.
     index: u64,
     /// The status and body of the last response that was returned to the caller. They are compared
     /// with each new response, because the index can rise although the result is unchanged.
     seen: Option<(u16, Bytes)>,
+    /// The number of failures in a row.
     failures: u32,
+    /// The earliest time for the next request, during a pause.
     not_before: Option<Instant>,
 }
 
@@ -48,7 +55,7 @@ impl<T> Watch<T> {
     pub(crate) fn new(read: Read<T>) -> Self {
         Watch {
             read,
-            index: 0,
+            index: NO_INDEX,
             seen: None,
             failures: 0,
             not_before: None,
@@ -118,16 +125,19 @@ impl<T> Watch<T> {
             decode,
         } = &self.read;
         let read = Read::new(transport, call.clone(), *decode);
-        let read = if self.index > 0 {
-            read.after(self.index)
-        } else {
+        let read = if self.index == NO_INDEX {
             read
+        } else {
+            read.after(self.index)
         };
         transport.send(&read.call).await
     }
 
     fn is_unchanged(&self, reply: &Reply) -> bool {
-        matches!(&self.seen, Some((status, body)) if *status == reply.status && *body == reply.body)
+        let Some((status, body)) = &self.seen else {
+            return false;
+        };
+        *status == reply.status && *body == reply.body
     }
 
     /// Schedules the backoff and returns `error`. The index is reset as well, because the next
@@ -136,7 +146,7 @@ impl<T> Watch<T> {
         self.not_before =
             Some(Instant::now() + pause(self.failures, &self.read.transport.timeouts));
         self.failures = self.failures.saturating_add(1);
-        self.index = 0;
+        self.index = NO_INDEX;
         error
     }
 }
@@ -147,7 +157,7 @@ impl<T> Watch<T> {
 /// never block with one below 1.
 pub fn next_index(requested: u64, returned: u64) -> u64 {
     if returned < requested {
-        0
+        NO_INDEX
     } else {
         returned.max(1)
     }
@@ -158,11 +168,11 @@ pub fn next_index(requested: u64, returned: u64) -> u64 {
 pub(crate) fn pause(failures: u32, limits: &Timeouts) -> Duration {
     let full = limits
         .pause_min
-        .saturating_mul(1 << failures.min(16))
+        .saturating_mul(1 << failures.min(DOUBLINGS_MAX))
         .min(limits.pause_max);
     let half = full / 2;
-    let steps = half.as_millis().max(1);
-    half + Duration::from_millis(u64::try_from(u128::from(random()) % steps).unwrap_or(0))
+    let jitter_ms = u128::from(random()) % half.as_millis().max(1);
+    half + Duration::from_millis(u64::try_from(jitter_ms).unwrap_or(0))
 }
 
 /// Returns a random number from the keys of a new `RandomState`. That is random enough for jitter,

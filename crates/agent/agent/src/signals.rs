@@ -44,10 +44,10 @@ impl Signals {
         loop {
             tokio::select! {
                 _ = self.interrupt.recv() => {
-                    break !reloader.loaded.config.role.skip_leave_on_interrupt;
+                    return !reloader.loaded.config.role.skip_leave_on_interrupt;
                 }
-                _ = self.terminate.recv() => break reloader.loaded.config.role.leave_on_terminate,
-                _ = self.user_defined1.recv() => dump(reloader),
+                _ = self.terminate.recv() => return reloader.loaded.config.role.leave_on_terminate,
+                _ = self.user_defined1.recv() => print_metrics(reloader),
                 _ = self.hang_up.recv() => {
                     // `reload` logs its own error.
                     let _ = reloader.reload().await;
@@ -55,8 +55,8 @@ impl Signals {
                 () = reloader.file_changed() => {
                     let _ = reloader.reload().await;
                 }
-                Some(request) = reloads.recv() => {
-                    let _ = request.send(reloader.reload().await);
+                Some(reply) = reloads.recv() => {
+                    let _ = reply.send(reloader.reload().await);
                 }
             }
         }
@@ -72,7 +72,7 @@ impl Signals {
 }
 
 #[expect(clippy::print_stderr, reason = "as Consul does on USR1")]
-fn dump(reloader: &Reloader) {
+fn print_metrics(reloader: &Reloader) {
     let telemetry = &reloader.handle.api().monitoring.telemetry;
     eprint!("{}", tribune_api::visible::text(&telemetry.dump()));
 }

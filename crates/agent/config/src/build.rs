@@ -1,4 +1,6 @@
 //! Builds a [`RuntimeConfig`] from the merged settings.
+//!
+//! Mistakes do not stop the build. They are collected as errors and warnings in `Findings`.
 //! Invariant: if the findings have no error, the configuration satisfies every rule.
 
 use serde::de::DeserializeOwned;
@@ -17,29 +19,29 @@ use super::{network, rules, table, tls};
 pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> RuntimeConfig {
     rules::values(settings, findings);
     let rpc_tls = RpcTls::read(settings, findings);
-    let value = |key: &str| settings.get(key);
+    let get_setting = |key: &str| settings.get(key);
     let https = TlsListener::read(settings, "https", findings);
     let mut config = RuntimeConfig {
         dev: settings.is_dev(),
-        node: table::NodeConfig::read(value),
-        role: table::RoleConfig::read(value),
-        autopilot: table::AutopilotConfig::read(value),
-        backup: table::BackupConfig::read(value),
+        node: table::NodeConfig::read(get_setting),
+        role: table::RoleConfig::read(get_setting),
+        autopilot: table::AutopilotConfig::read(get_setting),
+        backup: table::BackupConfig::read(get_setting),
         feature_gates: rules::feature_gates::read(settings, findings),
         network: network::build(settings, host, findings),
-        join: table::JoinConfig::read(value),
+        join: table::JoinConfig::read(get_setting),
         ca: rules::certificates::lifetimes(settings, findings),
         audit: rules::audit::read(settings, findings),
         encrypt: Secret::new(rules::encryption_key(settings, findings)),
-        http: table::HttpConfig::read(value),
-        dns: table::DnsConfig::read(value),
-        limits: table::LimitsConfig::read(value),
-        checks: table::ChecksConfig::read(value),
-        flap: table::FlapConfig::read(value),
-        security: table::SecurityConfig::read(value),
-        ui: table::UiConfig::read(value),
-        log: table::LogConfig::read(value),
-        telemetry: table::TelemetryConfig::read(value),
+        http: table::HttpConfig::read(get_setting),
+        dns: table::DnsConfig::read(get_setting),
+        limits: table::LimitsConfig::read(get_setting),
+        checks: table::ChecksConfig::read(get_setting),
+        flap: table::FlapConfig::read(get_setting),
+        security: table::SecurityConfig::read(get_setting),
+        ui: table::UiConfig::read(get_setting),
+        log: table::LogConfig::read(get_setting),
+        telemetry: table::TelemetryConfig::read(get_setting),
         grpc: GrpcConfig::read(settings, &https, findings),
         https,
         check_tls: tls::for_checks(settings, &rpc_tls),
@@ -50,6 +52,7 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Runtim
         }),
         watches: Secret::new(settings.get("watches")),
         bootstrap_entries: Secret::new(settings.get("config_entries.bootstrap")),
+        // These two lists are read together, below.
         load_balancers: Vec::new(),
         front_doors: Vec::new(),
         syncs: rules::sync::read(settings, findings),
@@ -78,16 +81,21 @@ where
         .into_iter()
         .flat_map(|key| settings.get::<Vec<Json>>(key))
     {
-        let definition = json.get("definition").unwrap_or(&json);
-        let name = definition
-            .get("Name")
-            .and_then(Json::as_str)
-            .unwrap_or_default()
-            .to_owned();
+        let name = name_of(&json).to_owned();
         match from_value(json, Unknown::Refuse) {
             Ok(definition) => definitions.push(definition),
             Err(error) => findings.rule(format!("{singular} {name:?}: {error}")),
         }
     }
     definitions
+}
+
+/// Returns the name in a service or check definition, or an empty string if it has none. The
+/// definition may be nested under the key `definition`.
+fn name_of(json: &Json) -> &str {
+    let definition = json.get("definition").unwrap_or(json);
+    definition
+        .get("Name")
+        .and_then(Json::as_str)
+        .unwrap_or_default()
 }

@@ -1,4 +1,10 @@
 //! Splits the bytes of a stream into MessagePack values.
+//!
+//! A value longer than `BODY_BYTES_FREE` is charged to a memory budget while it arrives. If the
+//! peer sends too slowly while other requests need that memory, the budget revokes the reservation
+//! and the read fails. A value that is refused is still read to its end, and thrown away piece by
+//! piece, so that the next value can be found.
+//!
 //! Invariant: memory grows with the bytes that arrive, never with a length that a peer claims.
 
 use std::future::{pending, poll_fn};
@@ -37,12 +43,14 @@ pub struct MessageReader<R> {
     buffer: Vec<u8>,
     /// The memory budget for long values, which they share with the bodies of HTTP requests.
     budget: Arc<MemoryBudget>,
+    /// The address of the peer.
     address: SocketAddr,
 }
 
 /// The share of the memory budget that a long value holds while it arrives.
-struct Memory {
+struct BudgetShare {
     reservation: Reservation,
+    /// Measures how fast the peer sends, and signals when the reservation is revoked.
     transfer: Arc<Transfer>,
 }
 
@@ -75,21 +83,22 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
     /// Fails if the stream fails, ends or stalls within the value, or does not contain MessagePack.
     pub async fn value(&mut self, bytes_max: usize) -> io::Result<Result<Bytes, RpcError>> {
         let mut scanner = Scanner::default();
-        let mut memory = None::<Memory>;
+        let mut memory = None::<BudgetShare>;
         let mut refusal = None;
         loop {
-            let end = scanner.advance(&self.buffer).map_err(invalid)?;
+            let complete_len = scanner.advance(&self.buffer).map_err(invalid)?;
             if refusal.is_none() && scanner.bytes_min() > bytes_max {
                 refusal = Some(RpcError::TooLarge { bytes_max });
             }
-            if let Some(end) = end {
-                let rest = self.buffer.split_off(end);
+            if let Some(len) = complete_len {
+                let rest = self.buffer.split_off(len);
                 let value = std::mem::replace(&mut self.buffer, rest);
                 return Ok(match (refusal, memory) {
                     (Some(refusal), _) => Err(refusal),
                     (None, None) => Ok(value.into()),
-                    (None, Some(Memory { reservation, .. })) => {
+                    (None, Some(BudgetShare { reservation, .. })) => {
                         reservation.client_is_done();
+                        // The memory stays reserved until the returned bytes are dropped.
                         Ok(held(value, reservation))
                     }
                 });
@@ -113,13 +122,13 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
 
     /// Charges the buffer to the memory budget if it is long. Returns false if the budget is
     /// exhausted.
-    async fn reserve(&mut self, memory: &mut Option<Memory>) -> bool {
+    async fn reserve(&mut self, memory: &mut Option<BudgetShare>) -> bool {
         if self.buffer.len() <= BODY_BYTES_FREE {
             return true;
         }
         let memory = memory.get_or_insert_with(|| {
             let transfer = Arc::new(Transfer::of(self.address));
-            Memory {
+            BudgetShare {
                 reservation: self.budget.reservation(&transfer),
                 transfer,
             }
@@ -132,21 +141,21 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
 
     /// Receives the next bytes of a value that has partly arrived.
     async fn receive_rest(&mut self, transfer: Option<&Transfer>) -> io::Result<()> {
-        let gives_way = async {
+        let reservation_revoked = async {
             match transfer {
                 Some(transfer) => transfer.gives_way().await,
                 None => pending().await,
             }
         };
-        let bytes = tokio::select! {
+        let received = tokio::select! {
             biased;
-            bytes = timeout(SILENCE_MAX, self.receive(CHUNK_BYTES)) => bytes??,
-            () = gives_way => return Err(ErrorKind::TimedOut.into()),
+            result = timeout(SILENCE_MAX, self.receive(CHUNK_BYTES)) => result??,
+            () = reservation_revoked => return Err(ErrorKind::TimedOut.into()),
         };
         if let Some(transfer) = transfer {
-            transfer.moved(bytes);
+            transfer.moved(received);
         }
-        if bytes == 0 {
+        if received == 0 {
             Err(ErrorKind::UnexpectedEof.into())
         } else {
             Ok(())
@@ -189,9 +198,9 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
     /// the stack, so an idle stream holds no read buffer while it waits.
     async fn receive(&mut self, bytes_max: usize) -> io::Result<usize> {
         poll_fn(|context| {
-            let mut chunk = [MaybeUninit::uninit(); CHUNK_BYTES];
-            let (chunk, _) = chunk.split_at_mut(bytes_max.min(CHUNK_BYTES));
-            let mut chunk = ReadBuf::uninit(chunk);
+            let mut storage = [MaybeUninit::uninit(); CHUNK_BYTES];
+            let (usable, _) = storage.split_at_mut(bytes_max.min(CHUNK_BYTES));
+            let mut chunk = ReadBuf::uninit(usable);
             ready!(Pin::new(&mut self.input).poll_read(context, &mut chunk))?;
             self.buffer.extend_from_slice(chunk.filled());
             Poll::Ready(Ok(chunk.filled().len()))

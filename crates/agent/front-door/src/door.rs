@@ -1,4 +1,9 @@
-//! Starts, reloads and stops a front door.
+//! Starts, reloads and stops a *front door*: a load balancer that takes its routes from its
+//! settings and from service tags.
+//!
+//! Each listener has a `Proxy` that accepts its connections. All of them route through one `Edge`,
+//! which holds the route table and the certificates. Background tasks keep the `Edge` in step with
+//! the catalog. They outlive a reload, which reaches them through `watch` channels.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -34,16 +39,22 @@ pub struct FrontDoor {
     replaced: Vec<Proxy>,
     edge: Edge,
     api: Arc<dyn AgentApi>,
+    /// Says which datacenter and which service tags the routes are read from.
     scope: watch::Sender<CatalogScope>,
+    /// Whether the catalog has been read completely.
     progress: Arc<Progress>,
+    /// The load balancer's identity in the service mesh, if it has one.
     identity: watch::Sender<Option<Arc<Identity>>>,
+    /// The running ACME client, if there is one.
     acme: SharedAcme,
-    ordered: Arc<Store>,
+    /// The certificates that were ordered by ACME, and the answers to open challenges.
+    acme_store: Arc<Store>,
     data_dir: Option<PathBuf>,
     certificate_work: CertificateWork,
-    followers: JoinSet<()>,
+    background_tasks: JoinSet<()>,
 }
 
+/// A configured listener, with the proxy that accepts its connections.
 struct Port {
     listener: Listener,
     proxy: Proxy,
@@ -98,32 +109,39 @@ impl Ready {
             settings: Arc::new(settings.clone()),
             datacenter,
         };
-        let mut config =
+        let mut edge_config =
             spawn_blocking(move || check::load(settings, balancer, instance)).await??;
 
-        let kept = earlier.and_then(|earlier| earlier.identity.borrow().clone());
+        let earlier_identity = earlier.and_then(|earlier| earlier.identity.borrow().clone());
         let identity = match &scope.settings.mesh_service {
             None => None,
-            Some(name) if kept.as_ref().is_some_and(|kept| kept.service == *name) => kept,
-            Some(name) => Some(Arc::new(Identity::start(name, api)?)),
+            Some(name) => match earlier_identity {
+                Some(identity) if identity.service == *name => Some(identity),
+                _ => Some(Arc::new(Identity::start(name, api)?)),
+            },
         };
-        if let Some(caller) = identity.as_ref().map(|identity| identity.caller.clone()) {
-            config = config
-                .with_mesh_lifetimes(caller.lifetimes())
-                .with_mesh(Arc::new(move |service, datacenter| {
-                    caller.tls(service, datacenter)
-                }));
-        }
-        if let Some(identity) = identity.as_ref().map(Arc::downgrade) {
-            config = config.with_mesh_refusal(move || identity.upgrade()?.refusal());
+        if let Some(identity) = &identity {
+            edge_config = with_mesh_identity(edge_config, identity);
         }
         Ok(Ready {
             scope,
-            config,
+            config: edge_config,
             identity,
             data_dir: location.data_dir.clone(),
         })
     }
+}
+
+/// Lets the load balancer call services in the mesh as `identity`.
+fn with_mesh_identity(config: Config, identity: &Arc<Identity>) -> Config {
+    let caller = identity.caller.clone();
+    let weak_identity = Arc::downgrade(identity);
+    config
+        .with_mesh_lifetimes(caller.lifetimes())
+        .with_mesh(Arc::new(move |service, datacenter| {
+            caller.tls(service, datacenter)
+        }))
+        .with_mesh_refusal(move || weak_identity.upgrade()?.refusal())
 }
 
 impl FrontDoor {
@@ -139,17 +157,17 @@ impl FrontDoor {
         sockets: &[TcpListener],
     ) -> Result<FrontDoor, Failure> {
         let edge = Edge::new(ready.config);
-        let ordered = Store::attach(edge.certificates());
+        let acme_store = Store::attach(edge.certificates());
         let scope = watch::Sender::new(ready.scope);
         let identity = watch::Sender::new(ready.identity);
         let progress = Arc::<Progress>::default();
-        let mut followers = JoinSet::new();
-        followers.spawn(boxed(backends::follow_all(
+        let mut background_tasks = JoinSet::new();
+        background_tasks.spawn(boxed(backends::follow_all(
             edge.clone(),
             api.clone(),
             identity.subscribe(),
         )));
-        followers.spawn(boxed(tags::follow(
+        background_tasks.spawn(boxed(tags::follow(
             edge.clone(),
             api.clone(),
             scope.subscribe(),
@@ -164,10 +182,10 @@ impl FrontDoor {
             progress,
             identity,
             acme: SharedAcme::default(),
-            ordered,
+            acme_store,
             data_dir: ready.data_dir,
             certificate_work: CertificateWork::default(),
-            followers,
+            background_tasks,
         };
         // Start the ACME client before accepting connections, so that even the first TLS handshake
         // waits for a certificate that is being ordered.
@@ -187,21 +205,22 @@ impl FrontDoor {
         self.identity.send_replace(ready.identity);
         self.edge.change(ready.config);
         self.scope.send_if_modified(|scope| {
-            let is_new = !scope.selects_same_instances(&ready.scope);
+            let needs_reread = !scope.selects_same_instances(&ready.scope);
             *scope = ready.scope;
-            is_new
+            needs_reread
         });
         // Restart the tasks that manage TLS certificates only if necessary, because a restart
         // interrupts any ACME order in progress.
-        let is_same = old.tls == new.tls
+        let has_acme_block = new.tls.acme.is_some();
+        let is_tls_unchanged = old.tls == new.tls
             && old.listeners == new.listeners
-            && self.acme.is_current(new.tls.acme.is_some());
-        let started = if is_same {
+            && self.acme.is_current(has_acme_block);
+        let restart_result = if is_tls_unchanged {
             Ok(())
         } else {
             self.start_certificate_work()
         };
-        self.serve(sockets).and(started)
+        self.serve(sockets).and(restart_result)
     }
 
     /// Spawns the task that `watch` returns, giving it the load balancer's certificate store. The
@@ -210,7 +229,7 @@ impl FrontDoor {
         &mut self,
         watch: impl FnOnce(Arc<CertificateStore>) -> F,
     ) {
-        self.followers
+        self.background_tasks
             .spawn(boxed(watch(self.edge.certificates().clone())));
     }
 
@@ -227,7 +246,7 @@ impl FrontDoor {
     }
 
     pub fn observer(&self) -> Observer {
-        let listener = |Port { listener, proxy }: &Port| {
+        let name_and_address = |Port { listener, proxy }: &Port| {
             // Use the configured IP address, as a socket for `0.0.0.0` may be bound to `::`.
             (
                 listener.name.clone(),
@@ -236,7 +255,7 @@ impl FrontDoor {
         };
         Observer {
             edge: self.edge.clone(),
-            listeners: self.ports.iter().map(listener).collect(),
+            listeners: self.ports.iter().map(name_and_address).collect(),
             inspector: self.inspector(),
             acme: self.acme.clone(),
         }
@@ -259,19 +278,19 @@ impl FrontDoor {
         let settings = self.scope.borrow().settings.clone();
         let mut challenges: Option<Arc<dyn Challenges>> = None;
         if settings.tls.acme.is_some() {
-            challenges = Some(Arc::new(OpenChallenges(self.ordered.clone())));
+            challenges = Some(Arc::new(OpenChallenges(self.acme_store.clone())));
         }
         self.edge.set_challenges(challenges);
 
-        let mut earlier = std::mem::take(&mut self.ports);
+        let mut old_ports = std::mem::take(&mut self.ports);
         let mut result = Ok(());
         for (listener, socket) in settings.listeners.iter().zip(sockets) {
             let rules = self.edge.rules(listener);
             let address = socket.local_addr().ok();
             let is_same =
                 |port: &Port| port.listener == *listener && Some(port.proxy.address()) == address;
-            if let Some(position) = earlier.iter().position(is_same) {
-                let port = earlier.swap_remove(position);
+            if let Some(position) = old_ports.iter().position(is_same) {
+                let port = old_ports.swap_remove(position);
                 port.proxy.change(rules);
                 self.ports.push(port);
                 continue;
@@ -285,7 +304,7 @@ impl FrontDoor {
             }
         }
         self.replaced
-            .extend(earlier.into_iter().map(|port| port.proxy));
+            .extend(old_ports.into_iter().map(|port| port.proxy));
         result
     }
 
@@ -297,7 +316,7 @@ impl FrontDoor {
             &settings,
             &self.edge,
             &self.acme,
-            &self.ordered,
+            &self.acme_store,
             cluster,
             &self.progress,
             self.data_dir.as_deref(),

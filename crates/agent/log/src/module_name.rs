@@ -12,12 +12,14 @@ pub(crate) fn module_name(target: &str) -> String {
         return format!("agent.{name}");
     }
     let mut parts = path.split("::");
-    match (parts.next().unwrap_or_default(), parts.next()) {
+    let crate_name = parts.next().unwrap_or_default();
+    let top_module = parts.next();
+    match (crate_name, top_module) {
         ("agent", None | Some("run")) => "agent".to_owned(),
         ("membership", None) => "agent.pool".to_owned(),
         ("agent" | "membership" | "base" | "os", Some(module)) => format!("agent.{module}"),
-        (owner, Some(module)) => format!("agent.{owner}.{module}"),
-        (owner, None) => format!("agent.{owner}"),
+        (_, Some(module)) => format!("agent.{crate_name}.{module}"),
+        (_, None) => format!("agent.{crate_name}"),
     }
 }
 

@@ -21,17 +21,18 @@ pub fn keyring(config: &RuntimeConfig, pool: &str) -> Result<(Keyring, Option<Pa
         verifies_outgoing,
         ..
     } = config.join;
-    let mut file = None;
-    if !config.join.disable_keyring_file {
-        file = own_cluster::data_dir(config).map(|dir| dir.join(keyring_file(pool)));
-    }
-    let saved = match &file {
+    let file = if config.join.disable_keyring_file {
+        None
+    } else {
+        own_cluster::data_dir(config).map(|dir| dir.join(keyring_file(pool)))
+    };
+    let saved_keys = match &file {
         Some(file) => keys::read(file)?,
         None => None,
     };
-    let configured = GossipKey::new(config.encrypt.expose());
-    if let Some(saved) = &saved
-        && let Some(key) = &configured
+    let configured_key = GossipKey::new(config.encrypt.expose());
+    if let Some(saved) = &saved_keys
+        && let Some(key) = &configured_key
         && !saved.contains(key)
     {
         tracing::warn!(
@@ -39,7 +40,7 @@ pub fn keyring(config: &RuntimeConfig, pool: &str) -> Result<(Keyring, Option<Pa
             "encrypt has no effect: gossip uses the keys that `tribune keyring` has set"
         );
     }
-    let keys = saved.unwrap_or_else(|| configured.into_iter().collect());
+    let keys = saved_keys.unwrap_or_else(|| configured_key.into_iter().collect());
     Ok((
         Keyring {
             keys,

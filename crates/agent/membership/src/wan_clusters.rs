@@ -1,5 +1,8 @@
 //! Publishes in the WAN pool which cluster this server belongs to and which datacenter is its
 //! primary, and warns if several clusters use the same datacenter name.
+//!
+//! The WAN pool is the gossip pool of the servers of all datacenters. A server publishes a fact by
+//! setting a gossip tag on itself.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -55,7 +58,7 @@ async fn publish(
             has_bad_token,
         } = announcement.borrow_and_update().clone();
         let removed_names = removed.borrow_and_update().join(",");
-        let wanted = [
+        let wanted_tags = [
             (CLUSTER, cluster.borrow_and_update().value()),
             (PRIMARY, primary),
             (PROMOTION, promotion),
@@ -65,16 +68,14 @@ async fn publish(
                 Some(removed_names).filter(|names| !names.is_empty()),
             ),
         ];
-        let current = members
+        let own_tags = members
             .borrow_and_update()
             .get(gossip.handle.name())
             .map(|member| member.tags.clone());
-        if let Some(current) = current
-            && wanted
-                .iter()
-                .any(|(name, value)| current.get(name) != value.as_deref())
+        if let Some(own_tags) = own_tags
+            && would_change(&own_tags, &wanted_tags)
         {
-            let tags = match Tags::new(&with_changes(&current, &wanted)) {
+            let tags = match Tags::new(&with_changes(&own_tags, &wanted_tags)) {
                 Ok(tags) => tags,
                 Err(error) => {
                     tracing::warn!(
@@ -101,6 +102,13 @@ async fn publish(
     }
 }
 
+/// True if `changes` would add, change or remove any of `tags`.
+fn would_change(tags: &Tags, changes: &[(&str, Option<String>)]) -> bool {
+    changes
+        .iter()
+        .any(|(name, value)| tags.get(name) != value.as_deref())
+}
+
 /// Returns `tags` with `changes` applied, where a value of `None` removes a tag.
 fn with_changes(tags: &Tags, changes: &[(&str, Option<String>)]) -> BTreeMap<String, String> {
     let mut changed = tags
@@ -124,29 +132,19 @@ async fn warn_of_conflicts(gossip: &Gossip) {
     loop {
         members.mark_unchanged();
         let conflicts = gossip.handle.name_conflicts();
-        for ended in logged.extract_if(.., |known| !conflicts.contains(known)) {
-            if !conflicts
-                .iter()
-                .any(|conflict| conflict.is_about(&ended.datacenter))
-            {
-                tracing::info!(
-                    datacenter = ended.datacenter,
-                    "only one cluster has this name again"
-                );
-            }
-        }
-        let new: Vec<_> = conflicts
+        forget_ended_conflicts(&mut logged, &conflicts);
+        let new_conflicts: Vec<_> = conflicts
             .into_iter()
-            .filter(|found| !logged.contains(found))
+            .filter(|conflict| !logged.contains(conflict))
             .collect();
-        if new.is_empty() {
+        if new_conflicts.is_empty() {
             if members.changed().await.is_err() {
                 return;
             }
             continue;
         }
         sleep(CONFIRM_TIME).await;
-        for conflict in new {
+        for conflict in new_conflicts {
             if is_confirmed(&gossip.handle, &conflict).await {
                 tracing::warn!(datacenter = conflict.datacenter, "{conflict}");
                 logged.push(conflict);
@@ -155,16 +153,34 @@ async fn warn_of_conflicts(gossip: &Gossip) {
     }
 }
 
+/// Removes from `logged` the conflicts that are not in `current`, and logs each datacenter name
+/// that is unique again.
+fn forget_ended_conflicts(logged: &mut Vec<NameConflict>, current: &[NameConflict]) {
+    for ended in logged.extract_if(.., |conflict| !current.contains(conflict)) {
+        let is_still_shared = current
+            .iter()
+            .any(|conflict| conflict.is_about(&ended.datacenter));
+        if !is_still_shared {
+            tracing::info!(
+                datacenter = ended.datacenter,
+                "only one cluster has this name again"
+            );
+        }
+    }
+}
+
 /// Checks that at least two of the clusters that use the same datacenter name really have a running
 /// server, by connecting to them. Gossip alone cannot tell: after a datacenter is rebuilt, its old
 /// servers count as alive until their probes fail.
 async fn is_confirmed(pool: &PoolHandle, conflict: &NameConflict) -> bool {
-    let mut running = 0;
+    let mut running_clusters = 0;
     for servers in &conflict.clusters {
         let answered = join_all(servers.iter().map(|(_, address)| is_open(*address))).await;
-        running += usize::from(answered.contains(&true));
+        if answered.contains(&true) {
+            running_clusters += 1;
+        }
     }
-    running > 1 && pool.name_conflicts().contains(conflict)
+    running_clusters > 1 && pool.name_conflicts().contains(conflict)
 }
 
 /// True if the port accepts a connection in time.

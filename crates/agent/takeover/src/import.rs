@@ -1,12 +1,15 @@
-//! Converts Consul's files into Tribune's. Whatever differs from the record of the last import was
-//! changed by Consul, and takes precedence. Everything else stays as Tribune left it.
+//! Converts the files in a Consul agent's data directory into Tribune's.
+//!
+//! A machine may switch between Consul and Tribune more than once, so each import saves a `Record`
+//! with digests of what it has read. Whatever differs from the last record was changed by Consul,
+//! and takes precedence. Everything else stays as Tribune left it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::{fs, io};
 
 use serde::Serialize;
-use tribune_agent_core::import::{Import, Merged};
+use tribune_agent_core::import::{Import, ImportedCheck, ImportedService, Merged};
 use tribune_agent_core::{HEARTBEAT_FILE, Heartbeat, REGISTRATIONS_FILE};
 use tribune_auth::agent_tokens::TOKENS_FILE;
 use tribune_config::RuntimeConfig;
@@ -84,7 +87,7 @@ pub fn convert(
         tokens,
         services,
         checks,
-        reports,
+        reports: ttl_reports,
         warnings,
         ..
     } = files;
@@ -98,28 +101,8 @@ pub fn convert(
         ..Record::default()
     };
 
-    let mut import = Import::default();
-    for (digest, mut service) in services {
-        service.is_new = earlier.services.get(&service.definition.id) != Some(&digest);
-        record
-            .services
-            .insert(service.definition.id.clone(), digest);
-        import.services.push(service);
-    }
-    for (digest, mut check) in checks {
-        check.is_new = earlier.checks.get(&check.definition.check_id) != Some(&digest);
-        record
-            .checks
-            .insert(check.definition.check_id.clone(), digest);
-        import.checks.push(check);
-    }
-    import.reports = reports.into_iter().map(|(_, report)| report).collect();
-    import.removed_services = removed(&earlier.services, &record.services)
-        .map(Into::into)
-        .collect();
-    import.removed_checks = removed(&earlier.checks, &record.checks)
-        .map(Into::into)
-        .collect();
+    let mut import = compare_registrations(services, checks, earlier, &mut record);
+    import.reports = ttl_reports.into_iter().map(|(_, report)| report).collect();
 
     let mut report = Report {
         services: import
@@ -137,8 +120,9 @@ pub fn convert(
 
     let mut staged = vec![
         (REGISTRATIONS_FILE.to_owned(), merged.file),
-        json(RECORD_FILE, &record)?,
+        json_file(RECORD_FILE, &record)?,
     ];
+    // The heartbeat file says when the agent last ran. Estimate that from Consul's last write.
     if let Some(last_write) = snapshot.modified_unix_time {
         let now = Heartbeat {
             unix_time: unix_time(),
@@ -153,23 +137,72 @@ pub fn convert(
         staged.push((tribune_membership::keyring_file("lan"), keyring));
     }
     if record.tokens != earlier.tokens {
-        let mut saved = saved_tokens(own_dir)?;
-        for kind in removed(&earlier.tokens, &record.tokens) {
-            saved.remove(kind);
-        }
-        for (kind, secret) in tokens {
-            if earlier.tokens.get(&kind) != record.tokens.get(&kind) {
-                saved.insert(kind, secret);
-            }
-        }
-        staged.push(json(TOKENS_FILE, &saved)?);
+        let saved = merge_tokens(own_dir, tokens, earlier, &record)?;
+        staged.push(json_file(TOKENS_FILE, &saved)?);
     }
 
+    // Save the addresses through which the agent rejoins its gossip pool.
     let mut agents = snapshot.others(&config.node.name);
     let rejoins = !snapshot.has_left || config.join.rejoins_after_leave;
-    agents.truncate(if rejoins { known_agents::AGENTS_MAX } else { 0 });
-    staged.push(json(known_agents::LAN, &agents)?);
+    if rejoins {
+        agents.truncate(known_agents::AGENTS_MAX);
+    } else {
+        agents.clear();
+    }
+    staged.push(json_file(known_agents::LAN, &agents)?);
     Ok((staged, report))
+}
+
+/// Finds the services and checks that Consul's agent has added, changed or removed since the
+/// `earlier` import. Adds the digests of the current ones to `record`.
+fn compare_registrations(
+    services: Vec<(Digest, ImportedService)>,
+    checks: Vec<(Digest, ImportedCheck)>,
+    earlier: &Record,
+    record: &mut Record,
+) -> Import {
+    let mut import = Import::default();
+    for (digest, mut service) in services {
+        service.is_new = earlier.services.get(&service.definition.id) != Some(&digest);
+        record
+            .services
+            .insert(service.definition.id.clone(), digest);
+        import.services.push(service);
+    }
+    for (digest, mut check) in checks {
+        check.is_new = earlier.checks.get(&check.definition.check_id) != Some(&digest);
+        record
+            .checks
+            .insert(check.definition.check_id.clone(), digest);
+        import.checks.push(check);
+    }
+    import.removed_services = removed(&earlier.services, &record.services)
+        .map(Into::into)
+        .collect();
+    import.removed_checks = removed(&earlier.checks, &record.checks)
+        .map(Into::into)
+        .collect();
+    import
+}
+
+/// Returns the agent tokens that Tribune has saved, with the changes that Consul's agent has made
+/// to its `tokens` between the `earlier` import and this one (`record`).
+fn merge_tokens(
+    own_dir: &Path,
+    tokens: BTreeMap<String, String>,
+    earlier: &Record,
+    record: &Record,
+) -> Result<BTreeMap<String, String>, TakeoverError> {
+    let mut saved = saved_tokens(own_dir)?;
+    for kind in removed(&earlier.tokens, &record.tokens) {
+        saved.remove(kind);
+    }
+    for (kind, secret) in tokens {
+        if earlier.tokens.get(&kind) != record.tokens.get(&kind) {
+            saved.insert(kind, secret);
+        }
+    }
+    Ok(saved)
 }
 
 /// Returns the names that are in `earlier` but no longer in `current`.
@@ -208,6 +241,6 @@ fn saved_tokens(own_dir: &Path) -> Result<BTreeMap<String, String>, TakeoverErro
     serde_json::from_slice(&bytes).map_err(|_| TakeoverError::OwnFile(file, "set the tokens again"))
 }
 
-fn json(name: &str, content: &impl Serialize) -> io::Result<StagedFile> {
+fn json_file(name: &str, content: &impl Serialize) -> io::Result<StagedFile> {
     Ok((name.to_owned(), serde_json::to_vec(content)?))
 }

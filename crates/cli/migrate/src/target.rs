@@ -1,5 +1,9 @@
-//! Requests to Tribune's cluster: reading and changing its mode, and saving and restoring
-//! snapshots.
+//! The requests that a migration from Consul sends to Tribune's cluster: reading and changing its
+//! mode, and saving and restoring snapshots.
+//!
+//! The cluster's *mode* says whether it accepts writes, and whether Consul's agents can see its
+//! servers. A server is *offered* if those agents treat it as one of their servers. The module
+//! `consul` only supplies HTTP helpers here, which work with both products.
 
 use std::io::Cursor;
 use std::time::{Duration, Instant};
@@ -28,11 +32,13 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Servers that have not announced themselves by then never will.
 const OFFER_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// A client for one of Tribune's servers.
 pub(crate) struct Tribune {
     pub client: Client,
     /// How long a failed request is retried, to outlast an election or a restart. Every request
     /// that this type sends is safe to repeat.
     retry_time_max: Duration,
+    /// How long to wait until a server has announced itself to Consul's agents.
     offer_time_max: Duration,
 }
 
@@ -58,7 +64,8 @@ impl Tribune {
         let address = flags.given("tribune-addr").ok_or_else(|| {
             Failure::with_usage("-tribune-addr is missing: name one of Tribune's servers")
         })?;
-        let offer_time_max = crate::timeout(flags, false)?.min(OFFER_TIME_MAX);
+        let is_manual = false;
+        let offer_time_max = crate::timeout(flags, is_manual)?.min(OFFER_TIME_MAX);
         let client = console.client(&flags.with("http-addr", address))?;
         Ok(Tribune {
             offer_time_max,
@@ -66,6 +73,7 @@ impl Tribune {
         })
     }
 
+    /// Reads the cluster's mode, and the list of Tribune's servers in the gossip pool.
     pub async fn report(&self) -> Result<ModeReport, Failure> {
         let address = consul::address(&self.client);
         let report = self.retry(is_transient, async || consul::get(&self.client, PATH).await);
@@ -107,8 +115,9 @@ impl Tribune {
     /// Sets whether the Tribune cluster accepts writes, and whether Consul's agents can see its
     /// servers. `stopped` names the Consul servers that are known to be stopped.
     pub async fn set(&self, mode: Mode, stopped: Vec<String>) -> Result<ModeReport, Failure> {
-        let cannot = "Cannot change the mode of Tribune";
-        let body = serde_json::to_vec(&ModeChange { mode, stopped }).map_err(failed(cannot))?;
+        let error_context = "Cannot change the mode of Tribune";
+        let body =
+            serde_json::to_vec(&ModeChange { mode, stopped }).map_err(failed(error_context))?;
         let answer = self
             .retry(is_transient, async || {
                 self.client.put(PATH, body.clone()).await
@@ -116,7 +125,7 @@ impl Tribune {
             .await;
         answer
             .and_then(|body| consul::decode(PATH, &body))
-            .map_err(failed(cannot))
+            .map_err(failed(error_context))
     }
 
     /// Waits until at least one Tribune server has announced itself to Consul's client agents, so
@@ -164,11 +173,13 @@ impl Tribune {
         &self,
         report: &mut ModeReport,
     ) -> Result<Vec<ModeServer>, Failure> {
-        const PATH: &str = "/v1/operator/raft/configuration?stale";
-        let raft = self
-            .retry(is_transient, async || consul::get(&self.client, PATH).await)
+        const RAFT_PATH: &str = "/v1/operator/raft/configuration?stale";
+        let response = self
+            .retry(is_transient, async || {
+                consul::get(&self.client, RAFT_PATH).await
+            })
             .await;
-        let raft: RaftConfiguration = raft.map_err(failed("Cannot list Tribune's servers"))?;
+        let raft: RaftConfiguration = response.map_err(failed("Cannot list Tribune's servers"))?;
         let is_foreign = |server: &mut ModeServer| {
             !raft
                 .servers
@@ -228,33 +239,37 @@ impl Tribune {
 
     /// Downloads a snapshot from the leader, so that it contains every acknowledged write.
     pub async fn snapshot(&self) -> Result<Bytes, Failure> {
-        self.retry(
-            |_| true,
-            async || consul::snapshot(&self.client, false).await,
-        )
+        let is_stale = false;
+        let after_any_error = |_: &Failure| true;
+        self.retry(after_any_error, async || {
+            consul::snapshot(&self.client, is_stale).await
+        })
         .await
     }
 
     /// Counts the items of the list at `path`. This uses a stale read, because Tribune answers no
     /// other reads while a migration hides its servers from Consul's agents.
     pub async fn count(&self, path: &str) -> Result<usize, Failure> {
+        let is_stale = true;
         let count = self.retry(is_transient, async || {
-            consul::count(&self.client, path, true).await
+            consul::count(&self.client, path, is_stale).await
         });
         count
             .await
             .map_err(failed(format!("Cannot read {path} from Tribune")))
     }
 
+    /// Repeats `call` while it fails with an error that `should_retry` accepts, for at most
+    /// `retry_time_max`.
     async fn retry<T, E>(
         &self,
-        is_transient: impl Fn(&E) -> bool,
+        should_retry: impl Fn(&E) -> bool,
         call: impl AsyncFn() -> Result<T, E>,
     ) -> Result<T, E> {
         let began = Instant::now();
         loop {
             match call().await {
-                Err(error) if is_transient(&error) && began.elapsed() < self.retry_time_max => {
+                Err(error) if should_retry(&error) && began.elapsed() < self.retry_time_max => {
                     sleep(RETRY_INTERVAL).await;
                 }
                 answer => return answer,

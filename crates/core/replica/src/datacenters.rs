@@ -1,4 +1,5 @@
-//! The datacenters and their servers, from the gossip pool of all servers.
+//! The datacenters and their servers, from the WAN pool, which is the gossip pool of all servers.
+//! The distance between two servers is the round-trip time that their network coordinates predict.
 //!
 //! Invariant: a datacenter is listed until all its servers have left; one that has failed stays.
 
@@ -44,37 +45,41 @@ impl Datacenter {
         coordinates: &PoolCoordinates,
         own_name: &str,
     ) -> Vec<Datacenter> {
-        let coordinate = |name: &str| coordinates.get(name).map(stored_coordinate);
+        let coordinate_of = |name: &str| coordinates.get(name).map(stored_coordinate);
         let own_datacenter = members
             .get(own_name)
             .and_then(|member| member.tags.get("dc"))
             .unwrap_or_default();
 
-        let mut by_name: SortedMap<&str, Vec<WanServer>> = SortedMap::new();
+        let mut servers_by_datacenter: SortedMap<&str, Vec<WanServer>> = SortedMap::new();
         for member in members.values().filter(|member| takes_requests(member)) {
-            let Some((name, address)) = member.tags.get("dc").zip(server_address(member)) else {
+            let Some((datacenter, address)) = member.tags.get("dc").zip(server_address(member))
+            else {
                 continue;
             };
             let node = member
                 .name
-                .strip_suffix(name)
+                .strip_suffix(datacenter)
                 .and_then(|rest| rest.strip_suffix('.'));
-            by_name.entry(name).or_default().push(WanServer {
-                node: node.unwrap_or(&member.name).to_owned(),
-                address,
-                is_alive: status(member) == PoolStatus::Alive,
-                coordinate: coordinate(&member.name),
-            });
+            servers_by_datacenter
+                .entry(datacenter)
+                .or_default()
+                .push(WanServer {
+                    node: node.unwrap_or(&member.name).to_owned(),
+                    address,
+                    is_alive: status(member) == PoolStatus::Alive,
+                    coordinate: coordinate_of(&member.name),
+                });
         }
 
-        let mut all: Vec<Datacenter> = by_name
+        let mut datacenters: Vec<Datacenter> = servers_by_datacenter
             .into_iter()
             .map(|(name, servers)| Datacenter {
                 name: name.into(),
                 servers,
             })
             .collect();
-        let own_coordinate = coordinate(own_name).unwrap_or_default();
+        let own_coordinate = coordinate_of(own_name).unwrap_or_default();
         // The negative distance sorts this server's datacenter before all others.
         let distance = |datacenter: &Datacenter| {
             if datacenter.name == own_datacenter {
@@ -83,8 +88,8 @@ impl Datacenter {
                 datacenter.distance_s(&own_coordinate)
             }
         };
-        all.order_by(|one, other| distance(one).total_cmp(&distance(other)));
-        all
+        datacenters.order_by(|one, other| distance(one).total_cmp(&distance(other)));
+        datacenters
     }
 
     pub fn is_named(&self, name: &str) -> bool {
@@ -146,9 +151,11 @@ pub fn stored_coordinate(measured: &tribune_gossip::Coordinate) -> Coordinate {
 
 /// True for a member that has not left, and whose version accepts requests from other datacenters.
 fn takes_requests(member: &Member) -> bool {
-    let number = |version: &str| version.parse::<u32>().ok();
-    member.tags.get(PORT_VERSION).and_then(number) >= number(PORT_VERSION_DATACENTERS)
-        && status(member) != PoolStatus::Left
+    let parse = |version: &str| version.parse::<u32>().ok();
+    let version = member.tags.get(PORT_VERSION).and_then(parse);
+    // A missing version is `None`, which is less than any `Some`.
+    let is_new_enough = version >= parse(PORT_VERSION_DATACENTERS);
+    is_new_enough && status(member) != PoolStatus::Left
 }
 
 #[cfg(test)]

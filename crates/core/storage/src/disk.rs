@@ -102,12 +102,12 @@ pub fn read_file(disk: &dyn Disk, name: &str) -> Result<Option<Vec<u8>>, DiskErr
 /// # Errors
 /// If the disk fails. The file `NAME.new` may remain; the next call replaces it.
 pub fn replace_file(disk: &mut dyn Disk, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
-    let new = format!("{name}.new");
-    remove_if_there(disk, &new)?;
-    disk.create(&new, 0)?;
-    disk.write(&new, 0, bytes)?;
-    disk.sync(&new)?;
-    disk.rename(&new, name)?;
+    let temporary = format!("{name}.new");
+    remove_if_there(disk, &temporary)?;
+    disk.create(&temporary, 0)?;
+    disk.write(&temporary, 0, bytes)?;
+    disk.sync(&temporary)?;
+    disk.rename(&temporary, name)?;
     disk.sync_dir()
 }
 

@@ -1,6 +1,9 @@
-//! The log grows at its end and shrinks at its start, which is hard to do with one file. So it is a
-//! series of segments, and dropping old entries means deleting whole files. The next segment is
-//! prepared once the active one is half full, so that an append seldom waits for a new file.
+//! Manages the files of the Raft log, its *segments*.
+//!
+//! The log grows at its end and shrinks at its start, so dropping old entries means deleting whole
+//! segments. Each batch of entries is appended to the last, *active* segment as one *frame*. Once
+//! that segment is half full, another thread fills a file with zeroes for the next one. It waits as
+//! the *prepared* segment, so that an append seldom has to create a file.
 //!
 //! Invariants: segment numbers are consecutive. The log writes only to the active segment, which
 //! always exists. The prepared segment after it contains no frame.
@@ -21,6 +24,7 @@ pub(crate) struct Segments {
     /// All segments before the active one, oldest first.
     older: VecDeque<Segment>,
     active: Segment,
+    /// The segment after the active one, if its file already exists.
     prepared: Option<Segment>,
 }
 
@@ -53,8 +57,10 @@ impl Segments {
 
     /// Creates the first segment in a new directory.
     pub(crate) fn create(disk: &mut dyn Disk, options: &WalOptions) -> Result<Segments, DiskError> {
-        let capacity_bytes = whole_pages(options.segment_bytes_first.max(segment_bytes(0)));
-        let first = Segment::new(1, segment_file::salt_of(options.salt, 1), capacity_bytes);
+        let empty_segment_bytes = segment_bytes(0);
+        let capacity_bytes = whole_pages(options.segment_bytes_first.max(empty_segment_bytes));
+        let first_number = 1;
+        let first = numbered_segment(options, first_number, capacity_bytes);
         segment_file::prefill(disk, &first, TEMPORARY_INLINE)?;
         segment_file::adopt(disk, &first, TEMPORARY_INLINE)?;
         Ok(Segments::new(VecDeque::new(), first))
@@ -142,10 +148,11 @@ impl Segments {
             self.next_size(options).max(needed_bytes)
         };
         let segment = loop {
-            let segment = Segment::new(number, segment_file::salt_of(options.salt, number), size);
+            let segment = numbered_segment(options, number, size);
             match segment_file::prefill(disk, &segment, TEMPORARY_INLINE) {
                 Ok(()) => break segment,
                 Err(DiskError::Full) if size > needed_bytes => {
+                    // Halve the size down to `smallest`. The last attempt is for `needed_bytes`.
                     let half = whole_pages(size / 2).max(smallest);
                     size = if half < size { half } else { needed_bytes };
                 }
@@ -163,9 +170,8 @@ impl Segments {
             return None;
         }
         let number = self.active.number + 1;
-        let salt = segment_file::salt_of(options.salt, number);
         Some(SegmentPlan {
-            segment: Segment::new(number, salt, self.next_size(options)),
+            segment: numbered_segment(options, number, self.next_size(options)),
         })
     }
 
@@ -220,6 +226,7 @@ impl Segments {
         })
     }
 
+    /// The size for the next segment: twice that of the active one, within the configured limits.
     fn next_size(&self, options: &WalOptions) -> u64 {
         let doubled = self
             .active
@@ -228,6 +235,12 @@ impl Segments {
             .min(options.segment_bytes_max);
         whole_pages(doubled.max(options.segment_bytes_first))
     }
+}
+
+/// Describes a new segment. Its salt, which goes into its checksums, is derived from its number.
+fn numbered_segment(options: &WalOptions, number: u64, capacity_bytes: u64) -> Segment {
+    let salt = segment_file::salt_of(options.salt, number);
+    Segment::new(number, salt, capacity_bytes)
 }
 
 /// The size of the smallest segment that can hold a frame and its closing frame.
@@ -246,6 +259,7 @@ pub(crate) fn segment_file_bytes_max(options: &WalOptions) -> usize {
     )
 }
 
+/// Rounds a size up to a multiple of `PAGE_BYTES`.
 fn whole_pages(bytes: u64) -> u64 {
     bytes.saturating_add(PAGE_BYTES - 1) / PAGE_BYTES * PAGE_BYTES
 }

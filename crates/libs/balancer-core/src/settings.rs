@@ -14,6 +14,8 @@ use crate::route::{BY_HOST, Route};
 use crate::selection::{Policy, Prefer, SelectionSettings, hash_of};
 use crate::target::Instance;
 
+const NANOS_PER_MILLISECOND: u64 = 1_000_000;
+
 /// The settings of a load balancer that listens on one address.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -180,22 +182,7 @@ impl LoadBalancer {
     pub fn parse(block: &Value) -> Result<LoadBalancer, SettingsError> {
         let mut block = block.clone();
         let limits = take_limits(&mut block)?;
-
-        if block
-            .get("request_timeout")
-            .is_some_and(|time| with_unit(time).is_none())
-        {
-            return Err(SettingsError::Limit("request_timeout", LimitError::Time));
-        }
-        // These two timeouts accept a bare number of nanoseconds, but a value below a millisecond
-        // was almost certainly meant as seconds.
-        for name in ["connect_timeout", "response_timeout"] {
-            let nanos = block.get(name).and_then(Value::as_u64);
-            if nanos.is_some_and(|nanos| (1..1_000_000).contains(&nanos)) {
-                return Err(SettingsError::Limit(name, LimitError::Time));
-            }
-        }
-
+        check_timeout_units(&block)?;
         let settings = LoadBalancer::deserialize(block).map_err(|error| block_error(&error))?;
         settings.check()?;
         Ok(LoadBalancer { limits, ..settings })
@@ -217,6 +204,12 @@ impl LoadBalancer {
         if self.hash_on != HashKey::Client && self.policy != Policy::Hash {
             return Err(SettingsError::UnusedHashKey);
         }
+        self.check_tls()?;
+        self.check_not_zero()?;
+        self.listen_address()
+    }
+
+    fn check_tls(&self) -> Result<(), SettingsError> {
         if self.cert_file.is_empty() != self.key_file.is_empty() {
             return Err(SettingsError::HalfCertificate);
         }
@@ -232,6 +225,10 @@ impl LoadBalancer {
                 return Err(SettingsError::UnusedInstanceTls(name));
             }
         }
+        Ok(())
+    }
+
+    fn check_not_zero(&self) -> Result<(), SettingsError> {
         for (name, is_zero) in [
             ("connect_timeout", self.connect_timeout <= GoDuration::ZERO),
             (
@@ -244,7 +241,10 @@ impl LoadBalancer {
                 return Err(SettingsError::Zero(name));
             }
         }
+        Ok(())
+    }
 
+    fn listen_address(&self) -> Result<SocketAddr, SettingsError> {
         // A port without an address means all addresses of this machine.
         let wildcard = self
             .listen
@@ -300,6 +300,24 @@ impl LoadBalancer {
     }
 }
 
+/// Refuses the timeouts in a configuration block that lack a unit.
+fn check_timeout_units(block: &Value) -> Result<(), SettingsError> {
+    if let Some(time) = block.get("request_timeout")
+        && parse_duration(time).is_none()
+    {
+        return Err(SettingsError::Limit("request_timeout", LimitError::Time));
+    }
+    // These two timeouts accept a bare number of nanoseconds, but a value below a millisecond was
+    // almost certainly meant as seconds.
+    for name in ["connect_timeout", "response_timeout"] {
+        let nanos = block.get(name).and_then(Value::as_u64);
+        if nanos.is_some_and(|nanos| (1..NANOS_PER_MILLISECOND).contains(&nanos)) {
+            return Err(SettingsError::Limit(name, LimitError::Time));
+        }
+    }
+    Ok(())
+}
+
 /// Removes the keys that belong to `Limits` from a configuration block, and parses them.
 fn take_limits(block: &mut Value) -> Result<Limits, SettingsError> {
     let mut limits = Limits::default();
@@ -308,7 +326,7 @@ fn take_limits(block: &mut Value) -> Result<Limits, SettingsError> {
     };
     for name in Limits::time_names() {
         if let Some(value) = keys.shift_remove(name) {
-            let time = with_unit(&value).map(GoDuration::to_std);
+            let time = parse_duration(&value).map(GoDuration::to_std);
             limits
                 .set_time(name, time)
                 .map_err(|error| SettingsError::Limit(name, error))?;
@@ -339,7 +357,7 @@ fn block_error(error: &serde_json::Error) -> SettingsError {
 
 /// Parses a non-negative duration that has a unit, or the number 0. Other bare numbers are
 /// rejected, because they would be read as nanoseconds.
-fn with_unit(time: &Value) -> Option<GoDuration> {
+fn parse_duration(time: &Value) -> Option<GoDuration> {
     if *time == 0 {
         return Some(GoDuration::ZERO);
     }
@@ -367,16 +385,21 @@ impl HashKey {
         let value = match self {
             HashKey::Client => None,
             HashKey::Header(name) => header(name),
-            HashKey::Cookie(name) => header("cookie").and_then(|cookies| {
-                let mut cookies = cookies
-                    .split(';')
-                    .filter_map(|cookie| cookie.split_once('='));
-                let (_, value) = cookies.find(|(cookie, _)| cookie.trim() == name)?;
-                Some(value.trim().to_owned())
-            }),
+            HashKey::Cookie(name) => header("cookie").and_then(|text| cookie_value(&text, name)),
         };
-        hash_of(value.unwrap_or_else(|| client.to_string()).as_bytes(), 0)
+        let key = value.unwrap_or_else(|| client.to_string());
+        let seed = 0;
+        hash_of(key.as_bytes(), seed)
     }
+}
+
+/// Returns the value of the cookie `name` in the text of a `Cookie` header.
+fn cookie_value(header: &str, name: &str) -> Option<String> {
+    let mut cookies = header
+        .split(';')
+        .filter_map(|cookie| cookie.split_once('='));
+    let (_, value) = cookies.find(|(cookie_name, _)| cookie_name.trim() == name)?;
+    Some(value.trim().to_owned())
 }
 
 impl TryFrom<String> for HashKey {

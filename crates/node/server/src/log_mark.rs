@@ -17,11 +17,12 @@ const FILE: &str = "log-mark";
 /// its log must reach this position.
 pub fn of(view: &View) -> Option<(u64, u64)> {
     let mut servers = view.servers();
-    let only = servers.next()?;
+    let only_server = servers.next()?;
     if servers.next().is_some() {
         return None;
     }
-    Some((only.raft_id, view.at().0))
+    let applied_position = view.at().0;
+    Some((only_server.raft_id, applied_position))
 }
 
 /// Records the Raft id and the log position in the file `log-mark`. The file is overwritten in
@@ -33,6 +34,7 @@ pub fn write(data_dir: &Path, (raft_id, position): (u64, u64)) {
         .write(true)
         .mode(0o600)
         .open(data_dir.join(FILE));
+    // The line has a fixed length, so it overwrites the previous one completely.
     let line = format!("{raft_id:016x} {position:020}\n");
     // An error is ignored here, because the log writer already reports a failing disk.
     let _ = file.and_then(|file| file.write_all_at(line.as_bytes(), 0));
@@ -42,10 +44,8 @@ pub fn write(data_dir: &Path, (raft_id, position): (u64, u64)) {
 /// file is missing, is damaged, or belongs to another Raft id.
 pub(super) fn read(data_dir: &Path, raft_id: u64) -> Option<u64> {
     let text = fs::read_to_string(data_dir.join(FILE)).ok()?;
-    text.strip_prefix(&format!("{raft_id:016x} "))?
-        .trim()
-        .parse()
-        .ok()
+    let position = text.strip_prefix(&format!("{raft_id:016x} "))?;
+    position.trim().parse().ok()
 }
 
 pub(super) fn remove(data_dir: &Path) {

@@ -29,6 +29,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// A directory with one certificate file for each host name.
 struct Cache {
     path: PathBuf,
+    /// The certificate in each file, by host name.
     saved: HashMap<String, SavedCopy>,
 }
 
@@ -45,32 +46,27 @@ pub(crate) async fn run(shared: Arc<Shared>, data_dir: PathBuf) {
     let Shared { config, store, .. } = &*shared;
     // Each CA and each `key_prefix` has its own directory.
     let path = data_dir.join(format!("acme/{:08x}", short_hash(&config.keys.state())));
-    let directory = config.directory.clone();
-    let Ok((mut cache, found)) = spawn_blocking(move || Cache::open(path, &directory)).await else {
+    let directory_url = config.directory.clone();
+    let Ok((mut cache, from_disk)) =
+        spawn_blocking(move || Cache::open(path, &directory_url)).await
+    else {
         return;
     };
-    store.change_certificates(&|all| {
-        for (name, saved) in &found {
-            let held = all
-                .get(name)
-                .filter(|held| held.directory == saved.directory);
-            if held.is_none_or(|held| saved.is_newer_than(held)) {
-                all.insert(name.clone(), saved.clone());
-            }
-        }
-    });
-    drop(found);
+    store.change_certificates(&|in_use| add_newer(in_use, &from_disk));
+    drop(from_disk);
 
     let mut changes = store.changes();
     let mut has_failed = false;
     loop {
-        let mut held = Certificates::clone(&store.certificates.load());
-        held.retain(|_, held| held.directory == config.directory);
-        let saving = spawn_blocking(move || (cache.save(&held), cache));
+        let mut to_save = Certificates::clone(&store.certificates.load());
+        to_save.retain(|_, held| held.directory == config.directory);
+        // The blocking task takes ownership of `cache`, and hands it back with its result.
+        let saving = spawn_blocking(move || (cache.save(&to_save), cache));
         let Ok((outcome, returned_cache)) = saving.await else {
             return;
         };
         cache = returned_cache;
+        // Log only the first of several failures in a row.
         if !has_failed && let Err(error) = &outcome {
             tracing::warn!(
                 %error, path = %cache.path.display(),
@@ -79,9 +75,22 @@ pub(crate) async fn run(shared: Arc<Shared>, data_dir: PathBuf) {
         }
         has_failed = outcome.is_err();
         if has_failed {
-            sleep(RETRY_PAUSE).await
+            sleep(RETRY_PAUSE).await;
         } else {
-            drop(changes.changed().await)
+            let _ = changes.changed().await;
+        }
+    }
+}
+
+/// Adds the certificates `from_disk` to those `in_use`. A certificate in use is kept if it comes
+/// from the same CA, unless the one from the disk is newer.
+fn add_newer(in_use: &mut Certificates, from_disk: &Certificates) {
+    for (name, saved) in from_disk {
+        let of_same_ca = in_use
+            .get(name)
+            .filter(|held| held.directory == saved.directory);
+        if of_same_ca.is_none_or(|held| saved.is_newer_than(held)) {
+            in_use.insert(name.clone(), saved.clone());
         }
     }
 }
@@ -90,10 +99,11 @@ impl Cache {
     /// Reads the certificates that are saved in `path`. An unusable file is skipped, and the next
     /// [`Cache::save`] for its name replaces it. Expired certificates are not returned, so that a
     /// handshake waits for a valid one.
-    fn open(path: PathBuf, directory: &str) -> (Cache, Certificates) {
+    fn open(path: PathBuf, directory_url: &str) -> (Cache, Certificates) {
+        // The two calls of `flatten` skip an unreadable directory and unreadable entries.
         let entries = fs::read_dir(&path).into_iter().flatten().flatten();
         let mut found: Certificates = entries
-            .filter_map(|entry| read_file(&entry, directory))
+            .filter_map(|entry| read_file(&entry, directory_url))
             .collect();
         let saved = found
             .iter()
@@ -104,17 +114,18 @@ impl Cache {
         (Cache { path, saved }, found)
     }
 
-    fn save(&mut self, held: &Certificates) -> io::Result<()> {
+    /// Writes the certificates that have changed, and deletes obsolete files.
+    fn save(&mut self, in_use: &Certificates) -> io::Result<()> {
         // Delete the files of unused certificates that have expired. This machine's clock may be
         // wrong, so use the latest start date of the certificates in use instead: the CA's clock
         // has reached at least that time. If a file cannot be removed, the next call tries again.
-        let ca_time_s = held
+        let ca_time_s = in_use
             .values()
             .map(|held| held.info().not_before_s)
             .max()
             .unwrap_or(0);
         self.saved.retain(|name, copy| {
-            let is_obsolete = !held.contains_key(name) && copy.not_after_s < ca_time_s;
+            let is_obsolete = !in_use.contains_key(name) && copy.not_after_s < ca_time_s;
             if !is_obsolete {
                 return true;
             }
@@ -122,7 +133,7 @@ impl Cache {
             !is_removed
         });
 
-        for (name, held) in held {
+        for (name, held) in in_use {
             let copy = SavedCopy::of(held);
             if self.saved.get(name) != Some(&copy) {
                 DirBuilder::new()
@@ -147,14 +158,14 @@ impl SavedCopy {
 }
 
 /// Returns the host name and the certificate of a saved file, or `None` if the file is unusable.
-/// `directory` is the URL of the CA's ACME directory.
-fn read_file(entry: &fs::DirEntry, directory: &str) -> Option<(String, Arc<HeldCertificate>)> {
+/// `directory_url` is the URL of the CA's ACME directory.
+fn read_file(entry: &fs::DirEntry, directory_url: &str) -> Option<(String, Arc<HeldCertificate>)> {
     let name = entry.file_name().into_string().ok()?;
     if !is_dns_name(&name) {
         return None;
     }
     let json = private_file::read(&entry.path()).ok()??;
-    Some((name, HeldCertificate::parse(&json, directory)?))
+    Some((name, HeldCertificate::parse(&json, directory_url)?))
 }
 
 /// Removes a file, and returns true if it no longer exists.

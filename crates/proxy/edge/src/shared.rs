@@ -1,5 +1,8 @@
 //! The state that the threads serving requests share. Each part is either replaced as a whole, or
 //! has its own locks.
+//!
+//! Routes can come from service tags, so the route table is *complete* only once the catalog has
+//! been read. Until then, requests and TLS handshakes may wait for a limited time.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,12 +24,16 @@ use crate::tls::ServerTls;
 pub(crate) struct Shared {
     pub routing: ArcSwap<Routing>,
     pub certificates: Arc<CertificateStore>,
+    /// The token buckets of all rate limits.
     pub buckets: Buckets,
+    /// Limits how many password hashes for basic authentication run at once.
     pub hashers: Hashers,
+    /// True once the route table has the routes from all service tags.
     is_complete: AtomicBool,
+    /// Wakes the tasks that wait for `is_complete`.
     completed: Notify,
     /// True once a wait for the complete route table has timed out.
-    is_late: AtomicBool,
+    has_wait_timed_out: AtomicBool,
 }
 
 /// The routes and the settings that are currently in effect.
@@ -60,7 +67,7 @@ impl Shared {
             buckets: Buckets::default(),
             hashers: Hashers::default(),
             completed: Notify::new(),
-            is_late: AtomicBool::new(false),
+            has_wait_timed_out: AtomicBool::new(false),
         }
     }
 
@@ -80,13 +87,14 @@ impl Shared {
     /// whether they have. Once one call has timed out, later calls return immediately. Otherwise a
     /// client could wait twice, first in its TLS handshake and then in its request.
     pub async fn completion(&self) -> bool {
+        // Subscribe before checking the flag, so that a notification in between is not lost.
         let completed = self.completed.notified();
-        if self.is_complete() || self.is_late.load(Acquire) {
+        if self.is_complete() || self.has_wait_timed_out.load(Acquire) {
             return self.is_complete();
         }
         let has_timed_out = timeout(COMPLETION_TIME_MAX, completed).await.is_err();
         if has_timed_out {
-            self.is_late.store(true, Release);
+            self.has_wait_timed_out.store(true, Release);
         }
         self.is_complete()
     }

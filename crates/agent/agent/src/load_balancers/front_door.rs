@@ -1,5 +1,6 @@
-//! A load balancer with a table of routes. This file gives `tribune-front-door` the lifecycle that
-//! all balancers have.
+//! Lets the agent start, reload and stop a *front door*, a load balancer with a table of routes, in
+//! the same way as its other load balancers. This file implements the traits of `lifecycle` for the
+//! types of the crate `tribune-front-door`.
 
 use std::any::Any;
 use std::net::TcpListener;
@@ -17,6 +18,7 @@ use super::draining::Draining;
 use super::lifecycle::{Balancer, Description, PreparedSettings, RouteSource, Stopping, downcast};
 use super::observers::FrontDoorObserver;
 
+/// A front door's settings with all their files loaded, ready for a start or a reload.
 struct PreparedFrontDoor {
     ready: Ready,
     api: Arc<dyn AgentApi>,
@@ -39,7 +41,9 @@ impl RouteSource for FrontDoorConfig {
         api: &'a Arc<dyn AgentApi>,
         earlier: Option<&'a dyn Balancer>,
     ) -> BoxFuture<'a, Result<Box<dyn PreparedSettings>, Failure>> {
-        let earlier = earlier.and_then(|balancer| (balancer as &dyn Any).downcast_ref());
+        // The running balancer is of use only if it is a front door too.
+        let earlier: Option<&'a FrontDoor> =
+            earlier.and_then(|balancer| (balancer as &dyn Any).downcast_ref());
         Box::pin(async move {
             let prepared: Box<dyn PreparedSettings> = Box::new(PreparedFrontDoor {
                 ready: Ready::new(self, location, api, earlier).await?,

@@ -10,7 +10,8 @@ use serde_json::Value as Json;
 use tribune_api::duration::GoDuration;
 use tribune_ordering::CollectOrdered as _;
 
-// The `settings!` macro finds a field's Rust type here, under the name of the row's `KeyType`.
+// The `settings!` macro declares each setting with a `KeyType`, such as `Count` or `Path`. It uses
+// the alias of the same name below as the Rust type of the setting's field.
 
 pub type Bool = bool;
 pub type Int = i64;
@@ -36,6 +37,7 @@ pub trait FromSetting: Sized {
     fn from_setting(value: &Json) -> Option<Self>;
 }
 
+/// Implements `FromSetting` for each listed type, with the expression after it as the body.
 macro_rules! from_setting {
     ($($type:ty: |$value:ident| $read:expr;)*) => {$(
         impl FromSetting for $type {
@@ -53,29 +55,34 @@ from_setting! {
     u32: |value| value.as_u64()?.try_into().ok();
     usize: |value| value.as_u64()?.try_into().ok();
     String: |value| Some(value.as_str()?.to_owned());
-    Option<PathBuf>: |text| Some(text.as_str().filter(|text| !text.is_empty()).map(PathBuf::from));
+    Path: |value| Some(non_empty_path(value));
     LogLevel: |value| LogLevel::parse(value.as_str()?);
     Duration: |value| Some(value.as_str()?.parse::<GoDuration>().ok()?.to_std());
     IpNet: |value| value.as_str()?.parse().ok();
     Json: |value| Some(value.clone());
 }
 
+/// Reads a path. An empty string means that no path is set.
+fn non_empty_path(value: &Json) -> Option<PathBuf> {
+    let text = value.as_str().filter(|text| !text.is_empty())?;
+    Some(PathBuf::from(text))
+}
+
 impl<T: FromSetting> FromSetting for Vec<T> {
     fn from_setting(value: &Json) -> Option<Vec<T>> {
-        Some(
-            value
-                .as_array()?
-                .iter()
-                .filter_map(T::from_setting)
-                .collect(),
-        )
+        let items = value.as_array()?;
+        Some(items.iter().filter_map(T::from_setting).collect())
     }
 }
 
 impl<T: FromSetting> FromSetting for BTreeMap<String, T> {
     fn from_setting(value: &Json) -> Option<BTreeMap<String, T>> {
-        let member = |(key, value): (&String, _)| Some((key.clone(), T::from_setting(value)?));
-        Some(value.as_object()?.iter().filter_map(member).collect_map())
+        let map = value
+            .as_object()?
+            .iter()
+            .filter_map(|(key, member)| Some((key.clone(), T::from_setting(member)?)))
+            .collect_map();
+        Some(map)
     }
 }
 

@@ -28,13 +28,15 @@ const METHODS: [Method; 5] = [
 pub struct HttpMetrics {
     registry: Registry,
     routes: Vec<RouteMetrics>,
+    /// Counts the cached reads that missed the cache.
     cache_fetches: Counter,
 }
 
 #[derive(Debug)]
 struct RouteMetrics {
     pattern: &'static str,
-    times: [OnceLock<Sample>; METHODS.len()],
+    /// The latencies for each of `METHODS`. Each series is registered by its first request.
+    latencies: [OnceLock<Sample>; METHODS.len()],
     /// For a catalog route, the counters of requests, successes and errors.
     endpoint: Option<[Counter; 3]>,
     /// For a route that looks up a service, two counters per service name: all queries, and queries
@@ -49,17 +51,17 @@ impl HttpMetrics {
         node: &str,
         patterns: impl Iterator<Item = &'static str>,
     ) -> HttpMetrics {
-        let labels = || vec![("node", node.to_owned())];
-        let counter = |name| registry.counter(name, labels());
-        let family = |name| registry.family(name, "service");
+        let node_label = || vec![("node", node.to_owned())];
+        let node_counter = |name| registry.counter(name, node_label());
+        let counters_by_service = |name| registry.family(name, "service");
         let routes = patterns.map(|route| {
             let endpoint = ENDPOINTS.iter().find(|(pattern, _)| *pattern == route);
             let services = SERVICES.iter().find(|(pattern, _)| *pattern == route);
             RouteMetrics {
                 pattern: route,
-                times: Default::default(),
-                endpoint: endpoint.map(|(_, names)| names.map(counter)),
-                services: services.map(|(_, names)| names.map(family)),
+                latencies: std::array::from_fn(|_| OnceLock::new()),
+                endpoint: endpoint.map(|(_, names)| names.map(node_counter)),
+                services: services.map(|(_, names)| names.map(counters_by_service)),
             }
         });
         HttpMetrics {
@@ -77,8 +79,8 @@ impl HttpMetrics {
         let Some(metrics) = self.routes.get(route) else {
             return;
         };
-        let method_index = METHODS.iter().position(|known| known == method);
-        if let Some(cell) = method_index.and_then(|index| metrics.times.get(index)) {
+        let method_index = METHODS.iter().position(|listed| listed == method);
+        if let Some(cell) = method_index.and_then(|index| metrics.latencies.get(index)) {
             let sample = cell.get_or_init(|| {
                 let labels = vec![
                     ("method", method.to_string()),
@@ -96,11 +98,11 @@ impl HttpMetrics {
                 errors.incr();
             }
         }
-        if reply
+        let is_cache_miss = reply
             .headers
             .get(CACHE)
-            .is_some_and(|value| value == "MISS")
-        {
+            .is_some_and(|value| value == "MISS");
+        if is_cache_miss {
             self.cache_fetches.incr();
         }
     }

@@ -68,10 +68,12 @@ pub fn may_write(api: &Api, client: IpAddr) -> bool {
     }
     // If the agent listens on `0.0.0.0`, a client of `localhost` may connect from `::1` as well as
     // from `127.0.0.1`, so the entry for `127.0.0.1` covers both.
-    client == Ipv6Addr::LOCALHOST && is_at_wildcard(api) && is_listed(Ipv4Addr::LOCALHOST.into())
+    client == Ipv6Addr::LOCALHOST
+        && listens_on_all_ipv4(api)
+        && is_listed(Ipv4Addr::LOCALHOST.into())
 }
 
-fn is_at_wildcard(api: &Api) -> bool {
+fn listens_on_all_ipv4(api: &Api) -> bool {
     let network = &api.config.network;
     network.http.iter().chain(&network.https).any(|address| {
         matches!(address, ListenAddress::Tcp(address) if address.ip() == Ipv4Addr::UNSPECIFIED)
@@ -89,15 +91,15 @@ fn is_blocked(api: &Api, route: &Route, path: &str, call: &Call) -> bool {
     if blocked.is_empty() {
         return false;
     }
-    let path = decode_percent(path.as_bytes()).unwrap_or_default();
-    let rest = if call.rest.is_empty() {
+    let sent_path = decode_percent(path.as_bytes()).unwrap_or_default();
+    let raw_suffix = if call.rest.is_empty() {
         call.params.get("name").as_bytes()
     } else {
         &call.rest
     };
-    let rest = String::from_utf8_lossy(&clean(rest)).into_owned();
-    let effective_path = format!("{}{}", route.pattern, rest.trim_start_matches('/'));
+    let suffix = String::from_utf8_lossy(&clean(raw_suffix)).into_owned();
+    let effective_path = format!("{}{}", route.pattern, suffix.trim_start_matches('/'));
     blocked.iter().any(|prefix| {
-        path.starts_with(prefix.as_bytes()) || effective_path.starts_with(prefix.as_str())
+        sent_path.starts_with(prefix.as_bytes()) || effective_path.starts_with(prefix.as_str())
     })
 }

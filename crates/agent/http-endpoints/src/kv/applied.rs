@@ -1,5 +1,9 @@
 //! `GET /v1/kv/<key>?applied`: which nodes have applied the keys under a prefix, and which other
 //! clients are watching those keys.
+//!
+//! A *follower* is a node that copies keys to local files or programs. It sends the leader a
+//! *report* of the version that it has applied. The replicated state lists the followers, but only
+//! the leader's memory holds the reports, so this file reads both and joins them by node name.
 
 use std::collections::HashMap;
 
@@ -14,6 +18,9 @@ use tribune_state::{Caller, Index, Key, NodeName, Permissions, query};
 
 use super::common::{number, target};
 
+/// The index that stands for the newest values of the keys.
+const NEWEST_INDEX: u64 = u64::MAX;
+
 /// Reports, for each node that copies these KV keys to files or programs, whether it is up to date.
 /// The query parameters define what that means:
 ///
@@ -26,18 +33,18 @@ use super::common::{number, target};
 /// some have been overwritten since.
 pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
     if call.params.is_on("failed") {
-        return failed(api, call).await;
+        return show_failed(api, call).await;
     }
     let target = target(call);
     let has_index = !call.params.get("applied").is_empty();
-    let index = if has_index {
+    let wanted_index = if has_index {
         number(call, "applied")?
     } else {
         None
     };
     let mut goal = match number(call, "push")? {
         Some(id) => TargetVersion::Rollout(Index(id)),
-        None => TargetVersion::Index(Index(index.unwrap_or(u64::MAX))),
+        None => TargetVersion::Index(Index(wanted_index.unwrap_or(NEWEST_INDEX))),
     };
     // Never use a stale read here. If it returned an old version of the keys, a node that has
     // applied only that version would appear to be up to date.
@@ -53,17 +60,19 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
     // Count how many of the keys written at `index` have not been overwritten. This must come after
     // fetching the nodes' statuses above, so that the count includes every overwrite that a node
     // has already applied.
-    if let Some((index, keys)) = index.zip(number(call, "written")?) {
+    if let Some((index, keys)) = wanted_index.zip(number(call, "written")?) {
         match api
             .cluster
             .read(query::intact_keys(target.key.clone(), Index(index)), read)
             .await
         {
+            Ok(intact) => goal = TargetVersion::written(Written { index, keys }, *intact),
+            // Older servers do not know this query.
             Err(ClusterError::UnknownRequest) => {}
-            intact => goal = TargetVersion::written(Written { index, keys }, *intact?),
+            Err(error) => return Err(error.into()),
         }
     }
-    let by_node: HashMap<_, _> = reports
+    let reports_by_node: HashMap<_, _> = reports
         .iter()
         .map(|held| (held.report.node.folded(), held))
         .collect();
@@ -71,27 +80,24 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
         .iter()
         .filter(|follower| !follower.is_hidden())
         .map(|follower| {
-            progress(
-                follower,
-                by_node.get(&follower.node.folded()).copied(),
-                goal,
-            )
+            let report = reports_by_node.get(&follower.node.folded()).copied();
+            progress(follower, report, goal)
         });
     let listeners = reports.iter().flat_map(|held| &held.report.listeners);
     let listeners =
         listeners.filter(|listener| listener.follows(target.key.as_bytes(), target.is_prefix));
-    let shown = Applied {
+    let body = Applied {
         nodes: nodes.collect(),
         listeners: listeners.cloned().collect(),
         incomplete: followers.iter().any(Follower::is_hidden),
     };
     Ok(api
         .meta(followers.shared(), options)
-        .put(Reply::json(&shown, api.layout(&call.params))))
+        .put(Reply::json(&body, api.layout(&call.params))))
 }
 
 /// Lists only the nodes that report a sync error. This reads no keys, so the web UI can poll it.
-async fn failed(api: &Api, call: &Call) -> Result<Reply, HttpError> {
+async fn show_failed(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     let mut reports = match api
         .cluster
         .signal(Signal::Failures, call.caller.clone())
@@ -101,12 +107,13 @@ async fn failed(api: &Api, call: &Call) -> Result<Reply, HttpError> {
         Ok(_) | Err(ClusterError::UnknownRequest) => Vec::new(),
         Err(error) => return Err(error.into()),
     };
+    // Reduce the reports to what concerns the requested prefix.
     reports.retain_mut(|held| held.keep(&target(call).key, &RowFilter::new(&Permissions::All)));
-    let shown = Applied {
+    let body = Applied {
         nodes: reports.into_iter().map(failed_node).collect(),
         ..Applied::default()
     };
-    Ok(Reply::json(&shown, api.layout(&call.params)))
+    Ok(Reply::json(&body, api.layout(&call.params)))
 }
 
 fn failed_node(HeldReport { report, age_ms }: HeldReport) -> NodeProgress {
@@ -130,19 +137,21 @@ pub(super) async fn reports(
     prefix: &Key,
     caller: &Caller,
 ) -> Result<Vec<HeldReport>, ClusterError> {
-    let mut all = Vec::new();
-    let mut next = Some(NodeName::default());
-    while let Some(after) = next {
+    let mut collected = Vec::new();
+    // A page starts after a node name. The empty name selects the first page.
+    let mut cursor = Some(NodeName::default());
+    while let Some(after) = cursor {
         let signal = Signal::Reports {
             prefix: prefix.clone(),
             after,
         };
-        let SignalOutcome::Reports(page, more) = api.cluster.signal(signal, caller.clone()).await?
+        let SignalOutcome::Reports(page, next_cursor) =
+            api.cluster.signal(signal, caller.clone()).await?
         else {
             return Err(ClusterError::UnknownRequest);
         };
-        all.extend(page);
-        next = more;
+        collected.extend(page);
+        cursor = next_cursor;
     }
-    Ok(all)
+    Ok(collected)
 }

@@ -18,8 +18,10 @@ use tribune_mesh_rules::write::EntryWrite;
 use super::config::{cas, sent_entry, warnings_of};
 use super::{WRITE_COPIES, reply};
 
+/// The reason for refusing a write whose check-and-set (`cas`) index is out of date.
 const CAS_FAILED: &str = "the entry does not have the index that cas names";
 
+/// The body of the response.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct EntryDryRun {
@@ -30,9 +32,12 @@ struct EntryDryRun {
     warnings: Vec<String>,
 }
 
+/// Checks the configuration entry in the request's body. A write that would fail still gets a
+/// successful response, with the reason in `Refused`.
 pub async fn run(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/config")?;
     options::refuse_tenancy(&call)?;
+    // `related_kind` is the kind of the other entries that must be read to find warnings.
     let (json, related_kind) = match sent_entry(&mut call).await {
         Ok(entry) => (entry.to_row().json, warnings::related_kind(&entry)),
         Err(error) if error.status == StatusCode::BAD_REQUEST => {
@@ -40,6 +45,7 @@ pub async fn run(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
         }
         Err(error) => return Err(error),
     };
+    // Charge as much to the memory budget as the real write would.
     let mut memory = AnswerMemory::new(&api, &call);
     memory.add(WRITE_COPIES * json.expose().len())?;
     let write = EntryWrite::Put {

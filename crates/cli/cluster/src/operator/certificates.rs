@@ -29,6 +29,8 @@ the one that signs.
 };
 
 const ROUTE: &str = "/v1/operator/certificates";
+/// For a request that appends no name to its route.
+const NO_NAME: &str = "";
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
@@ -36,7 +38,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if flags.bool("rotate") {
         let route = format!("{ROUTE}/rotate");
         console.wait(
-            raw::send(&client, "PUT", &route, "", &Value::Null),
+            raw::send(&client, "PUT", &route, NO_NAME, &Value::Null),
             "Error rotating the CA",
         )?;
         if !as_json {
@@ -44,14 +46,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
     }
     let failure = "Error querying certificates";
-    let found = console.wait(raw::get(&client, ROUTE, "", &[]), failure)?;
-    let found =
-        serde_json::from_value(found).map_err(|why| Failure::text(format!("{failure}: {why}")))?;
-    show(console, as_json, &found, text);
+    let json = console.wait(raw::get(&client, ROUTE, NO_NAME, &[]), failure)?;
+    let listing =
+        serde_json::from_value(json).map_err(|why| Failure::text(format!("{failure}: {why}")))?;
+    show(console, as_json, &listing, render_text);
     Ok(())
 }
 
-fn text(listing: &CertificateListing) -> String {
+fn render_text(listing: &CertificateListing) -> String {
     let Certificates {
         certificates,
         expiring_nodes,
@@ -64,7 +66,7 @@ fn text(listing: &CertificateListing) -> String {
         rows.extend(
             certificates
                 .iter()
-                .map(|certificate| row(certificate, listing)),
+                .map(|certificate| table_row(certificate, listing)),
         );
         table(&rows)
     };
@@ -78,12 +80,13 @@ fn text(listing: &CertificateListing) -> String {
     text
 }
 
-fn row(certificate: &Certificate, listing: &CertificateListing) -> Vec<String> {
+fn table_row(certificate: &Certificate, listing: &CertificateListing) -> Vec<String> {
     let kind = if certificate.is_ca { "CA" } else { "own" };
     let expiry = certificate.not_after.to_string();
+    let is_signing_root = listing.signing_root.as_ref() == Some(&certificate.serial_number);
     let file = if !certificate.file.is_empty() {
         certificate.file.as_str()
-    } else if listing.signing_root.as_ref() == Some(&certificate.serial_number) {
+    } else if is_signing_root {
         "(renewed by itself) (signs now)"
     } else {
         "(renewed by itself)"

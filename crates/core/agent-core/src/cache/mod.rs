@@ -1,8 +1,12 @@
 //! The copies of cluster data that a client agent can serve without asking a server, and the rules
 //! for who may read them and how old they may be.
 //!
-//! [`ClientRead`] chooses between a view, a server, a keeper and the last answer. [`DnsMemory`]
-//! does so for DNS, which cannot wait. The driver carries out their steps, and builds the answers.
+//! A *view* is the agent's local copy of some data, which a server keeps up to date. A *keeper* is
+//! another client agent that stores services for use while no server is reachable.
+//!
+//! [`ClientRead`] chooses between a view, a server, a keeper and the last answer to the same query.
+//! [`DnsMemory`] does so for DNS, which cannot wait. Both only return steps: the calling code does
+//! the I/O, and builds the answers.
 //! Invariant: no view, and no list from a keeper, answers once it is older than `max_stale`.
 
 mod answers;
@@ -47,7 +51,8 @@ impl ClientCache {
     pub fn deny(&mut self, key: &Bytes, caller: &Caller, denial: &Denial) {
         self.answers.forget(key);
         if denial.is_unknown_token() {
-            self.revoke(None, caller);
+            let every_topic = None;
+            self.revoke(every_topic, caller);
         }
     }
 
@@ -80,7 +85,8 @@ impl ClientCache {
     }
 
     /// Replaces the cached answer to the query `key` with `rows`, an encoded answer that was
-    /// computed from the agent's local data in `found`.
+    /// computed from the agent's local data in `found`. If `rows` is `None`, or the caller's
+    /// permissions are not cached, the old answer is only removed.
     pub fn replace_answer(
         &mut self,
         context: &CacheContext,
@@ -126,37 +132,31 @@ impl ClientCache {
         } else {
             None
         };
-        let reader = if permissions.is_none() {
+        let only_token = if permissions.is_none() {
             Some(caller.digest())
         } else {
             None
         };
         let mut views = self
             .views
-            .services(context.now, context.wall_ms, reader.as_ref());
+            .services(context.now, context.wall_ms, only_token.as_ref());
         let permissions = permissions.unwrap_or(Permissions::All);
-        let silence = context.heard.age(context.now);
-        views.retain(|(_, age)| self.may_answer(age.unwrap_or(silence)));
+        // A copy that a server keeps current has no age of its own. It is as old as the last news
+        // from a server.
+        let server_age = context.heard.age(context.now);
+        views.retain(|(_, age)| self.may_answer(age.unwrap_or(server_age)));
 
         move || {
-            let mut found: Vec<_> = views
+            let mut services: Vec<_> = views
                 .into_iter()
                 .filter_map(|(rows, age)| {
-                    let age_ms = age
-                        .unwrap_or(silence)
-                        .as_millis()
-                        .try_into()
-                        .unwrap_or(u64::MAX);
+                    let age = age.unwrap_or(server_age);
+                    let age_ms = age.as_millis().try_into().unwrap_or(u64::MAX);
                     known_service(rows, &RowFilter::new(&permissions), age_ms)
                 })
                 .collect();
-            found.order_by_cached_key(|service| {
-                let counts = &service.instances;
-                let instances = counts.passing + counts.warning + counts.critical;
-                (service.name.clone(), Reverse(instances), service.age_ms)
-            });
-            found.dedup_by(|later, first| later.name == first.name);
-            found
+            keep_best_copies(&mut services);
+            services
         }
     }
 
@@ -177,7 +177,18 @@ impl ClientCache {
         Some(found)
     }
 
+    /// True if both `max_stale` and `acl.down_policy` allow serving data of this age.
     fn may_answer(&self, age: Duration) -> bool {
         age <= self.age_max && self.permissions.outlast(age)
     }
+}
+
+/// Sorts services by name, and keeps one copy of each: the newest of those with the most instances.
+fn keep_best_copies(services: &mut Vec<KnownService>) {
+    services.order_by_cached_key(|service| {
+        let counts = &service.instances;
+        let instances = counts.passing + counts.warning + counts.critical;
+        (service.name.clone(), Reverse(instances), service.age_ms)
+    });
+    services.dedup_by(|later, first| later.name == first.name);
 }

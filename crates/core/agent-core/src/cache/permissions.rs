@@ -1,5 +1,9 @@
-//! The permissions of tokens, as a client agent caches them, and `acl.down_policy`. The agent needs
-//! them for its own data, and to know who may read a copy. Servers decide on everything else.
+//! Caches the permissions of tokens on a client agent. The agent needs them to guard its own data,
+//! and to know who may read its cached copies of cluster data. Servers decide on everything else.
+//!
+//! Cached permissions are *fresh* until their TTL has passed, and *outdated* after that. The
+//! setting `acl.down_policy` decides what happens if no server can renew them. Points in time are
+//! `Duration`s since the agent started.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,14 +14,16 @@ use tribune_state::{Caller, Permissions};
 
 use super::context::{CacheContext, STALE_WAIT_MAX};
 
-const KEPT_BYTES_MAX: usize = 16 << 20;
+const CACHE_BYTES_MAX: usize = 16 << 20;
 /// While one request renews outdated permissions, other requests may keep using them for this long.
 const RENEWAL_TIME: Duration = Duration::from_secs(2);
 
 /// Decides a token's permissions when its cache entry has expired and no server answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DownPolicy {
+    /// Allow by default, as for a token without policies.
     Allow,
+    /// Deny everything.
     Deny,
     /// Keep using the token's last known permissions.
     #[default]
@@ -47,7 +53,7 @@ pub struct PermissionCache {
     ttl: Duration,
     down_policy: DownPolicy,
     /// Each caller's permissions, with the time at which they become outdated.
-    kept: Cache<Caller, (Permissions, Duration), KEPT_BYTES_MAX>,
+    entries: Cache<Caller, (Permissions, Duration), CACHE_BYTES_MAX>,
 }
 
 impl PermissionCache {
@@ -56,7 +62,7 @@ impl PermissionCache {
             resolver,
             ttl,
             down_policy,
-            kept: Cache::default(),
+            entries: Cache::default(),
         }
     }
 
@@ -84,18 +90,15 @@ impl PermissionCache {
     /// Decides how to get a caller's permissions. Use this only if access control is enabled and
     /// the request accepts cached permissions.
     pub fn resolve(&mut self, context: &CacheContext, caller: &Caller) -> PermissionStep {
-        let Some((permissions, until)) = self.find(context, caller) else {
+        let Some((permissions, fresh_until)) = self.find(context, caller) else {
             return PermissionStep::AskServer {
                 wait_max: None,
                 outdated: None,
             };
         };
-        let is_token_expired = permissions
-            .expires_ms()
-            .is_some_and(|at_ms| at_ms <= context.wall_ms);
-        if is_token_expired {
+        if has_token_expired(&permissions, context) {
             PermissionStep::Refuse(Denial::UnknownToken)
-        } else if context.now < until {
+        } else if context.now < fresh_until {
             PermissionStep::Use(permissions)
         } else if self.down_policy == DownPolicy::AsyncCache {
             self.keep(caller, &permissions, context.now + RENEWAL_TIME);
@@ -121,15 +124,16 @@ impl PermissionCache {
         caller: &Caller,
         outdated: Option<Permissions>,
     ) -> Option<Permissions> {
+        let allows_by_default = true;
         let rules = match (self.down_policy, outdated) {
-            (DownPolicy::Allow, _) => TokenRules::none(true),
+            (DownPolicy::Allow, _) => TokenRules::none(allows_by_default),
             (DownPolicy::Deny, _) => TokenRules::unchecked(),
             (_, Some(permissions)) => {
                 self.keep(caller, &permissions, asked_at + RENEWAL_TIME);
                 return Some(permissions);
             }
             (_, None) if self.denies_by_default() => return None,
-            (_, None) => TokenRules::none(true),
+            (_, None) => TokenRules::none(allows_by_default),
         };
         Some(self.resolver.compile(caller, rules))
     }
@@ -143,17 +147,14 @@ impl PermissionCache {
     /// are cached, if the token has expired, or if the TTL has passed and `acl.down_policy` is
     /// `deny`. It never substitutes the down policy's default permissions.
     pub fn last(&mut self, context: &CacheContext, caller: &Caller) -> Option<Permissions> {
-        if self.ttl().is_none() {
+        if !self.resolver.settings.is_enabled {
             return Some(Permissions::All);
         }
-        let (permissions, until) = self.find(context, caller)?;
-        let is_token_expired = permissions
-            .expires_ms()
-            .is_some_and(|at_ms| at_ms <= context.wall_ms);
-        if is_token_expired {
+        let (permissions, fresh_until) = self.find(context, caller)?;
+        if has_token_expired(&permissions, context) {
             return None;
         }
-        let is_outdated = until <= context.now;
+        let is_outdated = fresh_until <= context.now;
         if is_outdated && self.down_policy == DownPolicy::Deny {
             return None;
         }
@@ -162,33 +163,39 @@ impl PermissionCache {
 
     /// Drops a caller's cached permissions, because they have changed or its token is unknown.
     pub fn forget(&mut self, caller: &Caller) {
-        self.kept.remove(caller);
+        self.entries.remove(caller);
     }
 
     /// Caches the rules that an earlier process saved for a caller, marked as outdated. Does
     /// nothing if permissions for the caller are already cached.
     pub fn recall(&mut self, caller: &Caller, rules: TokenRules) {
-        if self.kept.find(caller, |_| Some(())).is_none() {
-            self.keep(
-                caller,
-                &self.resolver.with_own_default(caller, Some(rules)),
-                Duration::ZERO,
-            );
+        let is_cached = self.entries.find(caller, |_| Some(())).is_some();
+        if !is_cached {
+            let permissions = self.resolver.with_own_default(caller, Some(rules));
+            let already_outdated = Duration::ZERO;
+            self.keep(caller, &permissions, already_outdated);
         }
     }
 
     /// The permissions of a caller and the time at which they become outdated. Returns `None` if
     /// they have been outdated for too long, because the token may have been deleted meanwhile.
     fn find(&mut self, context: &CacheContext, caller: &Caller) -> Option<(Permissions, Duration)> {
-        let kept = self.kept.find(caller, |kept| Some(kept.clone()));
-        kept.filter(|(_, until)| !context.has_expired(*until))
+        let entry = self.entries.find(caller, |entry| Some(entry.clone()));
+        entry.filter(|(_, fresh_until)| !context.has_expired(*fresh_until))
     }
 
-    fn keep(&mut self, caller: &Caller, permissions: &Permissions, until: Duration) {
-        self.kept.insert(
+    fn keep(&mut self, caller: &Caller, permissions: &Permissions, fresh_until: Duration) {
+        self.entries.insert(
             caller.clone(),
-            (permissions.clone(), until),
+            (permissions.clone(), fresh_until),
             Resolver::bytes(permissions),
         );
     }
+}
+
+/// True if the token itself has expired, as opposed to its cache entry.
+fn has_token_expired(permissions: &Permissions, context: &CacheContext) -> bool {
+    permissions
+        .expires_ms()
+        .is_some_and(|at_ms| at_ms <= context.wall_ms)
 }

@@ -1,4 +1,6 @@
-//! A registered service: its definition, and its row for readers and the catalog.
+//! A service that is registered with this agent. It has two forms: the *definition* that the user
+//! gave, and the *row* that is derived from it, which the API shows and the catalog stores.
+//!
 //! Source: Consul 2.1 documentation, "Services configuration reference"; transcripts
 //! agent/service.txt, agent/registration.txt.
 
@@ -101,6 +103,7 @@ impl Service {
         if own_addresses(&self.row).ne(own_addresses(in_catalog)) {
             return false;
         }
+        // Copy the fields that do not count from the catalog, so that whole rows can be compared.
         let mut desired = self.row.as_ref().clone();
         desired.node = in_catalog.node.clone();
         desired.uuid = in_catalog.uuid;
@@ -137,8 +140,8 @@ const SERVER_ADDRESS_PREFIX: &str = "consul-";
 
 /// The tagged addresses of a row, without those that servers add.
 fn own_addresses(row: &ServiceRow) -> impl Iterator<Item = (&str, &Address)> {
-    let all = row.tagged_addresses.iter().flat_map(TaggedAddresses::iter);
-    all.filter(|(tag, _)| !tag.starts_with(SERVER_ADDRESS_PREFIX))
+    let addresses = row.tagged_addresses.iter().flat_map(TaggedAddresses::iter);
+    addresses.filter(|(tag, _)| !tag.starts_with(SERVER_ADDRESS_PREFIX))
 }
 
 /// Copies those fields of a definition that also exist in the catalog.
@@ -187,15 +190,23 @@ fn catalog_fields(definition: &ServiceDefinition) -> NodeService {
 
 /// The catalog's form of a definition, with the defaults filled in.
 fn to_catalog(definition: &ServiceDefinition) -> NodeService {
-    let mut sent = catalog_fields(definition);
+    let mut service = catalog_fields(definition);
     let named_ports = definition.ports.as_deref().unwrap_or_default();
-    sent.port = named_ports
+    service.port = named_ports
         .iter()
         .find(|port| port.default)
         .map_or(definition.port, |port| port.port);
+    fill_tagged_addresses(&mut service, definition);
+    fill_upstream_defaults(&mut service);
+    if !service.connect.native {
+        service.connect = ServiceConnect::default();
+    }
+    service
+}
 
-    // If the service's address is an IP address, it is also the default for the tagged LAN and WAN
-    // addresses.
+/// If the service's address is an IP address, makes it the default for the tagged LAN and WAN
+/// addresses. An empty map of tagged addresses becomes `None`.
+fn fill_tagged_addresses(service: &mut NodeService, definition: &ServiceDefinition) {
     let tags = match definition.address.parse::<IpAddr>() {
         Ok(IpAddr::V4(_)) => ["lan_ipv4", "wan_ipv4"].as_slice(),
         Ok(IpAddr::V6(_)) => ["lan_ipv6", "wan_ipv6"].as_slice(),
@@ -204,15 +215,23 @@ fn to_catalog(definition: &ServiceDefinition) -> NodeService {
     for tag in tags {
         let service_address = ServiceAddress {
             address: definition.address.clone(),
-            port: sent.port,
+            port: service.port,
         };
-        let all = sent.tagged_addresses.get_or_insert_default();
-        all.entry((*tag).to_owned()).or_insert(service_address);
+        let addresses = service.tagged_addresses.get_or_insert_default();
+        addresses
+            .entry((*tag).to_owned())
+            .or_insert(service_address);
     }
-    sent.tagged_addresses = sent.tagged_addresses.filter(|all| !all.is_empty());
+    service
+        .tagged_addresses
+        .take_if(|addresses| addresses.is_empty());
+}
 
-    let mode = sent.proxy.mesh_gateway.mode.clone();
-    for upstream in sent.proxy.upstreams.iter_mut().flatten() {
+/// Gives each upstream of a proxy the type `service` and the proxy's mesh gateway mode, unless the
+/// upstream sets its own.
+fn fill_upstream_defaults(service: &mut NodeService) {
+    let mode = service.proxy.mesh_gateway.mode.clone();
+    for upstream in service.proxy.upstreams.iter_mut().flatten() {
         if upstream.destination_type.is_empty() {
             upstream.destination_type = "service".to_owned();
         }
@@ -220,8 +239,4 @@ fn to_catalog(definition: &ServiceDefinition) -> NodeService {
             upstream.mesh_gateway.mode.clone_from(&mode);
         }
     }
-    if !sent.connect.native {
-        sent.connect = ServiceConnect::default();
-    }
-    sent
 }

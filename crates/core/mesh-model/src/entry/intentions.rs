@@ -1,4 +1,9 @@
 //! The configuration entry `service-intentions`, which holds all intentions for one destination.
+//!
+//! An intention says whether one service, the *source*, may call another, the *destination*.
+//!
+//! In `objects!`, the string after each field is its JSON key. `[Always]` marks a field that is
+//! encoded even if it is empty, and `[NoEffect]` one that is stored but that no proxy applies.
 
 use tribune_ordering::Order as _;
 
@@ -33,6 +38,7 @@ objects! {
         pub sameness_group: String = "SamenessGroup",
     }
 
+    /// Allows or denies the HTTP requests that match it.
     pub struct Permission {
         pub action: Keyword<Action> = "Action" [Always],
         pub http: Option<HttpPermission> = "HTTP",
@@ -109,15 +115,17 @@ impl ServiceIntentions {
                 .any(|permission| permission.jwt.is_set())
     }
 
+    /// Computes precedences, fills in source types, puts HTTP methods in upper case, and moves the
+    /// wildcard source to the end.
     pub(super) fn fill_defaults(&mut self) {
         for source in self.sources.iter_mut() {
             source.precedence = precedence(&source.name, &self.name);
             source.source_type = source.source_type.or(SourceType::Consul.into());
-            let rules = source
+            let http_permissions = source
                 .permissions
                 .iter_mut()
-                .filter_map(|rule| rule.http.as_mut());
-            for method in rules.flat_map(|http| &mut http.methods) {
+                .filter_map(|permission| permission.http.as_mut());
+            for method in http_permissions.flat_map(|http| &mut http.methods) {
                 *method = method.to_uppercase();
             }
         }
@@ -128,10 +136,10 @@ impl ServiceIntentions {
 /// Ranks an intention: an exact destination counts for more than an exact source.
 /// Source: Consul 2.1 documentation, "Service mesh intentions".
 fn precedence(source: &str, destination: &str) -> i64 {
-    match (source == WILDCARD, destination == WILDCARD) {
-        (false, false) => 9,
-        (true, false) => 8,
-        (false, true) => 6,
-        (true, true) => 5,
+    match (source, destination) {
+        (WILDCARD, WILDCARD) => 5,
+        (_, WILDCARD) => 6,
+        (WILDCARD, _) => 8,
+        _ => 9,
     }
 }

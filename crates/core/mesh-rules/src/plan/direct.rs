@@ -1,4 +1,8 @@
-//! The plan of a client without a sidecar, which calls the instances of one service itself.
+//! Computes the routing configuration (`Plan`) for a client without a sidecar, which calls the
+//! instances of one service itself.
+//!
+//! The service's router, splitter and resolver entries are compiled into a discovery *chain*. Its
+//! routes lead to *targets*, which are groups of instances.
 
 use tribune_mesh_model::Protocol;
 use tribune_mesh_model::plan::{DirectRoutes, Plan, SourceKind, Target};
@@ -35,24 +39,27 @@ impl DirectName<'_> {
 /// Each item of `Plan::targets` is a group of instances. Its `server_name` is set to the name that
 /// the client uses to request those instances from the agent.
 pub fn direct(name: &str, inputs: PlanInputs<'_>) -> Plan {
-    let mut routing = Routing::new(inputs.entries, inputs.agent_memory_bytes, false);
+    let needs_tls13 = false;
+    let mut routing = Routing::new(inputs.entries, inputs.agent_memory_bytes, needs_tls13);
     let mut plan = Plan::default();
-    match routes(&mut routing, DirectName::parse(name), inputs) {
+    match build_routes(&mut routing, DirectName::parse(name), inputs) {
         Ok(routes) => plan.direct = Some(routes),
         Err(error) => plan
             .warnings
             .push(format!("cannot resolve {name:?}: {error}")),
     }
-    let named = |target| Target {
+    let with_server_name = |target| Target {
         server_name: name_of(&target, inputs.datacenter),
         ..target
     };
-    plan.targets = routing.targets.into_iter().map(named).collect();
+    plan.targets = routing.targets.into_iter().map(with_server_name).collect();
     plan.warnings.extend(forbidden_warnings(inputs));
     plan
 }
 
-fn name_of(Target { source, subset, .. }: &Target, own_datacenter: &str) -> String {
+/// Formats a target as `SERVICE[/SUBSET][@DATACENTER]`.
+fn name_of(target: &Target, own_datacenter: &str) -> String {
+    let Target { source, subset, .. } = target;
     let mut name = source.name.clone();
     if !subset.is_empty() {
         name += &format!("/{subset}");
@@ -63,7 +70,8 @@ fn name_of(Target { source, subset, .. }: &Target, own_datacenter: &str) -> Stri
     name
 }
 
-fn routes(
+/// Builds the routes to the service `name`, and adds their targets to `routing`.
+fn build_routes(
     routing: &mut Routing<'_>,
     name: DirectName<'_>,
     inputs: PlanInputs<'_>,
@@ -86,9 +94,11 @@ fn routes(
     let resolved = chain::compile(inputs.entries, &request)?;
     let splits = resolved.routes.iter().flat_map(|route| &route.splits);
     let mut own_targets = Vec::new();
-    for found in splits.flat_map(|split| resolved.targets_of(split)) {
-        own_targets.push(routing.add(target(found, site.protocol, in_catalog())));
+    for chain_target in splits.flat_map(|split| resolved.targets_of(split)) {
+        let position = routing.add(target(chain_target, site.protocol, in_catalog()));
+        own_targets.push(position);
     }
+    // `targets_of` skips targets in peer clusters, so an empty list means that all are there.
     if own_targets.is_empty() {
         return Err(ClosedUpstream::Peer);
     }

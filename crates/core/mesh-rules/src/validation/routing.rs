@@ -1,4 +1,7 @@
 //! Validates a resolver, a splitter or a router without regard to other entries.
+//!
+//! Each function checks the entry, or the part of one, that it is named after. `require!` returns
+//! an error with the given message unless its condition holds.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +16,9 @@ use super::error::{InvalidEntry, NO_SAMENESS, require};
 use super::http::{header_edits, route_match};
 use crate::chain::hundredths;
 use crate::or;
+
+/// A subset's name must be a DNS label, which has at most this length.
+const SUBSET_NAME_BYTES_MAX: usize = 63;
 
 pub(super) fn resolver(entry: &ServiceResolver) -> Result<(), InvalidEntry> {
     let ServiceResolver {
@@ -42,22 +48,27 @@ pub(super) fn resolver(entry: &ServiceResolver) -> Result<(), InvalidEntry> {
         );
         failover(name, definition)?;
     }
-    let times = [
+    let timeouts = [
         ("ConnectTimeout", entry.connect_timeout),
         ("RequestTimeout", entry.request_timeout),
     ];
-    for (name, time) in times {
+    for (name, time) in timeouts {
         require!(time.0 >= 0, "Bad {name} '{time}', must be >= 0");
     }
-    entry.load_balancer.as_ref().map_or(Ok(()), balancing)
+    if let Some(settings) = &entry.load_balancer {
+        balancing(settings)?;
+    }
+    Ok(())
 }
 
 fn subset(name: &str, definition: &Subset) -> Result<(), InvalidEntry> {
-    let is_label = name
+    let has_valid_characters = name
         .bytes()
         .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    let has_valid_length = (1..=SUBSET_NAME_BYTES_MAX).contains(&name.len());
+    let has_outer_hyphen = name.starts_with('-') || name.ends_with('-');
     require!(
-        is_label && (1..=63).contains(&name.len()) && name.trim_matches('-') == name,
+        has_valid_characters && has_valid_length && !has_outer_hyphen,
         "Subset {name:?} is invalid: must be 63 characters or fewer, begin or end with lower case \
          alphanumeric characters, and contain lower case alphanumeric characters or '-' in between"
     );
@@ -70,16 +81,18 @@ fn subset(name: &str, definition: &Subset) -> Result<(), InvalidEntry> {
     Ok(())
 }
 
-fn failover(name: &str, to: &Failover) -> Result<(), InvalidEntry> {
+fn failover(name: &str, definition: &Failover) -> Result<(), InvalidEntry> {
     require!(
-        to.is_set(),
+        definition.is_set(),
         "Bad Failover[{name:?}]: one of Service, ServiceSubset, Namespace, Targets, SamenessGroup, \
          or Datacenters is required"
     );
-    require!(to.sameness_group.is_empty(), "{NO_SAMENESS}");
-    let names_target = to.service.is_set() || to.subset.is_set() || to.datacenters.is_set();
+    require!(definition.sameness_group.is_empty(), "{NO_SAMENESS}");
+    let names_target = definition.service.is_set()
+        || definition.subset.is_set()
+        || definition.datacenters.is_set();
     require!(
-        to.targets.is_empty() || !names_target,
+        definition.targets.is_empty() || !names_target,
         "Bad Failover[{name:?}]: Targets excludes Service, ServiceSubset and Datacenters"
     );
     Ok(())
@@ -95,11 +108,11 @@ fn balancing(settings: &Balancing) -> Result<(), InvalidEntry> {
         settings.uses_hash() || settings.hash_policies.is_empty(),
         "HashPolicies need the Policy ring_hash or maglev"
     );
-    for (at, policy) in settings.hash_policies.iter().enumerate() {
+    for (index, policy) in settings.hash_policies.iter().enumerate() {
         let has_field = policy.field.known().is_some() && policy.field_value.is_set();
         require!(
             has_field != policy.source_ip,
-            "HashPolicies[{at}] needs either SourceIP, or a FieldValue with the Field header, \
+            "HashPolicies[{index}] needs either SourceIP, or a FieldValue with the Field header, \
              cookie or query_parameter"
         );
     }
@@ -108,12 +121,14 @@ fn balancing(settings: &Balancing) -> Result<(), InvalidEntry> {
 
 pub(super) fn splitter(entry: &ServiceSplitter) -> Result<(), InvalidEntry> {
     require!(!entry.splits.is_empty(), "no splits configured");
-    let mut seen = BTreeSet::new();
-    let mut sum = 0_u32;
+    let mut destinations = BTreeSet::new();
+    let mut sum_hundredths = 0_u32;
     for split in entry.splits.iter() {
+        // A split that names no service leads to the splitter's own.
         let service = or(&split.service, &entry.name);
+        let is_new_destination = destinations.insert((service, split.subset.as_str()));
         require!(
-            seen.insert((service, split.subset.as_str())),
+            is_new_destination,
             "split destination occurs more than once: service={service:?}, subset={:?}, \
              namespace=\"\", partition=\"\"",
             split.subset
@@ -123,38 +138,40 @@ pub(super) fn splitter(entry: &ServiceSplitter) -> Result<(), InvalidEntry> {
             weight.is_sign_positive(),
             "the weight of a split cannot be negative"
         );
-        sum = sum.saturating_add(hundredths(weight));
+        sum_hundredths = sum_hundredths.saturating_add(hundredths(weight));
         header_edits(&split.request_headers)?;
         header_edits(&split.response_headers)?;
     }
     require!(
-        sum == hundredths(100.0),
+        sum_hundredths == hundredths(100.0),
         "the sum of all split weights must be 100, not {:.6}",
-        f64::from(sum) / 100.0
+        f64::from(sum_hundredths) / 100.0
     );
     Ok(())
 }
 
 pub(super) fn router(entry: &ServiceRouter) -> Result<(), InvalidEntry> {
-    for (at, route) in entry.routes.iter().enumerate() {
+    for (index, route) in entry.routes.iter().enumerate() {
         let http = route.http_match();
-        route_match(&http, format!("Route[{at}]"))?;
-        let Some(to) = &route.destination else {
+        route_match(&http, format!("Route[{index}]"))?;
+        let Some(destination) = &route.destination else {
             continue;
         };
         require!(
-            to.prefix_rewrite.is_empty() || http.path_exact.is_set() || http.path_prefix.is_set(),
-            "Route[{at}] PrefixRewrite needs PathExact or PathPrefix"
+            destination.prefix_rewrite.is_empty()
+                || http.path_exact.is_set()
+                || http.path_prefix.is_set(),
+            "Route[{index}] PrefixRewrite needs PathExact or PathPrefix"
         );
-        for condition in &to.retry_on {
+        for condition in &destination.retry_on {
             require!(
                 condition.known().is_some(),
-                "Route[{at}] contains an invalid retry condition: {:?}",
+                "Route[{index}] contains an invalid retry condition: {:?}",
                 condition.as_str()
             );
         }
-        header_edits(&to.request_headers)?;
-        header_edits(&to.response_headers)?;
+        header_edits(&destination.request_headers)?;
+        header_edits(&destination.response_headers)?;
     }
     Ok(())
 }

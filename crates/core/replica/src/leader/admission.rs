@@ -46,6 +46,46 @@ pub(crate) struct AdmissionContext<'a> {
 }
 
 impl AdmissionContext<'_> {
+    /// Returns an error if a client's write must be refused because the cluster accepts no writes,
+    /// as in standby mode.
+    fn refuses_in_standby(&self, write: &PendingWrite) -> Option<ClusterError> {
+        let is_leaders_own = write.requester.is_none();
+        if is_leaders_own
+            || self.policy.accepts_writes()
+            || standby::admits(self.apply.view(), &write.command, write.options.source)
+        {
+            return None;
+        }
+        // Servers of earlier versions cannot decode `ClusterError::Standby`.
+        let all_know_standby =
+            self.leader_state.next_level(self.apply.view()) >= level::LEVEL_STANDBY;
+        if all_know_standby {
+            Some(ClusterError::Standby)
+        } else {
+            Some(ClusterError::NoLeader)
+        }
+    }
+
+    /// Returns the outcome of a command that the leader can answer without a log entry. `level` is
+    /// the version of the log format in which the entry would be written.
+    fn outcome_without_entry(&self, level: level::Level, command: &Command) -> Option<Outcome> {
+        if let Err(refusal) = command::may_write(level, command) {
+            return Some(Outcome::Refused(refusal));
+        }
+        match command {
+            Command::System(SystemCommand::Leave { raft_id, reason }) => {
+                leave::answer(self.members, &self.leader_state.running, *raft_id, *reason)
+            }
+            Command::Kv(KvCommand::Lock(set, session))
+                if self.refuses_lock(&set.key, session).is_some() =>
+            {
+                let is_acquired = false;
+                Some(Outcome::Flag(is_acquired))
+            }
+            _ => None,
+        }
+    }
+
     /// Returns an error message if the leader must refuse a lock before it enters the log. Applying
     /// the entry would not catch these cases, such as a running lock delay.
     fn refuses_lock(&self, key: &Key, session: &str) -> Option<String> {
@@ -93,21 +133,11 @@ impl Admission {
         // Check whether the cluster accepts writes before checking the token. A new cluster that
         // waits for a backup to be restored knows no client's token yet, and would give a
         // misleading ACL error.
-        if write.requester.is_some()
-            && !leader.policy.accepts_writes()
-            && !standby::admits(leader.apply.view(), &write.command, write.options.source)
-        {
-            // Servers of earlier versions cannot decode `ClusterError::Standby`.
-            let all_know_standby =
-                leader.leader_state.next_level(leader.apply.view()) >= level::LEVEL_STANDBY;
-            let error = if all_know_standby {
-                ClusterError::Standby
-            } else {
-                ClusterError::NoLeader
-            };
+        if let Some(error) = leader.refuses_in_standby(&write) {
             return AdmissionResult::Failed(error);
         }
 
+        // The author is the accessor id of the caller's token, if the write has one.
         let author = match self.authorize(leader.apply.view(), &write) {
             Ok((Permissions::All, None)) => None,
             Ok((permissions, None)) => permissions.accessor().parse().ok(),
@@ -122,26 +152,14 @@ impl Admission {
             ..
         } = write;
         let level = leader.leader_state.next_level(leader.apply.view());
-        if let Err(refusal) = command::may_write(level, &command) {
-            return AdmissionResult::Answer(Outcome::Refused(refusal));
-        }
-        if let Command::System(SystemCommand::Leave { raft_id, reason }) = command {
-            let running = &leader.leader_state.running;
-            if let Some(outcome) = leave::answer(leader.members, running, raft_id, reason) {
-                return AdmissionResult::Answer(outcome);
-            }
-        }
-        if let Command::Kv(KvCommand::Lock(set, session)) = &command
-            && leader.refuses_lock(&set.key, session).is_some()
-        {
-            return AdmissionResult::Answer(Outcome::Flag(false));
+        if let Some(outcome) = leader.outcome_without_entry(level, &command) {
+            return AdmissionResult::Answer(outcome);
         }
 
         self.add_ids(leader, &mut command);
-        let note = match note {
-            Some(note) if level >= level::LEVEL_HISTORY => note,
-            _ => Default::default(),
-        };
+        // The note holds the writer's address and reason, which older log formats cannot store.
+        let can_store_note = level >= level::LEVEL_HISTORY;
+        let note = note.filter(|_| can_store_note).unwrap_or_default();
         // The client's address is recorded only if no token identifies the author.
         let source = match note.address {
             Some(address) if author.is_none() => Source::Client(address),
@@ -175,6 +193,8 @@ impl Admission {
         acl::admit(view, &permissions, &write.command).map(|outcome| (permissions, outcome))
     }
 
+    /// Gives new sessions and service instances random UUIDs. In a transaction, this also replaces
+    /// each lock that the leader refuses with `TxnOp::Refused`.
     fn add_ids(&mut self, leader: &AdmissionContext<'_>, command: &mut Command) {
         match command {
             Command::Session(SessionCommand::Create(create)) if create.id.0.is_nil() => {

@@ -1,5 +1,11 @@
 //! Handles the requests that only the leader can carry out: writes, and signals, which read or
 //! change data in the leader's memory. They come from this server's clients and from other servers.
+//!
+//! A server that does not lead queues its clients' requests in `requests.forwarding` (`request`),
+//! and sends them once it knows a leader (`forward`). The leader carries them out (`serve`). A
+//! request's `Origin` is a unique id, which lets it be repeated after a change of leader without
+//! being applied twice. A `Level` is a version of the data format, and limits what a server can
+//! decode.
 
 use std::time::Duration;
 
@@ -26,6 +32,7 @@ pub(super) fn request(
     origin: Option<Origin>,
     effects: &mut Vec<Effect>,
 ) {
+    // Any server can list the members itself, if the client accepts a stale answer.
     let is_local = matches!(work, LeaderWork::Signal(Signal::Members { is_stale: true }));
     if replica.leads() || is_local {
         // Give the request an `Origin`, a unique id that lets it be retried after a change of
@@ -59,25 +66,24 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         return;
     }
     let leader = replica.log.consensus.leader();
-    let supported = leader_level(replica);
+    let leader_level = leader_level(replica);
     for mut request in replica.requests.forwarding.take_unsent(now) {
-        if let Some(result) = refuse_unsupported(replica, supported, &request.work) {
+        if let Some(result) = refuse_unsupported(replica, leader_level, &request.work) {
             let response = LeaderResponse {
                 process: request.process,
                 number: request.number,
                 result,
             };
-            if let Some(effect) = replica
-                .requests
-                .receive(now, replica.log.apply.at(), response)
-            {
+            // Handle the refusal as if the leader had sent it.
+            let applied_at = replica.log.apply.at();
+            if let Some(effect) = replica.requests.receive(now, applied_at, response) {
                 effects.push(effect);
             }
             continue;
         }
         if let LeaderWork::Write(_, options) = &mut request.work {
-            options.caller = replica.config.acl.for_peer(supported, &options.caller);
-            if supported < LEVEL_HISTORY {
+            options.caller = replica.config.acl.for_peer(leader_level, &options.caller);
+            if leader_level < LEVEL_HISTORY {
                 options.note = None;
             }
         }
@@ -91,37 +97,32 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
 /// consults the leader's `Hello` message, because a new member's state is empty until it has copied
 /// the data.
 pub(super) fn leader_level(replica: &ReplicaState) -> Level {
-    let introduced = replica
-        .membership
-        .met
-        .level_of(replica.log.consensus.leader());
-    replica
-        .log
-        .view()
-        .system()
-        .level
-        .max(introduced.unwrap_or_default())
+    let leader = replica.log.consensus.leader();
+    let level_in_hello = replica.membership.met.level_of(leader);
+    let level_in_state = replica.log.view().system().level;
+    level_in_state.max(level_in_hello.unwrap_or_default())
 }
 
 /// Returns a refusal on the leader's behalf if the leader's version cannot decode the request, and
 /// so could not even refuse it. Returns `None` if the request can be sent.
 fn refuse_unsupported(
     replica: &ReplicaState,
-    supported: Level,
+    leader_level: Level,
     work: &LeaderWork,
 ) -> Option<Result<LeaderAnswer, ClusterError>> {
     match work {
         LeaderWork::Write(command, _) => {
-            if command::may_write(supported, command).is_ok() {
+            if command::may_write(leader_level, command).is_ok() {
                 return None;
             }
             let refusal = command::may_write(replica.log.view().system().level, command).err()?;
             Some(Ok(LeaderAnswer::Write {
                 outcome: Outcome::Refused(refusal),
+                // Nothing was written, so there is no log position to wait for.
                 at: 0,
             }))
         }
-        LeaderWork::Signal(signal) if supported < signal.level() => {
+        LeaderWork::Signal(signal) if leader_level < signal.level() => {
             Some(Err(ClusterError::UnknownRequest))
         }
         LeaderWork::Signal(_) => None,
@@ -145,14 +146,13 @@ pub(super) fn carry_out(
                 origin,
                 deadline: None,
             };
-            write(replica, pending);
+            start_write(replica, pending);
         }
         LeaderWork::Signal(signal) => {
             let outcome = carry_out_signal(replica, &signal);
-            if outcome.is_none()
-                && let Some(origin) = origin
-            {
-                // A transfer of leadership has begun, so keep the request for the next leader.
+            let has_begun_transfer = outcome.is_none();
+            if has_begun_transfer && let Some(origin) = origin {
+                // Leadership is being transferred, so keep the request for the next leader.
                 let deadline = replica.clock.now() + transfer::time_max(replica);
                 let work = LeaderWork::Signal(signal);
                 let forwarding = &mut replica.requests.forwarding;
@@ -173,7 +173,11 @@ pub(super) fn carry_out(
 /// Carries out a request that another server has forwarded for one of its clients.
 pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderRequest) {
     let consensus = &replica.log.consensus;
-    if consensus.is_elected() && consensus.term() == request.term && !replica.leads() {
+    // A newly elected server leads only once it has applied an entry of its own term. Keep the
+    // requests that arrive before then.
+    let is_about_to_lead =
+        consensus.is_elected() && consensus.term() == request.term && !replica.leads();
+    if is_about_to_lead {
         replica
             .requests
             .early
@@ -188,7 +192,9 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
         remaining_ms,
         work,
     } = request;
-    if !replica.leads() || term != replica.role.term || remaining_ms == 0 {
+    let leads_in_term = replica.leads() && term == replica.role.term;
+    let has_timed_out = remaining_ms == 0;
+    if !leads_in_term || has_timed_out {
         return;
     }
     match work {
@@ -205,7 +211,7 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
                 origin: Some(origin),
                 deadline: Some(replica.clock.now() + Duration::from_millis(remaining_ms)),
             };
-            write(replica, pending);
+            start_write(replica, pending);
         }
         LeaderWork::Signal(signal) => {
             // If the request has started a transfer of leadership, send no response. The forwarding
@@ -225,7 +231,8 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
 /// Answers the query of a server that is far behind, if this server has applied the necessary
 /// entries. Otherwise the query is dropped, and its sender asks again.
 pub(super) fn query(replica: &ReplicaState, from: u64, request: QueryRequest) -> Option<Effect> {
-    if request.remaining_ms == 0 || request.at > replica.log.apply.at() {
+    let has_timed_out = request.remaining_ms == 0;
+    if has_timed_out || request.at > replica.log.apply.at() {
         return None;
     }
     Some(Effect::AnswerQuery(RemoteQuery {
@@ -295,7 +302,8 @@ fn carry_out_signal(
             SignalOutcome::Reports(reports, next)
         }
         Signal::Failures => {
-            SignalOutcome::Reports(state.pushes.failures(replica.clock.now()), None)
+            let next_page = None;
+            SignalOutcome::Reports(state.pushes.failures(replica.clock.now()), next_page)
         }
         Signal::ReportTokens(node, tokens) => {
             state.tokens.keep(node, tokens);
@@ -329,7 +337,7 @@ fn carry_out_signal(
     }))
 }
 
-fn write(replica: &mut ReplicaState, write: PendingWrite) {
+fn start_write(replica: &mut ReplicaState, write: PendingWrite) {
     let (leader, context) = replica.leader_context();
     leader.write(context, write);
 }

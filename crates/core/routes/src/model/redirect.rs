@@ -84,7 +84,10 @@ impl Redirect {
         };
         let location = match &self.target {
             RedirectTarget::Https { .. } if request.is_tls => return None,
-            RedirectTarget::Https { port } => url_with_port(request, true, Some(*port)),
+            RedirectTarget::Https { port } => {
+                let is_https = true;
+                url_with_port(request, is_https, Some(*port))
+            }
             RedirectTarget::Scheme { is_https, port } => {
                 let is_same_port = port.unwrap_or(default_port(*is_https)) == port_of(request);
                 if *is_https == request.is_tls && is_same_port {
@@ -95,15 +98,14 @@ impl Redirect {
             RedirectTarget::Regex {
                 pattern,
                 replacement,
-            } => match pattern.replace(
-                &url_with_host(request, request.is_tls, request.host),
-                replacement,
-            ) {
-                Ok(location) => location?,
+            } => match pattern.replace(&own_url(request), replacement) {
+                Ok(Some(location)) => location,
+                Ok(None) => return None,
                 Err(TooLong) => return Some(Redirection::TOO_LONG),
             },
             RedirectTarget::Template(template) => {
-                if template.matches("$host").count() * request.host.len() > REPLACED_BYTES_MAX {
+                let host_bytes = template.matches("$host").count() * request.host.len();
+                if host_bytes > REPLACED_BYTES_MAX {
                     return Some(Redirection::TOO_LONG);
                 }
                 if request.host.is_empty() && template.contains("$host") {
@@ -117,22 +119,29 @@ impl Redirect {
         if request.host.is_empty() && has_scheme && !Url::split(&location).has_valid_host() {
             return Some(Redirection::NO_HOST);
         }
-        if location == url_with_host(request, request.is_tls, request.host) {
+        if location == own_url(request) {
             return None;
         }
 
+        Some(Redirection {
+            status: self.status.code_for(request),
+            location: escape(with_one_leading_slash(location), |byte| {
+                byte.is_ascii_graphic()
+            }),
+        })
+    }
+}
+
+impl RedirectStatus {
+    fn code_for(self, request: &Request<'_>) -> u16 {
         let is_get = request.method == "GET";
-        let status = match self.status {
+        match self {
             RedirectStatus::Permanent if is_get => 301,
             RedirectStatus::Permanent => 308,
             RedirectStatus::Temporary if is_get => 302,
             RedirectStatus::Temporary => 307,
             RedirectStatus::Fixed(status) => status,
-        };
-        Some(Redirection {
-            status,
-            location: escape(on_this_host(location), |byte| byte.is_ascii_graphic()),
-        })
+        }
     }
 }
 
@@ -156,6 +165,11 @@ impl fmt::Display for Redirect {
     }
 }
 
+/// Returns the URL that the client has requested.
+fn own_url(request: &Request<'_>) -> String {
+    url_with_host(request, request.is_tls, request.host)
+}
+
 /// Returns the request's URL with the given scheme and host.
 fn url_with_host(request: &Request<'_>, is_https: bool, host: &str) -> String {
     let scheme = if is_https { "https" } else { "http" };
@@ -173,9 +187,10 @@ fn url_with_port(request: &Request<'_>, is_https: bool, port: Option<u16>) -> St
     }
 }
 
+/// Replaces each `$host` and the first `$path` in a template.
 fn expand(template: &str, request: &Request<'_>) -> String {
     let with_host = |part: &str| part.replace("$host", request.host);
-    let Some((start, end)) = template.split_once("$path") else {
+    let Some((before_path, after_path)) = template.split_once("$path") else {
         return with_host(template);
     };
     // The result always has a slash before the path, so that the path cannot become a part of the
@@ -188,14 +203,14 @@ fn expand(template: &str, request: &Request<'_>) -> String {
     };
     format!(
         "{}/{path}{}{query}",
-        with_host(start.trim_end_matches('/')),
-        with_host(end)
+        with_host(before_path.trim_end_matches('/')),
+        with_host(after_path)
     )
 }
 
 /// Reduces the leading slashes of a relative location to one. Browsers read `//name` as a URL on
 /// another host, so a client's path must not be able to produce such a location.
-fn on_this_host(location: String) -> String {
+fn with_one_leading_slash(location: String) -> String {
     if location.starts_with(['/', '\\']) {
         format!("/{}", location.trim_start_matches(['/', '\\']))
     } else {

@@ -32,8 +32,9 @@ pub struct TracingSettings {
 }
 
 impl AccessLogSettings {
-    pub(super) fn read(top: &mut Block<'_>) -> Result<Option<AccessLogSettings>, SettingsError> {
-        let Some(mut block) = top.block("access_log")? else {
+    /// Reads the block `access_log`, or returns `None` if `parent` has none.
+    pub(super) fn read(parent: &mut Block<'_>) -> Result<Option<AccessLogSettings>, SettingsError> {
+        let Some(mut block) = parent.block("access_log")? else {
             return Ok(None);
         };
         let formats = [("text", LogFormat::Text), ("json", LogFormat::Json)];
@@ -47,8 +48,9 @@ impl AccessLogSettings {
 }
 
 impl TracingSettings {
-    pub(super) fn read(top: &mut Block<'_>) -> Result<Option<TracingSettings>, SettingsError> {
-        let Some(mut block) = top.block("tracing")? else {
+    /// Reads the block `tracing`, or returns `None` if `parent` has none.
+    pub(super) fn read(parent: &mut Block<'_>) -> Result<Option<TracingSettings>, SettingsError> {
+        let Some(mut block) = parent.block("tracing")? else {
             return Ok(None);
         };
         let headers = block.pairs("headers")?.into_iter();

@@ -35,6 +35,7 @@ impl TaggedAddresses {
 
     /// Adds or replaces the address under a tag.
     pub(super) fn insert(&mut self, tag: &str, address: Address) {
+        // The new pair replaces the range `start..end`, which is empty if the tag is new.
         let (start, end) = match self.position(tag) {
             Ok(position) => (position, position + 1),
             Err(position) => (position, position),
@@ -45,6 +46,8 @@ impl TaggedAddresses {
         *self = TaggedAddresses::from_sorted(before.chain([&new]).chain(after).cloned());
     }
 
+    /// Returns `Ok` with the position of a tag, or `Err` with the position at which it would
+    /// belong.
     fn position(&self, tag: &str) -> Result<usize, usize> {
         self.0
             .binary_search_by(|(stored, _)| stored.as_str().cmp(tag))
@@ -52,9 +55,10 @@ impl TaggedAddresses {
 
     fn from_sorted(pairs: impl Iterator<Item = (Text, Address)>) -> TaggedAddresses {
         // Allocate the exact size, because `collect` may reserve space for at least four items.
-        let mut all = Vec::with_capacity(pairs.size_hint().0);
-        all.extend(pairs);
-        TaggedAddresses(Arc::new(all))
+        let (len, _) = pairs.size_hint();
+        let mut sorted = Vec::with_capacity(len);
+        sorted.extend(pairs);
+        TaggedAddresses(Arc::new(sorted))
     }
 }
 

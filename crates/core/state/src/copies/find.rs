@@ -1,19 +1,22 @@
-//! Looks up the rows that datacenters copy. Local tokens are never copied, so they count as absent.
+//! Looks up the rows that one datacenter replicates from another: ACL rows, configuration entries
+//! and KV keys. Tokens that are local to a datacenter are never copied, so they count as absent.
 
 use super::{CopiedRow, CopyScope, RowId};
 use crate::store::Tables;
 use crate::table::{Section, section};
 
+/// Returns a boxed iterator over all rows that `scope` selects.
 pub(crate) fn find_rows<'a>(tables: &'a Tables, scope: &'a CopyScope) -> Section<'a, CopiedRow> {
     match scope {
         CopyScope::Access | CopyScope::Policies => {
             let global = tables.acl.all().filter(|row| row.is_global());
-            let has_tokens = *scope == CopyScope::Access;
-            let wanted = global.filter(move |row| has_tokens || row.token().is_none());
+            let includes_tokens = *scope == CopyScope::Access;
+            let wanted = global.filter(move |row| includes_tokens || row.token().is_none());
             section(wanted.cloned().map(CopiedRow::Acl))
         }
         CopyScope::Entries => {
-            let entries = tables.connect.mesh.entries.list("");
+            let every_kind = "";
+            let entries = tables.connect.mesh.entries.list(every_kind);
             section(entries.into_iter().cloned().map(CopiedRow::Entry))
         }
         CopyScope::Keys(prefix) => section(tables.kv.under(prefix).cloned().map(CopiedRow::Key)),

@@ -1,5 +1,8 @@
-//! The order in which the history drops changes. Changes are ordered by index, which a wrong clock
-//! cannot disturb. Below `LEVEL_EXPIRY` they are ordered by date, as in earlier versions.
+//! The order in which the history of KV keys drops old changes.
+//!
+//! Changes are ordered by index, which a wrong clock cannot disturb. Until the cluster reaches the
+//! log format `LEVEL_EXPIRY`, they are ordered by date, as in earlier versions. Both orders compare
+//! the same tuple, `Age`. The order by index just sets its date to 0.
 
 use std::cmp::Ordering;
 use std::fmt::Debug;
@@ -69,12 +72,12 @@ impl<T: HasAge> OldestFirst<T> {
 
     /// Removes `row`, and returns true if it was in the set.
     pub fn remove(&mut self, row: &T) -> bool {
-        let count = self.count();
+        let count_before = self.count();
         match self {
             OldestFirst::ByDate(rows) => rows.remove(row),
             OldestFirst::ByIndex(rows) => rows.remove(row),
         }
-        self.count() < count
+        self.count() < count_before
     }
 
     pub fn count(&self) -> usize {
@@ -85,6 +88,7 @@ impl<T: HasAge> OldestFirst<T> {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Arc<T>> {
+        // `section` boxes the iterators, so that both have the same type.
         match self {
             OldestFirst::ByDate(rows) => section(rows.iter()),
             OldestFirst::ByIndex(rows) => section(rows.iter()),
@@ -105,6 +109,7 @@ fn without_date((_, index, key): Age<'_>) -> Age<'_> {
     (0, index, key)
 }
 
+/// Makes a `RowSet` sort by date, then by index, then by key.
 #[derive(Clone, Debug)]
 pub(super) struct ByDate<T>(PhantomData<T>);
 
@@ -121,6 +126,7 @@ impl<T: HasAge> Order for ByDate<T> {
     }
 }
 
+/// Makes a `RowSet` sort by index, then by key.
 #[derive(Clone, Debug)]
 pub(super) struct ByIndex<T>(PhantomData<T>);
 

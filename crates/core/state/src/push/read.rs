@@ -1,4 +1,10 @@
-//! Queries of rollouts, and of the nodes that follow keys.
+//! Answers the queries about how changes of KV keys reach the nodes.
+//!
+//! A *push* writes many keys at one index. A *rollout* is a push that reaches the nodes in steps:
+//! the nodes of each step see its edits early, and the KV store gets them only after the last step.
+//! A *follower* is a node that syncs keys to local files or programs.
+//!
+//! Each answer comes with the index that a blocking query waits on.
 
 use std::sync::Arc;
 
@@ -74,7 +80,7 @@ impl OriginProof {
         };
         OriginProof {
             origin,
-            first: tables.kv.under(prefix).next().map(creation),
+            first: tables.kv.under(prefix).next().map(key_and_create_index),
         }
     }
 
@@ -82,7 +88,7 @@ impl OriginProof {
     /// match `self.first`, the rows may come from a different cluster, and the default value
     /// (unknown) is returned.
     pub fn of(&self, rows: &[Arc<KvRow>]) -> KeysOrigin {
-        if rows.first().map(creation) == self.first {
+        if rows.first().map(key_and_create_index) == self.first {
             self.origin.clone()
         } else {
             KeysOrigin::default()
@@ -90,7 +96,7 @@ impl OriginProof {
     }
 }
 
-fn creation(row: &Arc<KvRow>) -> (Key, Index) {
+fn key_and_create_index(row: &Arc<KvRow>) -> (Key, Index) {
     (row.key_owned(), row.create_index)
 }
 
@@ -122,7 +128,7 @@ impl NodeSteps {
             return None;
         }
         let mut keys: SortedMap<&[u8], _> = rows.iter().map(|row| (row.key(), row)).collect();
-        let mut pushes = Vec::new();
+        let mut applied_ids = Vec::new();
         for (id, edits) in &self.pending {
             // Skip this set of edits if a key does not have the modify index that its edit expects.
             // Either `rows` are older than the edits, or the key has been written since, in which
@@ -133,7 +139,7 @@ impl NodeSteps {
             if !fits {
                 continue;
             }
-            pushes.push(id.0);
+            applied_ids.push(id.0);
             for edit in edits {
                 match edit.after() {
                     Some(row) => keys.insert(row.key(), row),
@@ -144,7 +150,7 @@ impl NodeSteps {
         Some((
             KeysVersion {
                 index: index.0,
-                pushes,
+                pushes: applied_ids,
             },
             keys.into_values().cloned().collect(),
         ))
@@ -156,6 +162,7 @@ pub(crate) fn answer(
     query: &PushQuery,
     filter: &RowFilter<'_>,
 ) -> (Index, PushBody) {
+    // The lowest index that any of these answers may have.
     let floor = tables.pushes.floor;
     match query {
         PushQuery::Rollouts(prefix) => {
@@ -166,10 +173,10 @@ pub(crate) fn answer(
             let (index, steps) = node_steps(tables, prefix, node, filter);
             (index, PushBody::Steps(steps))
         }
-        PushQuery::Intact(prefix, written) => (
-            floor,
-            PushBody::Intact(intact(tables, prefix, *written, filter)),
-        ),
+        PushQuery::Intact(prefix, written) => {
+            let count = count_intact(tables, prefix, *written, filter);
+            (floor, PushBody::Intact(count))
+        }
         PushQuery::Origin(prefix) => (floor, PushBody::Origin(OriginProof::new(tables, prefix))),
         PushQuery::Held(prefix) => {
             let rows = locks::held_rows(tables, prefix)
@@ -199,9 +206,8 @@ fn visible_rollouts(
     let mut index = tables.pushes.floor;
     let mut rollouts = Vec::new();
     for rollout in tables.pushes.newest_first() {
-        if shared_prefix(&rollout.prefix, prefix).is_none()
-            || !shows_prefix(filter, &rollout.prefix)
-        {
+        let overlaps = shared_prefix(&rollout.prefix, prefix).is_some();
+        if !overlaps || !shows_prefix(filter, &rollout.prefix) {
             continue;
         }
         if let Some(end) = &rollout.end {
@@ -254,31 +260,37 @@ fn node_steps(
 /// Returns the nodes that sync keys under `prefix` to local files or programs. Nodes that ACLs hide
 /// from the caller are replaced by a single nameless entry at the end.
 fn visible_followers(tables: &Tables, prefix: &Key, filter: &RowFilter<'_>) -> Vec<Follower> {
-    let mut found = followers(tables, prefix);
-    let count = found.len();
-    found.retain(|Follower { node, prefixes, .. }| {
+    let mut followers = all_followers(tables, prefix);
+    let unfiltered_count = followers.len();
+    followers.retain(|Follower { node, prefixes, .. }| {
         filter.shows(Resource::Node, node)
             && prefixes.keys().all(|prefix| shows_prefix(filter, prefix))
     });
-    if found.len() < count {
-        found.push(Follower::default());
+    if followers.len() < unfiltered_count {
+        let nameless = Follower::default();
+        followers.push(nameless);
     }
-    found
+    followers
 }
 
+/// True if the caller may read every key under `prefix`.
 fn shows_prefix(filter: &RowFilter<'_>, prefix: &Key) -> bool {
     filter.shows_all_of(&KeyOrPrefix::prefix(prefix.clone()))
 }
 
-fn intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>) -> u64 {
+/// Counts the visible keys under `prefix` that were last changed at the index `written`, and that
+/// no later rollout is changing.
+fn count_intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>) -> u64 {
     let target = KeyOrPrefix::prefix(prefix.clone());
-    let keys = last_changes(&target, tables).filter(|(_, index)| *index == written);
-    let mut keys: SortedSet<&[u8]> = keys.map(|(key, _)| key).collect();
-    for rollout in tables
+    let mut keys: SortedSet<&[u8]> = last_changes(&target, tables)
+        .filter(|(_, index)| *index == written)
+        .map(|(key, _)| key)
+        .collect();
+    let later_rollouts = tables
         .pushes
         .running()
-        .filter(|rollout| rollout.id > written)
-    {
+        .filter(|rollout| rollout.id > written);
+    for rollout in later_rollouts {
         for edit in rollout.edits_under(&prefix.0) {
             keys.remove(edit.row.key());
         }
@@ -288,37 +300,40 @@ fn intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>)
         .count() as u64
 }
 
-fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
+/// Returns the nodes that sync keys under `prefix`. Each lists the prefixes that it syncs, with the
+/// index of the newest change that lies under both that prefix and `prefix`.
+fn all_followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
     // Many nodes sync the same key prefix, so the index of its newest change is cached here.
     let mut newest_by_prefix: SortedMap<&Key, Index> = SortedMap::new();
-    let critical: SortedSet<_> = critical_checks(&tables.catalog)
+    let critical_nodes: SortedSet<_> = critical_checks(&tables.catalog)
         .map(|(node, _)| node)
         .collect();
-    let mut found = Vec::new();
-    for (node, applied_prefixes) in tables.pushes.follows.iter() {
+    let mut followers = Vec::new();
+    for (node, synced_prefixes) in tables.pushes.follows.iter() {
         let Some(row) = tables.catalog.node(node) else {
             continue;
         };
         let mut prefixes = SortedMap::new();
-        for applied in applied_prefixes.iter() {
-            let Some(shared) = shared_prefix(applied, prefix) else {
+        for synced in synced_prefixes.iter() {
+            let Some(shared) = shared_prefix(synced, prefix) else {
                 continue;
             };
             let newest = newest_by_prefix.entry(shared).or_insert_with(|| {
-                newest_change(&KeyOrPrefix::prefix(shared.clone()), tables, |_| true)
-                    .max(tables.index_min())
+                let target = KeyOrPrefix::prefix(shared.clone());
+                let every_key = |_: &[u8]| true;
+                newest_change(&target, tables, every_key).max(tables.index_min())
             });
-            prefixes.insert(applied.clone(), *newest);
+            prefixes.insert(synced.clone(), *newest);
         }
         if !prefixes.is_empty() {
             let follower = Follower::new(&tables.catalog, &tables.pushes, &row.node, prefixes);
-            found.push(Follower {
-                is_critical: critical.contains(node),
+            followers.push(Follower {
+                is_critical: critical_nodes.contains(node),
                 ..follower
             });
         }
     }
-    found
+    followers
 }
 
 /// Returns the prefix of the keys that both prefixes cover, which is the longer one. Returns `None`

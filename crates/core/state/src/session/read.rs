@@ -16,6 +16,7 @@ pub enum SessionQuery {
     Info(SessionId),
     /// Matches no session. It is used for an invalid id, so that the answer still has an index.
     None,
+    /// The sessions of this node.
     Node(NodeName),
     /// Every session.
     List,
@@ -32,6 +33,7 @@ impl SessionQuery {
     }
 }
 
+/// Returns the index of the session table, and the sessions that match the query.
 pub(crate) fn answer(
     tables: &SessionTables,
     query: &SessionQuery,

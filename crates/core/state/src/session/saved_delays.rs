@@ -1,6 +1,9 @@
-//! The lock delays as part of the replicated state, measured by how long the cluster has run. They
-//! let a server that starts from a snapshot honour the delays that are still in effect. A running
-//! server measures lock delays on its own clock instead.
+//! Stores lock delays in the replicated state. A *lock delay* keeps a key from being locked for a
+//! while after the session that held it has ended.
+//!
+//! The saved delays let a server that starts from a snapshot honour those that are still in effect.
+//! A running server measures lock delays on its own clock instead. All times in this file count how
+//! long the cluster has run.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -15,7 +18,9 @@ pub struct SavedDelays(pub(crate) Set<SavedDelay>);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, DeserializePositional)]
 pub(crate) struct SavedDelay {
+    /// When the delay ends. This field comes first, so that delays are sorted by it.
     end_ms: u64,
+    /// The full length of the delay, which limits the remaining time if the clock goes back.
     length_ms: u64,
     key: Key,
 }
@@ -56,7 +61,10 @@ impl SavedDelays {
                 }
             }
         }
+        self.remove_ended(now_ms);
+    }
 
+    fn remove_ended(&mut self, now_ms: u64) {
         while let Some(earliest) = self.0.first()
             && earliest.end_ms <= now_ms
         {
@@ -67,8 +75,8 @@ impl SavedDelays {
 
     /// Moves the end of every delay back by `by_ms`, after the clock has been set back that far.
     pub(crate) fn move_back(&mut self, by_ms: u64) {
-        let before = std::mem::take(&mut self.0);
-        for delay in before.iter() {
+        let old_delays = std::mem::take(&mut self.0);
+        for delay in old_delays.iter() {
             let end_ms = delay.end_ms.saturating_sub(by_ms);
             self.0.insert(SavedDelay {
                 end_ms,

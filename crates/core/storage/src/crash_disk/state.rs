@@ -1,4 +1,8 @@
 //! The simulated directory, the faults that are enabled, and how often each fault has occurred.
+//!
+//! As on a real file system, a name refers to a file by its id, and the directory exists twice: as
+//! processes see it, and as it was at the last directory sync. The changes between the two wait in
+//! a list. A sync makes all of them durable, and a power loss drops some of them at random.
 
 use std::collections::BTreeSet;
 
@@ -9,15 +13,22 @@ use super::TestRng;
 use super::file::{File, POWER_LOSSES, PowerLoss};
 use crate::DiskError;
 
+/// In a harsh power loss, the chance that a file may lose half sectors as well as whole ones.
+const SPLIT_SECTORS_PER_MILLE: u64 = 250;
+/// An even chance.
+const HALF_PER_MILLE: u64 = 500;
+
 /// The state of the disk.
 #[derive(Clone, Debug)]
 pub struct DiskState {
+    /// The content of each file, by file id.
     files: SortedMap<u64, File>,
     last_file_id: u64,
     /// The file id for each name, as running processes see the directory.
     names: SortedMap<String, u64>,
     /// The file id for each name, as of the last directory sync.
     durable_names: SortedMap<String, u64>,
+    /// The changes that lead from `durable_names` to `names`, oldest first.
     unsynced_names: Vec<NameChange>,
     rng: TestRng,
     /// The enabled faults, which the simulator or a test sets.
@@ -56,6 +67,7 @@ pub struct DiskFaults {
     pub dead: bool,
     /// True if another process has removed the files while they were open.
     pub is_removed: bool,
+    /// A fault that occurs at a chosen call, rather than at random.
     pub planned: Option<Fault>,
 }
 
@@ -153,25 +165,25 @@ impl DiskState {
 
     /// The sum of all file lengths.
     pub fn used_bytes(&self) -> u64 {
-        let files = self.names.values().filter_map(|file| self.files.get(file));
+        let files = self.names.values().filter_map(|id| self.files.get(id));
         files.map(|file| file.live.len() as u64).sum()
     }
 
     /// Simulates a power loss and a restart of the machine.
     pub fn power_loss(&mut self) {
         let kind = POWER_LOSSES[self.rng.index_below(POWER_LOSSES.len())];
-        let mut all = DiskStats {
+        let mut outcome = DiskStats {
             names_lost: self.lose_names(kind),
             ..DiskStats::default()
         };
         for file in self.files.values_mut() {
             let counts = file.power_loss(kind, &mut self.rng);
-            all.writes_lost += counts.lost;
-            all.writes_kept += counts.kept;
-            all.writes_torn += counts.torn;
-            all.writes_reordered += counts.reordered;
+            outcome.writes_lost += counts.lost;
+            outcome.writes_kept += counts.kept;
+            outcome.writes_torn += counts.torn;
+            outcome.writes_reordered += counts.reordered;
         }
-        self.count(|stats| stats.add(&all));
+        self.update_stats(|stats| stats.add(&outcome));
         self.names = self.durable_names.clone();
         self.remove_unnamed_files();
         self.revive();
@@ -181,7 +193,7 @@ impl DiskState {
     /// half of a sector may be lost.
     pub(super) fn uneven_power_loss(&mut self, mut rng: TestRng) {
         for file in self.files.values_mut() {
-            if rng.chance(250) {
+            if rng.chance(SPLIT_SECTORS_PER_MILLE) {
                 file.split_sectors();
             }
             let kind = POWER_LOSSES[rng.index_below(POWER_LOSSES.len())];
@@ -203,12 +215,12 @@ impl DiskState {
         let mut lost = 0;
         let changes = std::mem::take(&mut self.unsynced_names);
         let kept_prefix_len = self.rng.index_below(changes.len() + 1);
-        for (position, change) in changes.into_iter().enumerate() {
+        for (index, change) in changes.into_iter().enumerate() {
             let keep = match kind {
                 PowerLoss::Lost => false,
                 PowerLoss::Kept => true,
-                PowerLoss::Prefix => position < kept_prefix_len,
-                PowerLoss::Reordered | PowerLoss::Torn => self.rng.chance(500),
+                PowerLoss::Prefix => index < kept_prefix_len,
+                PowerLoss::Reordered | PowerLoss::Torn => self.rng.chance(HALF_PER_MILLE),
             };
             if keep {
                 change.apply(&mut self.durable_names);
@@ -219,50 +231,70 @@ impl DiskState {
         lost
     }
 
-    fn count(&mut self, count: impl Fn(&mut DiskStats)) {
-        count(&mut self.stats);
+    fn update_stats(&mut self, update: impl Fn(&mut DiskStats)) {
+        update(&mut self.stats);
         if self.is_writing_file {
-            count(&mut self.stats_during);
+            update(&mut self.stats_during);
         }
     }
 
     fn remove_unnamed_files(&mut self) {
-        let named: BTreeSet<u64> = self
+        let named_ids: BTreeSet<u64> = self
             .names
             .values()
             .chain(self.durable_names.values())
             .copied()
             .collect_set();
-        self.files.retain(|file, _| named.contains(file));
+        self.files.retain(|id, _| named_ids.contains(id));
     }
 
-    /// Counts a call towards the planned faults, and returns an error if a fault hits this call.
-    fn enter(&mut self, call: Call, what: &'static str, name: &str) -> Result<(), DiskError> {
+    /// Begins a disk operation, and returns an error if a fault hits it. `what` names the operation
+    /// and `name` its file, for the error message.
+    fn begin_call(&mut self, call: Call, what: &'static str, name: &str) -> Result<(), DiskError> {
         if call != Call::Read {
-            match &mut self.faults.planned {
-                None | Some(Fault::IgnoredSyncs) => {}
-                Some(Fault::ReadOnly) => return Err(DiskError::ReadOnly),
-                Some(Fault::PowerLoss { calls: 0 }) => {
-                    return Err(failed(what, name, "power loss"));
-                }
-                Some(
-                    Fault::PowerLoss { calls }
-                    | Fault::SyncFailure { calls }
-                    | Fault::FullDisk { calls, .. },
-                ) => *calls = calls.saturating_sub(1),
-            }
+            self.advance_planned_fault(what, name)?;
         }
-
-        if let Some(left) = &mut self.faults.die_after_calls {
-            match left.checked_sub(1) {
-                Some(less) => *left = less,
-                None => self.faults.dead = true,
-            }
-        }
+        self.count_down_to_death();
         if self.faults.dead {
             return Err(failed(what, name, "the process is gone"));
         }
+        self.fail_at_random(call, what, name)
+    }
 
+    /// Counts a write or a sync towards the planned fault. Fails if the disk is read-only or has
+    /// lost its power. `write` and `sync` simulate the other planned faults themselves.
+    fn advance_planned_fault(&mut self, what: &'static str, name: &str) -> Result<(), DiskError> {
+        match &mut self.faults.planned {
+            None | Some(Fault::IgnoredSyncs) => {}
+            Some(Fault::ReadOnly) => return Err(DiskError::ReadOnly),
+            Some(Fault::PowerLoss { calls: 0 }) => {
+                return Err(failed(what, name, "power loss"));
+            }
+            Some(
+                Fault::PowerLoss { calls }
+                | Fault::SyncFailure { calls }
+                | Fault::FullDisk { calls, .. },
+            ) => *calls = calls.saturating_sub(1),
+        }
+        Ok(())
+    }
+
+    /// Uses up one of `die_after_calls`, or marks the process as dead if none remains.
+    fn count_down_to_death(&mut self) {
+        match &mut self.faults.die_after_calls {
+            None => {}
+            Some(0) => self.faults.dead = true,
+            Some(calls_left) => *calls_left -= 1,
+        }
+    }
+
+    /// Fails at the rate that is set for this kind of call.
+    fn fail_at_random(
+        &mut self,
+        call: Call,
+        what: &'static str,
+        name: &str,
+    ) -> Result<(), DiskError> {
         let per_million = match call {
             Call::Read => self.faults.read_errors_per_million,
             Call::Write => self.faults.write_errors_per_million,
@@ -272,10 +304,10 @@ impl DiskState {
             return Ok(());
         }
         match call {
-            Call::Read => self.count(|stats| stats.read_errors += 1),
-            Call::Write => self.count(|stats| stats.write_errors += 1),
+            Call::Read => self.update_stats(|stats| stats.read_errors += 1),
+            Call::Write => self.update_stats(|stats| stats.write_errors += 1),
             Call::Sync => {
-                self.count(|stats| stats.sync_failures += 1);
+                self.update_stats(|stats| stats.sync_failures += 1);
                 return Err(DiskError::SyncFailed {
                     name: name.to_owned(),
                     text: "input/output error".to_owned(),
@@ -289,7 +321,7 @@ impl DiskState {
     fn check_capacity(&mut self, more_bytes: u64) -> Result<(), DiskError> {
         match self.faults.capacity_bytes {
             Some(capacity) if more_bytes > 0 && self.used_bytes() + more_bytes > capacity => {
-                self.count(|stats| stats.full += 1);
+                self.update_stats(|stats| stats.full += 1);
                 Err(DiskError::Full)
             }
             _ => Ok(()),
@@ -297,29 +329,26 @@ impl DiskState {
     }
 
     fn file(&self, name: &str) -> Result<&File, DiskError> {
-        let file = self.names.get(name).and_then(|file| self.files.get(file));
+        let file = self.names.get(name).and_then(|id| self.files.get(id));
         file.ok_or_else(|| DiskError::NotFound {
             name: name.to_owned(),
         })
     }
 
     fn file_mut(&mut self, name: &str) -> Result<&mut File, DiskError> {
-        let file = self
-            .names
-            .get(name)
-            .and_then(|file| self.files.get_mut(file));
+        let file = self.names.get(name).and_then(|id| self.files.get_mut(id));
         file.ok_or_else(|| DiskError::NotFound {
             name: name.to_owned(),
         })
     }
 
     pub(super) fn list(&mut self) -> Result<Vec<String>, DiskError> {
-        self.enter(Call::Read, "listing", "")?;
+        self.begin_call(Call::Read, "listing", "")?;
         Ok(self.names.keys().cloned().collect())
     }
 
     pub(super) fn len(&mut self, name: &str) -> Result<u64, DiskError> {
-        self.enter(Call::Read, "stat", name)?;
+        self.begin_call(Call::Read, "stat", name)?;
         Ok(self.file(name)?.live.len() as u64)
     }
 
@@ -329,12 +358,12 @@ impl DiskState {
         offset: u64,
         len: usize,
     ) -> Result<Vec<u8>, DiskError> {
-        self.enter(Call::Read, "read", name)?;
-        Ok(self.file(name)?.read(position(offset), len))
+        self.begin_call(Call::Read, "read", name)?;
+        Ok(self.file(name)?.read(to_usize(offset), len))
     }
 
     pub(super) fn create(&mut self, name: &str, len: u64) -> Result<(), DiskError> {
-        self.enter(Call::Write, "create", name)?;
+        self.begin_call(Call::Write, "create", name)?;
         if self.names.contains_key(name) {
             return Err(DiskError::Exists {
                 name: name.to_owned(),
@@ -343,7 +372,7 @@ impl DiskState {
         self.check_capacity(len)?;
         self.last_file_id += 1;
         let file = self.last_file_id;
-        self.files.insert(file, File::new(position(len)));
+        self.files.insert(file, File::new(to_usize(len)));
         self.names.insert(name.to_owned(), file);
         self.unsynced_names.push(NameChange::Link {
             name: name.to_owned(),
@@ -353,16 +382,8 @@ impl DiskState {
     }
 
     pub(super) fn write(&mut self, name: &str, at: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        if let Err(error) = self.enter(Call::Write, "write", name) {
-            // A failed write may have written any part of the bytes.
-            let part = self.rng.index_below(bytes.len() + 1);
-            if self.faults.planned.is_none()
-                && self.rng.chance(500)
-                && let Ok(file) = self.file_mut(name)
-                && position(at) + part <= file.live.len()
-            {
-                file.write(position(at), bytes.get(..part).unwrap_or_default());
-            }
+        if let Err(error) = self.begin_call(Call::Write, "write", name) {
+            self.maybe_write_part(name, at, bytes);
             return Err(error);
         }
         let end = at.saturating_add(bytes.len() as u64);
@@ -370,26 +391,37 @@ impl DiskState {
         self.check_capacity(growth)?;
         if let Some(Fault::FullDisk {
             calls: 0,
-            times: times @ 1..,
+            times,
             seed,
         }) = &mut self.faults.planned
+            && *times > 0
         {
             *times -= 1;
-            let part = TestRng::new(*seed).index_below(bytes.len() + 1);
-            self.file_mut(name)?.write(position(at), &bytes[..part]);
+            let written_len = TestRng::new(*seed).index_below(bytes.len() + 1);
+            self.file_mut(name)?
+                .write(to_usize(at), &bytes[..written_len]);
             return Err(DiskError::Full);
         }
-        self.file_mut(name)?.write(position(at), bytes);
+        self.file_mut(name)?.write(to_usize(at), bytes);
         Ok(())
     }
 
+    /// Simulates that a failed write may have written some of its bytes. The file never grows.
+    fn maybe_write_part(&mut self, name: &str, at: u64, bytes: &[u8]) {
+        let written_len = self.rng.index_below(bytes.len() + 1);
+        let leaves_part = self.faults.planned.is_none() && self.rng.chance(HALF_PER_MILLE);
+        if leaves_part
+            && let Ok(file) = self.file_mut(name)
+            && to_usize(at) + written_len <= file.live.len()
+        {
+            file.write(to_usize(at), bytes.get(..written_len).unwrap_or_default());
+        }
+    }
+
     pub(super) fn sync(&mut self, name: &str) -> Result<(), DiskError> {
-        if let Err(error) = self.enter(Call::Sync, "sync", name) {
+        if let Err(error) = self.begin_call(Call::Sync, "sync", name) {
             if matches!(error, DiskError::SyncFailed { .. })
-                && let Some(file) = self
-                    .names
-                    .get(name)
-                    .and_then(|file| self.files.get_mut(file))
+                && let Some(file) = self.names.get(name).and_then(|id| self.files.get_mut(id))
             {
                 file.sync_failed(&mut self.rng);
             }
@@ -410,7 +442,7 @@ impl DiskState {
     }
 
     pub(super) fn sync_dir(&mut self) -> Result<(), DiskError> {
-        self.enter(Call::Sync, "sync", ".")?;
+        self.begin_call(Call::Sync, "sync", ".")?;
         for change in std::mem::take(&mut self.unsynced_names) {
             change.apply(&mut self.durable_names);
         }
@@ -419,7 +451,7 @@ impl DiskState {
     }
 
     pub(super) fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {
-        self.enter(Call::Write, "rename", from)?;
+        self.begin_call(Call::Write, "rename", from)?;
         let file = self.names.remove(from);
         let file = file.ok_or_else(|| DiskError::NotFound {
             name: from.to_owned(),
@@ -433,7 +465,7 @@ impl DiskState {
     }
 
     pub(super) fn remove(&mut self, name: &str) -> Result<(), DiskError> {
-        self.enter(Call::Write, "remove", name)?;
+        self.begin_call(Call::Write, "remove", name)?;
         let removed = self.names.remove(name);
         removed.ok_or_else(|| DiskError::NotFound {
             name: name.to_owned(),
@@ -445,10 +477,10 @@ impl DiskState {
     }
 
     pub(super) fn truncate(&mut self, name: &str, len: u64) -> Result<(), DiskError> {
-        self.enter(Call::Write, "truncate", name)?;
+        self.begin_call(Call::Write, "truncate", name)?;
         let growth = len.saturating_sub(self.file(name)?.live.len() as u64);
         self.check_capacity(growth)?;
-        self.file_mut(name)?.resize(position(len));
+        self.file_mut(name)?.resize(to_usize(len));
         Ok(())
     }
 }
@@ -481,6 +513,6 @@ fn failed(call: &'static str, name: &str, text: &str) -> DiskError {
 }
 
 /// Converts a file offset to `usize`. Simulated files live in memory, so their offsets always fit.
-fn position(offset: u64) -> usize {
+fn to_usize(offset: u64) -> usize {
     usize::try_from(offset).unwrap_or(usize::MAX)
 }

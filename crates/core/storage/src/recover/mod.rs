@@ -1,5 +1,8 @@
 //! Recovery: reads the newest intact snapshot and the log after it when a server starts.
 //!
+//! The log is a series of numbered files (*segments*). Each batch of entries is stored in one
+//! *frame*, whose header also records how far the log had been synced when it was written.
+//!
 //! An invalid frame is either the torn end of a batch that was never acknowledged, or damage to an
 //! acknowledged batch. The log writes a batch only after the sync of the batch before it. So if a
 //! later header exists, the invalid frame was durable, and recovery returns an error. Otherwise it
@@ -20,6 +23,12 @@ use crate::segment_file::{self, FRAMES_OFFSET, Segment, SegmentHeader, TEMPORARY
 use crate::segments::{self, Segments};
 use crate::snapshot_file::{self, SnapshotError, SnapshotReader};
 use crate::wal::LogState;
+
+/// The Raft index of the first entry of a new log.
+const FIRST_INDEX: u64 = 1;
+/// The number of the first segment of a new log.
+const FIRST_SEGMENT: u64 = 1;
+const OUT_OF_PLACE: &str = "the batch that belongs here is missing";
 
 /// The result of `Wal::open`.
 #[derive(Debug)]
@@ -66,7 +75,7 @@ pub(crate) fn run(
         scan,
         state,
         mut recovered,
-    }) = find(disk, options)?
+    }) = find_log(disk, options)?
     else {
         return create_log(disk, options);
     };
@@ -87,7 +96,7 @@ pub(crate) fn run(
 /// # Errors
 /// If the log is damaged, or the disk fails.
 pub fn read_log(disk: &dyn Disk, options: &WalOptions) -> Result<Option<RecoveredLog>, OpenError> {
-    Ok(find(disk, options)?.map(|found| found.recovered))
+    Ok(find_log(disk, options)?.map(|found| found.recovered))
 }
 
 /// What recovery has read from a directory, before it changes any file.
@@ -100,7 +109,7 @@ struct FoundLog {
 }
 
 /// Reads the snapshot and the log from a directory. Returns `None` if it has neither.
-fn find(disk: &dyn Disk, options: &WalOptions) -> Result<Option<FoundLog>, OpenError> {
+fn find_log(disk: &dyn Disk, options: &WalOptions) -> Result<Option<FoundLog>, OpenError> {
     let mut report = RecoveryReport::default();
     let names = disk.list()?;
     let mut numbers: Vec<u64> = names
@@ -118,8 +127,8 @@ fn find(disk: &dyn Disk, options: &WalOptions) -> Result<Option<FoundLog>, OpenE
     let snapshot = newest_snapshot(disk, &mut report)?;
     let stale = split_stale(&mut numbers);
     let covered_index = snapshot.as_ref().map_or(0, |(meta, _)| meta.index);
-    let mut scan = scan(disk, options, &numbers, covered_index)?;
-    let (state, entries) = scan.combine(snapshot.as_ref().map(|found| &found.0), &report)?;
+    let mut scan = scan_segments(disk, options, &numbers, covered_index)?;
+    let (state, entries) = scan.combine(snapshot.as_ref().map(|(meta, _)| meta), &report)?;
     report.segments = state.segments.count();
     let recovered = RecoveredLog {
         hard_state: state.hard_state,
@@ -177,10 +186,10 @@ fn newest_snapshot(
 /// a crash interrupts a compaction. [`Scan::combine`] checks that the rest of the log is complete.
 fn split_stale(numbers: &mut Vec<u64>) -> Vec<u64> {
     numbers.order();
-    let gap = numbers
+    let last_gap = numbers
         .windows(2)
-        .rposition(|pair| matches!(pair, [a, b] if a + 1 != *b));
-    let stale_count = gap.map_or(0, |position| position + 1);
+        .rposition(|pair| matches!(pair, [number, next] if number + 1 != *next));
+    let stale_count = last_gap.map_or(0, |position| position + 1);
     numbers.drain(..stale_count).collect()
 }
 
@@ -191,10 +200,10 @@ struct Scan {
     /// Segments after the end of the log, which contain no acknowledged batch.
     unused: Vec<u64>,
     /// The last frame and its position.
-    last: Option<(FrameMeta, Position)>,
+    last_frame: Option<(FrameMeta, Position)>,
     /// The end of the last frame.
     end: Position,
-    frames: u64,
+    frame_count: u64,
     entries: Vec<LogEntry>,
     /// The snapshot contains the entries up to this index, so the scan drops their data.
     covered_index: u64,
@@ -205,7 +214,8 @@ struct Scan {
     garbage_end: u64,
 }
 
-fn scan(
+/// Reads the segments with these numbers, in order.
+fn scan_segments(
     disk: &dyn Disk,
     options: &WalOptions,
     numbers: &[u64],
@@ -249,7 +259,7 @@ impl Scan {
         file: &str,
         bytes: &[u8],
     ) -> Result<(), OpenError> {
-        let frames_before = self.frames;
+        let frames_before = self.frame_count;
         let is_past_end_of_log = !self.unused.is_empty();
         let mut offset = FRAMES_OFFSET;
         while let Some((header, entries)) = read_frame(&segment, file, bytes, offset)? {
@@ -259,39 +269,28 @@ impl Scan {
             self.check_order(&header.meta, segment.number, file, offset)?;
 
             let last_index = entries.last().map_or(0, |entry| entry.index);
-            // A frame with `FLAG_RESET` restarts the log after a snapshot, so it makes all earlier
-            // entries obsolete.
-            let replaced_from = if header.meta.flags & FLAG_RESET != 0 {
-                Some(1)
-            } else {
-                entries.first().map(|entry| entry.index)
-            };
-            if let Some(from_index) = replaced_from {
-                for older in &mut self.segments {
-                    older.supersede(from_index);
-                }
-                segment.supersede(from_index);
-            }
+            self.supersede_replaced(&mut segment, &header.meta, &entries);
             self.apply(&header.meta, entries, file, offset)?;
 
             let start = Position {
                 segment: segment.number,
                 offset,
             };
-            self.last = Some((header.meta, start));
+            self.last_frame = Some((header.meta, start));
             offset += header.frame_bytes() as u64;
             segment.add_frame(offset, last_index);
             self.end = Position {
                 segment: segment.number,
                 offset,
             };
-            self.frames += 1;
+            self.frame_count += 1;
         }
 
         if let Some(synced) = synced_past(&segment, bytes, offset, self.end) {
             return Err(self.damaged_batch(synced, file, offset));
         }
-        if self.segments.is_empty() && self.frames == 0 && segment.number != 1 {
+        let is_oldest_segment = self.segments.is_empty();
+        if is_oldest_segment && self.frame_count == 0 && segment.number != FIRST_SEGMENT {
             // The oldest log file has no records, which is valid only for file number 1 of a new
             // log. Compaction cannot be the cause, because it always keeps the newest record for
             // its Raft hard state. So data has been lost.
@@ -301,7 +300,8 @@ impl Scan {
                 "the first batch of the log is missing",
             ));
         }
-        if self.frames > frames_before || self.segments.is_empty() {
+        let has_frames = self.frame_count > frames_before;
+        if has_frames || is_oldest_segment {
             self.garbage_end = non_zero_end(bytes, offset);
             self.segments.push_back(segment);
         } else {
@@ -310,12 +310,34 @@ impl Scan {
         Ok(())
     }
 
+    /// Records in `current` and in all earlier segments which of their entries a frame replaces.
+    fn supersede_replaced(
+        &mut self,
+        current: &mut Segment,
+        meta: &FrameMeta,
+        entries: &[LogEntry],
+    ) {
+        // A frame with `FLAG_RESET` restarts the log after a snapshot, so it makes all earlier
+        // entries obsolete.
+        let from_index = if meta.flags & FLAG_RESET != 0 {
+            FIRST_INDEX
+        } else if let Some(first) = entries.first() {
+            first.index
+        } else {
+            return;
+        };
+        for older in &mut self.segments {
+            older.supersede(from_index);
+        }
+        current.supersede(from_index);
+    }
+
     /// Builds the error for a damaged log record that cannot be a torn write, because a later
     /// record's header says that it had been synced. `synced` is the end of the synced data
     /// according to that header.
     fn damaged_batch(&self, synced: Position, file: &str, offset: u64) -> OpenError {
         let reason = "a later batch proves that this one was durable";
-        if self.last.is_none() {
+        if self.last_frame.is_none() {
             corrupt(file, offset, reason)
         } else if synced.segment == self.end.segment {
             corrupt(
@@ -332,14 +354,14 @@ impl Scan {
     fn check_order(
         &self,
         meta: &FrameMeta,
-        number: u64,
+        segment_number: u64,
         file: &str,
         offset: u64,
     ) -> Result<(), OpenError> {
-        let Some((last, _)) = &self.last else {
+        let Some((last, _)) = &self.last_frame else {
             // The first frame found can only be checked if it is at the very start of the log.
             // Otherwise its predecessors were removed by compaction.
-            let is_at_log_start = number == 1 && offset == FRAMES_OFFSET;
+            let is_at_log_start = segment_number == FIRST_SEGMENT && offset == FRAMES_OFFSET;
             let is_first_frame = meta.number == 1 && meta.synced == Position::default();
             if is_at_log_start && !is_first_frame {
                 return Err(corrupt(file, offset, OUT_OF_PLACE));
@@ -349,7 +371,10 @@ impl Scan {
         if meta.number == last.number + 1 && meta.synced == self.end {
             return Ok(());
         }
-        let (file, offset) = if meta.synced.segment == self.end.segment && meta.synced > self.end {
+        // If the missing batches belong directly after the last frame, report that place.
+        let is_gap_after_last_frame =
+            meta.synced.segment == self.end.segment && meta.synced > self.end;
+        let (file, offset) = if is_gap_after_last_frame {
             (segment_file::name(self.end.segment), self.end.offset)
         } else {
             (file.to_owned(), offset)
@@ -369,10 +394,10 @@ impl Scan {
             self.entries.clear();
             self.base_index = Some(meta.floor_index);
         }
-        let Some(first) = entries.first().map(|entry| entry.index) else {
+        let Some(first_index) = entries.first().map(|entry| entry.index) else {
             return Ok(());
         };
-        let Some(previous_index) = first.checked_sub(1) else {
+        let Some(previous_index) = first_index.checked_sub(1) else {
             return Err(corrupt(file, offset, "it holds an entry of index 0"));
         };
         let base_index = *self.base_index.get_or_insert(previous_index);
@@ -383,17 +408,17 @@ impl Scan {
             self.base_index = Some(previous_index);
             self.entries.clear();
         }
-        let kept = to_usize(previous_index.saturating_sub(base_index));
-        if kept > self.entries.len() {
+        let kept_count = to_usize(previous_index.saturating_sub(base_index));
+        if kept_count > self.entries.len() {
             return Err(corrupt(
                 file,
                 offset,
                 "its entries do not follow those before",
             ));
         }
-        self.entries.truncate(kept);
-        let covered = entries.partition_point(|entry| entry.index <= self.covered_index);
-        for entry in entries.iter_mut().take(covered) {
+        self.entries.truncate(kept_count);
+        let covered_count = entries.partition_point(|entry| entry.index <= self.covered_index);
+        for entry in entries.iter_mut().take(covered_count) {
             entry.data = Bytes::new();
         }
         self.entries.extend(entries);
@@ -407,10 +432,10 @@ impl Scan {
         snapshot: Option<&SnapshotMeta>,
         report: &RecoveryReport,
     ) -> Result<(LogState, Vec<LogEntry>), OpenError> {
-        let meta = self.last.map(|(meta, _)| meta).unwrap_or_default();
+        let last_meta = self.last_frame.map(|(meta, _)| meta).unwrap_or_default();
         let snapshot_index = snapshot.map_or(0, |snapshot| snapshot.index);
         let snapshot_term = snapshot.map_or(0, |snapshot| snapshot.term);
-        let log_start_index = self.base_index.unwrap_or(0).max(meta.floor_index);
+        let log_start_index = self.base_index.unwrap_or(0).max(last_meta.floor_index);
         if snapshot_index < log_start_index {
             let damaged = report.damaged_snapshots.clone();
             return Err(OpenError::SnapshotMissing {
@@ -422,20 +447,22 @@ impl Scan {
 
         let base_index = self.base_index.unwrap_or(snapshot_index);
         let log_last_index = base_index.saturating_add(self.entries.len() as u64);
-        let covered = to_usize(snapshot_index - base_index);
-        let at_snapshot = covered.checked_sub(1).and_then(|at| self.entries.get(at));
+        let covered_count = to_usize(snapshot_index - base_index);
+        let last_covered_entry = covered_count
+            .checked_sub(1)
+            .and_then(|at| self.entries.get(at));
         // The server may have crashed after saving a snapshot from the leader, but before resetting
         // its log. The log is then too short for the snapshot, or has another term at its index.
         let needs_reset = snapshot_index > log_last_index
-            || at_snapshot.is_some_and(|entry| entry.term != snapshot_term);
-        let mut entries = std::mem::take(&mut self.entries);
+            || last_covered_entry.is_some_and(|entry| entry.term != snapshot_term);
+        let mut log_entries = std::mem::take(&mut self.entries);
         let entries = if needs_reset {
             Vec::new()
         } else {
-            entries.split_off(covered)
+            log_entries.split_off(covered_count)
         };
         let last_index = snapshot_index.saturating_add(entries.len() as u64);
-        let hard_state = raise_to_snapshot(meta.hard_state, snapshot_index, snapshot_term);
+        let hard_state = raise_to_snapshot(last_meta.hard_state, snapshot_index, snapshot_term);
         if hard_state.commit > last_index {
             return Err(OpenError::EntriesMissing {
                 last_index,
@@ -450,24 +477,22 @@ impl Scan {
         };
         let state = LogState {
             segments: Segments::new(segments, active),
-            frames: meta.number,
+            frames: last_meta.number,
             synced: self.end,
             hard_state,
             floor_index: if needs_reset {
                 snapshot_index
             } else {
-                meta.floor_index
+                last_meta.floor_index
             },
             compacted_index: snapshot_index,
             last_index,
-            closed: self.last.is_none() || meta.flags & FLAG_CLOSING != 0,
+            closed: self.last_frame.is_none() || last_meta.flags & FLAG_CLOSING != 0,
             reset_due: needs_reset,
         };
         Ok((state, entries))
     }
 }
-
-const OUT_OF_PLACE: &str = "the batch that belongs here is missing";
 
 /// Raises the commit index and the term to the snapshot's values: a crash may have lost the batch
 /// that recorded them. If the term is raised, the vote is cleared, because a server cannot have
@@ -499,7 +524,7 @@ fn repair(
     let active = state.segments.active();
     let file = active.name().to_owned();
     let end = active.end_offset;
-    let start = match scan.last {
+    let start = match scan.last_frame {
         Some((_, position)) if position.segment == active.number => position.offset,
         _ => end,
     };
@@ -564,19 +589,17 @@ fn synced_past(segment: &Segment, bytes: &[u8], from: u64, end: Position) -> Opt
 fn non_zero_end(bytes: &[u8], offset: u64) -> u64 {
     let rest = bytes.get(to_usize(offset)..).unwrap_or_default();
     // Comparing whole blocks is many times faster than comparing single bytes.
-    const BLOCK: [u8; 4096] = [0; 4096];
-    let mut blocks = rest.chunks(BLOCK.len());
-    let Some(block) = blocks.rposition(|block| Some(block) != BLOCK.get(..block.len())) else {
+    const ZEROES: [u8; 4096] = [0; 4096];
+    let mut blocks = rest.chunks(ZEROES.len()).enumerate();
+    let Some((block_number, block)) = blocks.rfind(|(_, block)| !ZEROES.starts_with(block)) else {
         return offset;
     };
-    let start = block * BLOCK.len();
-    let tail = rest.get(start..).unwrap_or_default();
-    let tail = tail.get(..BLOCK.len().min(tail.len())).unwrap_or_default();
-    let last = tail
+    let block_start = block_number * ZEROES.len();
+    let used_len = block
         .iter()
         .rposition(|byte| *byte != 0)
         .map_or(0, |at| at + 1);
-    offset + (start + last) as u64
+    offset + (block_start + used_len) as u64
 }
 
 fn read_whole(disk: &dyn Disk, file: &str, bytes_max: usize) -> Result<Vec<u8>, OpenError> {

@@ -1,5 +1,9 @@
 //! Translates intentions into Envoy's RBAC policies. Intentions are ordered and policies are not,
 //! so each policy explicitly excludes what earlier intentions match.
+//!
+//! Every condition, whether on the caller or on the request, is built as an Envoy `Principal`, and
+//! the functions `all`, `any` and `not` combine them. `message!` builds a protobuf message, with
+//! default values for the fields that it does not list.
 
 use std::collections::BTreeSet;
 
@@ -23,27 +27,18 @@ const FLAT_RUNS_MAX: usize = 16;
 /// Translates the intentions of one service into Envoy RBAC policies. Envoy allows a call only if
 /// one of these policies matches it.
 pub(super) fn rules(site: &Site, trust_domain: &str) -> Rbac {
-    let caller = |service| {
-        let principal_name = tls::identity(trust_domain, None, service);
-        message!(Principal {
-            authenticated: message!(Authenticated { principal_name })
-        })
-    };
     let mut policies = Vec::new();
-    let mut named = BTreeSet::new();
+    let mut named_sources = BTreeSet::new();
     for rule in &site.intentions {
         let callers = if rule.source == WILDCARD {
-            let mut conditions: Vec<Principal> =
-                named.iter().map(|name| not(caller(Some(*name)))).collect();
-            conditions.push(caller(None));
-            all(conditions)
+            other_callers(trust_domain, &named_sources)
         } else {
             // Only the first rule for each source applies.
-            let is_first = named.insert(&*rule.source);
+            let is_first = named_sources.insert(&*rule.source);
             if !is_first {
                 continue;
             }
-            caller(Some(&*rule.source))
+            caller(trust_domain, Some(&*rule.source))
         };
         if let Some(requests) = allowed_requests(rule, site.protocol.is_http()) {
             let principals = [all(vec![callers, requests])];
@@ -56,11 +51,32 @@ pub(super) fn rules(site: &Site, trust_domain: &str) -> Rbac {
                 value
             }));
         }
+        // The wildcard covers all remaining callers, so no later rule applies.
         if rule.source == WILDCARD {
             break;
         }
     }
     Rbac { policies }
+}
+
+/// Matches callers with the certificate of `service`, or of any service if it is `None`.
+fn caller(trust_domain: &str, service: Option<&str>) -> Principal {
+    let any_datacenter = None;
+    let principal_name = tls::identity(trust_domain, any_datacenter, service);
+    message!(Principal {
+        authenticated: message!(Authenticated { principal_name })
+    })
+}
+
+/// Matches every service of the trust domain except those in `excluded`.
+fn other_callers(trust_domain: &str, excluded: &BTreeSet<&str>) -> Principal {
+    let mut conditions: Vec<Principal> = excluded
+        .iter()
+        .map(|name| not(caller(trust_domain, Some(*name))))
+        .collect();
+    let any_service = None;
+    conditions.push(caller(trust_domain, any_service));
+    all(conditions)
 }
 
 /// Returns a copy of a service's configuration in which every intention that uses a regular
@@ -83,58 +99,61 @@ pub(super) fn without_expressions(site: &Site) -> Option<Site> {
 
 /// Returns a matcher for the requests that a rule allows, or `None` if the rule allows nothing or
 /// cannot be applied.
-fn allowed_requests(
-    Rule {
-        allows,
-        permissions,
-        ..
-    }: &Rule,
-    is_http: bool,
-) -> Option<Principal> {
+fn allowed_requests(rule: &Rule, is_http: bool) -> Option<Principal> {
+    let permissions = &rule.permissions;
     let conditions: Vec<_> = permissions
         .iter()
         .map(entry::Permission::condition)
         .collect();
-    if conditions
+    // Permissions test HTTP requests, so they cannot be applied to other protocols.
+    let has_unusable_condition = conditions
         .iter()
-        .any(|condition| !is_http || RequestMatch::check(condition).is_err())
-    {
+        .any(|condition| !is_http || RequestMatch::check(condition).is_err());
+    if has_unusable_condition {
         return None;
     }
-
-    let mut not_denied = Vec::new();
-    if conditions
-        .iter()
-        .any(|condition| condition.path.test != TextTest::Present)
-    {
-        not_denied.push(not(path(hidden_dots())));
-    }
-    // A deny rule on the `:path` header matches only the exact spelling, so a caller could bypass
-    // it with `//admin` instead of `/admin`. If there is such a rule, refuse all paths with a
-    // double slash.
-    let denying = permissions
-        .iter()
-        .zip(&conditions)
-        .filter(|(permission, _)| permission.denies());
-    if denying
-        .flat_map(|(_, condition)| &condition.headers)
-        .any(|header| header.name == ":path")
-    {
-        not_denied.push(not(path(double_slash())));
-    }
+    let guards = path_guards(permissions, &conditions);
 
     let mut runs: Vec<Run> = permissions
         .chunk_by(|one, next| one.denies() == next.denies())
         .map(Run::of)
         .collect();
-    if *allows {
+    if rule.allows {
         runs.push(Run::Allow(None));
     }
-    let allowed = allowed(&runs, not_denied);
-    if allowed.is_empty() {
+    let alternatives = allowed(&runs, guards);
+    if alternatives.is_empty() {
         return None;
     }
-    Some(any(allowed))
+    Some(any(alternatives))
+}
+
+/// Returns the matchers that keep a caller from evading `permissions` with an unusual spelling of
+/// the path. `conditions` holds the condition of each permission.
+fn path_guards(
+    permissions: &[entry::Permission],
+    conditions: &[RequestCondition],
+) -> Vec<Principal> {
+    let mut guards = Vec::new();
+    let tests_path = conditions
+        .iter()
+        .any(|condition| condition.path.test != TextTest::Present);
+    if tests_path {
+        guards.push(not(path(hidden_dots())));
+    }
+    // A deny rule on the `:path` header matches only the exact spelling, so a caller could bypass
+    // it with `//admin` instead of `/admin`. If there is such a rule, refuse all paths with a
+    // double slash.
+    let denies_by_path_header = permissions
+        .iter()
+        .zip(conditions)
+        .filter(|(permission, _)| permission.denies())
+        .flat_map(|(_, condition)| &condition.headers)
+        .any(|header| header.name == ":path");
+    if denies_by_path_header {
+        guards.push(not(path(double_slash())));
+    }
+    guards
 }
 
 /// A group of consecutive permissions that all allow or all deny. It holds one Envoy matcher, which
@@ -149,7 +168,7 @@ impl Run {
     fn of(permissions: &[entry::Permission]) -> Run {
         let denies = permissions.iter().any(entry::Permission::denies);
         let forms = permissions.iter().flat_map(normal_forms);
-        let matches = any(forms.map(|form| requests(&form, denies)).collect());
+        let matches = any(forms.map(|form| request_matcher(&form, denies)).collect());
         if denies {
             Run::Deny(matches)
         } else {
@@ -167,32 +186,37 @@ fn allowed(runs: &[Run], mut conditions: Vec<Principal>) -> Vec<Principal> {
     // then repeated only once for the whole second half.
     if runs.len() > FLAT_RUNS_MAX {
         let (first, second) = runs.split_at(runs.len() / 2);
-        let not_denied = first.iter().filter_map(|run| match run {
-            Run::Deny(matches) => Some(not(matches.clone())),
-            Run::Allow(_) => None,
-        });
-        let by_second = all(not_denied
-            .chain([any(allowed(second, Vec::new()))])
-            .collect());
-        let mut either = allowed(first, Vec::new());
-        either.push(by_second);
+        let mut second_conditions: Vec<Principal> = first
+            .iter()
+            .filter_map(|run| match run {
+                Run::Deny(matches) => Some(not(matches.clone())),
+                Run::Allow(_) => None,
+            })
+            .collect();
+        second_conditions.push(any(allowed(second, Vec::new())));
+        let mut alternatives = allowed(first, Vec::new());
+        alternatives.push(all(second_conditions));
         if conditions.is_empty() {
-            return either;
+            return alternatives;
         }
-        conditions.push(any(either));
+        conditions.push(any(alternatives));
         return vec![all(conditions)];
     }
-    let mut found = Vec::new();
+    let mut alternatives = Vec::new();
     for run in runs {
         match run {
             Run::Deny(matches) => conditions.push(not(matches.clone())),
-            Run::Allow(matches) => found.push(all([&conditions, matches.as_slice()].concat())),
+            Run::Allow(matches) => {
+                alternatives.push(all([&conditions, matches.as_slice()].concat()))
+            }
         }
     }
-    found
+    alternatives
 }
 
-fn requests(condition: &RequestCondition, denies: bool) -> Principal {
+/// Translates the condition of one permission. If the permission `denies`, the matcher is widened
+/// to other spellings of the path, and to each value of a repeated header.
+fn request_matcher(condition: &RequestCondition, denies: bool) -> Principal {
     let paths = matchers::text(&condition.path).map(|matcher| {
         path(if denies {
             with_other_readings(&matcher)
@@ -209,20 +233,24 @@ fn requests(condition: &RequestCondition, denies: bool) -> Principal {
             }
         })
     });
+    let mut conditions: Vec<Principal> = headers.chain(paths).collect();
     // If an allow pattern requires a specific suffix, exclude paths that contain `;` or an encoded
     // separator such as `%2F`. For example, `/[^/]+[.]css` must not allow `/admin;.css`, which an
     // application may read as `/admin`.
-    let pattern = match &condition.path.test {
-        TextTest::Regex(pattern) => pattern.trim_end_matches(['$', ')', '?']),
-        _ => "",
-    };
-    let is_open =
-        denies || pattern.is_empty() || pattern.ends_with(".*") || pattern.ends_with(".+");
-    let mut conditions: Vec<Principal> = headers.chain(paths).collect();
-    if !is_open {
+    if !denies && constrains_suffix(&condition.path.test) {
         conditions.push(not(path(hidden_separators())));
     }
     all(conditions)
+}
+
+/// True if `test` is a regular expression that does not end in `.*` or `.+`.
+fn constrains_suffix(test: &TextTest) -> bool {
+    let TextTest::Regex(pattern) = test else {
+        return false;
+    };
+    let pattern = pattern.trim_end_matches(['$', ')', '?']);
+    let accepts_any_end = pattern.is_empty() || pattern.ends_with(".*") || pattern.ends_with(".+");
+    !accepts_any_end
 }
 
 fn path(path: StringMatcher) -> Principal {

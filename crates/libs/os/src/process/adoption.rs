@@ -1,7 +1,8 @@
-//! Finds the workers that have detached themselves from a program, as `setsid` and daemons do.
+//! Finds the processes that a child program has started, even those that have detached themselves
+//! from it, as `setsid` and daemons do.
 //!
-//! On Linux, the process that starts the program becomes the parent of its orphans, so every worker
-//! stays below it. Elsewhere, a worker is found only while its parents run.
+//! On Linux, the process that starts the program becomes the parent of its orphans, so they all
+//! stay its descendants. Elsewhere, such a process is found only while its parents run.
 //!
 //! Source: the manual page PR_SET_CHILD_SUBREAPER(2const) of Linux.
 
@@ -53,7 +54,8 @@ impl Adoption {
     /// Reaps adopted orphans as they exit, so that no zombies pile up. It skips `program` and the
     /// children that existed before `begin`, because the caller waits for those itself.
     pub async fn reap_orphans(&self, program: i32) -> Infallible {
-        let Ok(mut exits) = signal(SignalKind::child()) else {
+        // Without SIGCHLD nothing can be reaped, but this future must still never complete.
+        let Ok(mut child_exits) = signal(SignalKind::child()) else {
             return pending().await;
         };
         loop {
@@ -63,8 +65,9 @@ impl Adoption {
                 // The call fails for a process that is not a child of this one.
                 let _ = waitpid(Some(id), WaitOptions::NOHANG);
             }
+            // The pause limits how often all processes are listed.
             sleep(POLL_INTERVAL).await;
-            exits.recv().await;
+            child_exits.recv().await;
         }
     }
 
@@ -81,6 +84,7 @@ impl Adoption {
         if entry.group == adopter.group {
             return false;
         }
+        // Walk up to the adopter, to find which of its direct children `id` descends from.
         let mut child = id;
         for parent in ancestors(table, *entry) {
             if parent == self.adopter {

@@ -2,9 +2,12 @@
 //! far as the settings require, and prove that they know the gossip key: see
 //! [ADR 17](../../../../../../docs/adr/0017-access-to-the-server-port.md).
 //!
-//! Invariants: nothing else is read from a peer before those checks. The exception is a peer at the
-//! address of a gossip member of the same kind (server or client agent) whose version cannot send a
-//! proof. Both ends log why they cannot use a connection.
+//! After optional TLS, the connecting end (the *dialler*) sends a byte for the connection's
+//! *purpose*, and a random challenge. The *acceptor* replies with its own challenge and its
+//! *proof*, an HMAC of both challenges under the gossip key. Then the dialler sends its proof.
+//!
+//! Invariants: nothing else is read from a peer before those checks, unless it has the address of a
+//! gossip member of its kind (server or client) too old for proofs. Both ends log why they refuse.
 
 mod consul;
 mod proof;
@@ -59,6 +62,8 @@ const PROOFS: u8 = 5;
 /// A server that refuses a peer's TLS setup sends this text, followed by one byte for the
 /// `TlsFault`. Together they replace the random challenge that the peer expects in the handshake.
 const REFUSED: &[u8; NUMBER_BYTES - 1] = b"the server refuses this agent: ";
+/// The start of the log message about a peer that is refused.
+const REFUSAL: &str = "refused an agent at the server port";
 /// How long the list of gossip members that run an old version is reused before it is rebuilt. A
 /// large pool changes constantly, so rebuilding the list after every change would be expensive.
 const POOL_AGE_MAX: Duration = Duration::from_millis(100);
@@ -86,6 +91,7 @@ pub struct PortAccess {
     pub on_uncertified: OnceLock<Box<dyn Fn(IpAddr) + Send + Sync>>,
     datacenter: String,
     pool: Mutex<Pool>,
+    /// The refusals that were logged recently, and so are not logged again.
     reported: Mutex<ReportedAddresses>,
     /// The Raft ids of the members to which this server has offered a snapshot. Only they may copy
     /// one.
@@ -118,14 +124,16 @@ impl OtherKey {
 #[derive(Debug)]
 struct Pool {
     members: watch::Receiver<Members>,
-    old: Arc<OldAgents>,
-    read_at: Option<Instant>,
+    old_agents: Arc<OldAgents>,
+    /// When `old_agents` was last rebuilt from `members`.
+    scanned_at: Option<Instant>,
 }
 
 /// A connection that both ends have accepted.
 #[derive(Debug)]
 pub struct OpenConnection {
     pub stream: Stream,
+    /// What the connection is for, such as `CLIENT_AGENTS` or `CERTIFICATES`.
     pub purpose: u8,
     /// True if the peer has proved in the handshake that it knows the gossip key. Agents of
     /// Tribune's first version cannot do that.
@@ -143,7 +151,7 @@ struct Endpoints {
 impl Endpoints {
     /// True if the peer may be an agent with one of these addresses. An agent on this machine
     /// connects from the server's address or from 127.0.0.1, whatever its own address is.
-    fn may_be(self, addresses: &BTreeSet<IpAddr>) -> bool {
+    fn peer_may_be_at(self, addresses: &BTreeSet<IpAddr>) -> bool {
         let peer = self.peer.to_canonical();
         let own_ip = self.own.to_canonical();
         if addresses.contains(&peer) {
@@ -178,8 +186,8 @@ impl PortAccess {
             datacenter: datacenter.to_owned(),
             pool: Mutex::new(Pool {
                 members,
-                old: Arc::default(),
-                read_at: None,
+                old_agents: Arc::default(),
+                scanned_at: None,
             }),
             reported: Mutex::default(),
             snapshot_readers: Mutex::default(),
@@ -196,7 +204,8 @@ impl PortAccess {
         address: impl ToSocketAddrs,
         purpose: u8,
     ) -> io::Result<OpenConnection> {
-        self.open(None, address, purpose).await
+        let own_datacenter = None;
+        self.open(own_datacenter, address, purpose).await
     }
 
     /// Connects to a server of another datacenter, whose certificate has that datacenter's name.
@@ -207,26 +216,27 @@ impl PortAccess {
         datacenter: &str,
         address: impl ToSocketAddrs + Copy,
     ) -> io::Result<OpenConnection> {
-        let (first, second) = if self.wan_key_users().contains(datacenter) {
+        // The purpose byte also selects the key: `CLIENT_AGENTS` stands for that of the local pool.
+        let (first_purpose, second_purpose) = if self.wan_key_users().contains(datacenter) {
             (WITH_WAN_KEY, CLIENT_AGENTS)
         } else {
             (CLIENT_AGENTS, WITH_WAN_KEY)
         };
-        match self.open(Some(datacenter), address, first).await {
+        match self.open(Some(datacenter), address, first_purpose).await {
             Err(error) if OtherKey::is_cause_of(&error) => {
-                let open = self
-                    .open(Some(datacenter), address, second)
+                let connection = self
+                    .open(Some(datacenter), address, second_purpose)
                     .await
                     .or(Err(error))?;
-                if second == CLIENT_AGENTS {
+                if second_purpose == CLIENT_AGENTS {
                     self.wan_key_users().remove(datacenter);
-                    return Ok(open);
+                    return Ok(connection);
                 }
                 let is_new = self.wan_key_users().insert(datacenter.to_owned());
                 if is_new {
                     tracing::info!(datacenter, "connected with the gossip key of the WAN pool");
                 }
-                Ok(open)
+                Ok(connection)
             }
             result => result,
         }
@@ -238,14 +248,16 @@ impl PortAccess {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Connects to a server and runs the handshake. A `datacenter` of `None` means this agent's
+    /// own.
     async fn open(
         &self,
         datacenter: Option<&str>,
         address: impl ToSocketAddrs,
         purpose: u8,
     ) -> io::Result<OpenConnection> {
-        let mut changes = self.tls.clone();
-        let tls = changes.borrow_and_update().clone();
+        let mut tls_changes = self.tls.clone();
+        let tls = tls_changes.borrow_and_update().clone();
         if tls.settings.has_auto_encrypt && purpose == CLIENT_AGENTS {
             // Wait until this agent has received its certificate. The wait cannot fail, because the
             // sender lives as long as the settings.
@@ -253,24 +265,28 @@ impl PortAccess {
             let _ = certificate.wait_for(Option::is_some).await;
         }
         let socket = connect(address).await?;
-        self.handshake(socket, &tls, changes, datacenter, purpose)
+        self.handshake(socket, &tls, tls_changes, datacenter, purpose)
             .await
     }
 
+    /// Runs the connecting end's handshake. If TLS fails and the settings allow plain text, this
+    /// connects again without TLS.
     fn handshake<'a>(
         &'a self,
         socket: TcpStream,
         tls: &'a PortTls,
-        changes: watch::Receiver<Arc<PortTls>>,
+        tls_changes: watch::Receiver<Arc<PortTls>>,
         datacenter: Option<&'a str>,
         purpose: u8,
     ) -> BoxFuture<'a, io::Result<OpenConnection>> {
         Box::pin(async move {
             let address = socket.peer_addr()?;
             let needs_tls = tls.settings.verifies_outgoing;
-            let open = async |mut stream| {
+            let authenticate = async |mut stream| {
                 let is_proven = self.prove(tls, &mut stream, purpose).await?;
-                let mut session = Session::new(&stream, changes.clone(), None);
+                // Only the accepting end admits its peer in a role.
+                let admitted_as = None;
+                let mut session = Session::new(&stream, tls_changes.clone(), admitted_as);
                 session.datacenter = datacenter.map(str::to_owned);
                 Ok(OpenConnection {
                     stream,
@@ -280,16 +296,16 @@ impl PortAccess {
                 })
             };
             if tls.settings.roots.is_empty() && !needs_tls {
-                return open(Stream::Plain(socket)).await;
+                return authenticate(Stream::Plain(socket)).await;
             }
             let over_tls = async {
                 let stream = self.begin_tls(tls, datacenter, socket).await?;
-                open(stream).await
+                authenticate(stream).await
             };
             match over_tls.await {
                 Err(error) if !needs_tls => {
                     tracing::debug!(%address, %error, "connecting to a server without TLS");
-                    open(Stream::Plain(connect(address).await?)).await
+                    authenticate(Stream::Plain(connect(address).await?)).await
                 }
                 result => result,
             }
@@ -328,26 +344,27 @@ impl PortAccess {
             return Ok(false);
         }
 
-        let dialler: [u8; NUMBER_BYTES] = random_bytes();
+        let own_challenge: [u8; NUMBER_BYTES] = random_bytes();
         frame::write(
             stream,
-            &[&[PROTOCOL, PROOFS, purpose][..], &dialler].concat(),
+            &[&[PROTOCOL, PROOFS, purpose][..], &own_challenge].concat(),
         )
         .await?;
-        let acceptor = read_number(stream).await?;
-        if let Some(&[fault]) = acceptor.strip_prefix(REFUSED) {
+        // A server that refuses this agent sends `REFUSED` and one byte in place of its challenge.
+        let server_challenge = read_number(stream).await?;
+        if let Some(&[fault]) = server_challenge.strip_prefix(REFUSED) {
             self.certificate_refused.notify_one();
             let reason =
                 TlsFault::of_number(fault).explain("this agent", &tls.settings.server_name);
             return Err(self.report(address.ip(), "a server refuses this agent", &reason));
         }
 
-        let proof = read_number(stream).await?;
+        let server_proof = read_number(stream).await?;
         let own_claim = Claim {
             purpose,
             is_dialler: true,
-            dialler,
-            acceptor,
+            dialler: own_challenge,
+            acceptor: server_challenge,
         };
         let own_proof = own_claim.prove(&self.keys_for(purpose));
         // Each end proves that it knows the gossip key. Send this agent's proof before verifying
@@ -357,7 +374,7 @@ impl PortAccess {
             is_dialler: false,
             ..own_claim
         };
-        self.verify(&server_claim, &proof, address.ip())?;
+        self.verify(&server_claim, &server_proof, address.ip())?;
         Ok(true)
     }
 
@@ -379,15 +396,15 @@ impl PortAccess {
             peer,
             own: socket.local_addr()?.ip(),
         };
-        let mut changes = self.tls.clone();
-        let tls = changes.borrow_and_update().clone();
+        let mut tls_changes = self.tls.clone();
+        let tls = tls_changes.borrow_and_update().clone();
         let (mut stream, protocol) = self.accept_tls(&tls, socket, peer).await?;
         if protocol != PROTOCOL {
-            consul::accept(self, &tls, changes, stream, protocol).await?;
+            consul::accept(self, &tls, tls_changes, stream, protocol).await?;
             return Ok(None);
         }
 
-        let (purpose, dialler) = read_purpose(&mut stream).await?;
+        let (purpose, peer_challenge) = read_purpose(&mut stream).await?;
         let tls_purpose = match purpose {
             CLIENT_AGENTS | WITH_WAN_KEY => Purpose::Requests,
             CERTIFICATES => Purpose::Certificate,
@@ -403,40 +420,46 @@ impl PortAccess {
             }
         };
 
-        match dialler {
-            Some(dialler) => {
-                let claim = Claim {
+        match peer_challenge {
+            Some(challenge) => {
+                let own_claim = Claim {
                     purpose,
                     is_dialler: false,
-                    dialler,
+                    dialler: challenge,
                     acceptor: random_bytes(),
                 };
-                let proof = claim.prove(&self.keys_for(purpose));
-                frame::write(&mut stream, &[&claim.acceptor[..], proof.as_ref()].concat()).await?;
-                let proof = read_number(&mut stream).await?;
+                let own_proof = own_claim.prove(&self.keys_for(purpose));
+                frame::write(
+                    &mut stream,
+                    &[&own_claim.acceptor[..], own_proof.as_ref()].concat(),
+                )
+                .await?;
+                let peer_proof = read_number(&mut stream).await?;
                 let peer_claim = Claim {
                     is_dialler: true,
-                    ..claim
+                    ..own_claim
                 };
-                self.verify(&peer_claim, &proof, peer)?;
+                self.verify(&peer_claim, &peer_proof, peer)?;
             }
             None => self.admit_old(purpose, endpoints)?,
         }
 
+        // Which key was used matters only during the handshake.
         let purpose = if purpose == WITH_WAN_KEY {
             CLIENT_AGENTS
         } else {
             purpose
         };
-        let session = Session::new(&stream, changes, Some((tls_purpose, role)));
+        let session = Session::new(&stream, tls_changes, Some((tls_purpose, role)));
         Ok(Some(OpenConnection {
             stream,
             purpose,
-            is_proven: dialler.is_some(),
+            is_proven: peer_challenge.is_some(),
             session,
         }))
     }
 
+    /// Checks that the peer's certificate allows a connection for `purpose`, and returns its role.
     fn admit(
         &self,
         tls: &PortTls,
@@ -444,8 +467,13 @@ impl PortAccess {
         purpose: Purpose,
     ) -> Result<PeerRole, TlsFault> {
         let view = self.state.get().map(|state| state());
-        let built_in = view.as_ref().map_or(&[][..], |view| view.connect().roots());
-        tls.admit(stream.certificates(), purpose, UnixTime::now(), built_in)
+        let built_in_roots = view.as_ref().map_or(&[][..], |view| view.connect().roots());
+        tls.admit(
+            stream.certificates(),
+            purpose,
+            UnixTime::now(),
+            built_in_roots,
+        )
     }
 
     /// Runs a TLS handshake if the peer begins with one. Returns the stream, and the byte that
@@ -456,9 +484,10 @@ impl PortAccess {
         mut socket: TcpStream,
         peer: IpAddr,
     ) -> io::Result<(Stream, u8)> {
-        let mut first = [0];
-        socket.peek(&mut first).await?;
-        match first {
+        let mut first_byte = [0];
+        socket.peek(&mut first_byte).await?;
+        // Consume a byte that only announces TLS, but leave one that belongs to the TLS handshake.
+        match first_byte {
             [TLS] => {
                 socket.read_u8().await?;
             }
@@ -475,7 +504,7 @@ impl PortAccess {
         let error = match TlsAcceptor::from(tls.acceptor.clone()).accept(socket).await {
             Ok(mut stream) => {
                 // For Consul's auto-encrypt, the byte before the handshake identified the protocol.
-                let byte = if first == [consul::AUTO_ENCRYPT] {
+                let byte = if first_byte == [consul::AUTO_ENCRYPT] {
                     consul::AUTO_ENCRYPT
                 } else {
                     stream.read_u8().await?
@@ -513,14 +542,15 @@ impl PortAccess {
     /// peer may be a gossip member whose version of Tribune is too old to send such a proof.
     fn admit_old(&self, purpose: u8, endpoints: Endpoints) -> io::Result<()> {
         let old = self.old_agents();
-        let running = old.running(purpose == CLIENT_AGENTS);
+        let is_client = purpose == CLIENT_AGENTS;
+        let old_addresses = old.running(is_client);
         let accepts_plain_gossip = self.keyring.borrow().accepts_plain_text();
-        if endpoints.may_be(running) {
+        if endpoints.peer_may_be_at(old_addresses) {
             return Ok(());
         }
         // While gossip accepts plain text, anybody can pass the handshake without a key. So there
         // is no point in requiring the peer to have the address of an old agent.
-        if accepts_plain_gossip && !running.is_empty() {
+        if accepts_plain_gossip && !old_addresses.is_empty() {
             return Ok(());
         }
         let reason = "it did not prove that it has the gossip key; if it is an agent of this \
@@ -593,22 +623,21 @@ impl PortAccess {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the gossip members whose version is too old to prove that they know the gossip key.
     fn old_agents(&self) -> Arc<OldAgents> {
         let mut pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
-        let needs_scan = match pool.read_at {
+        let needs_scan = match pool.scanned_at {
             None => true,
             Some(at) => at.elapsed() >= POOL_AGE_MAX && pool.members.has_changed().unwrap_or(false),
         };
         if needs_scan {
             let old = OldAgents::of(&pool.members.borrow_and_update(), &self.datacenter);
-            pool.old = Arc::new(old);
-            pool.read_at = Some(Instant::now());
+            pool.old_agents = Arc::new(old);
+            pool.scanned_at = Some(Instant::now());
         }
-        pool.old.clone()
+        pool.old_agents.clone()
     }
 }
-
-const REFUSAL: &str = "refused an agent at the server port";
 
 async fn connect(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
     let socket = TcpStream::connect(address).await?;
@@ -633,6 +662,7 @@ async fn read_purpose(stream: &mut Stream) -> io::Result<(u8, Option<[u8; NUMBER
     })
 }
 
+/// Reads a challenge or a proof. Both have the same length.
 async fn read_number(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<[u8; NUMBER_BYTES]> {
     let mut number = [0; NUMBER_BYTES];
     stream.read_exact(&mut number).await?;

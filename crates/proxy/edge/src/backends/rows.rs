@@ -1,4 +1,9 @@
 //! Stores the catalog's latest rows for a service, and selects the rows that each backend gets.
+//!
+//! A *row* is one instance of the service, with its node and its health checks. A *backend* is the
+//! set of instances to which a route sends requests. An instance *declares* a backend by defining
+//! a route to it in its service tags. If the share of healthy instances falls below the service's
+//! *panic threshold*, unhealthy ones get requests too.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -11,6 +16,7 @@ use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_routes::model::{BackendKey, Warning};
 use tribune_routes::table::{Registration, Table};
 
+/// The catalog rows of one service.
 #[derive(Default)]
 pub(crate) struct Rows {
     rows: Vec<SharedRow>,
@@ -54,11 +60,13 @@ impl SharedRow {
             checks,
         } = &mut row;
         let tags = service.tags.take().unwrap_or_default().into_boxed_slice();
+        // Of the metadata, keep only the panic threshold.
         let threshold = service
             .meta
             .take()
             .and_then(|mut meta| meta.remove_entry(PANIC_THRESHOLD));
         service.meta = threshold.map(|entry| [entry].into_iter().collect_map());
+        // Of the proxy settings, keep only the id of the destination.
         let destination = std::mem::take(&mut service.proxy).destination_service_id;
         service.proxy.destination_service_id = destination;
         service.tagged_addresses = None;
@@ -98,6 +106,7 @@ impl Rows {
         }
     }
 
+    /// Returns the empty rows of a service that the balancer's ACL token may not read.
     pub fn hidden() -> Rows {
         Rows {
             is_hidden: true,
@@ -109,20 +118,25 @@ impl Rows {
         self.rows.is_empty()
     }
 
+    fn tagged_rows(&self) -> impl Iterator<Item = &TaggedRow> + Clone {
+        self.rows.iter().map(|shared| &*shared.0)
+    }
+
+    /// Returns what the route table needs to know about each instance.
     pub fn registrations(&self) -> Vec<Registration<'_>> {
-        let all = self.rows.iter().map(|shared| &*shared.0);
-        all.map(|TaggedRow { row, tags }| {
-            let is_healthy = row
-                .checks
-                .iter()
-                .all(|check| check.status != STATUS_CRITICAL);
-            Registration {
-                tags,
-                index: row.service.modify_index,
-                is_healthy,
-            }
-        })
-        .collect()
+        self.tagged_rows()
+            .map(|TaggedRow { row, tags }| {
+                let is_healthy = row
+                    .checks
+                    .iter()
+                    .all(|check| check.status != STATUS_CRITICAL);
+                Registration {
+                    tags,
+                    index: row.service.modify_index,
+                    is_healthy,
+                }
+            })
+            .collect()
     }
 
     /// Returns, for each catalog row, the backends that the row joins through the routes in its
@@ -134,14 +148,15 @@ impl Rows {
             .collect()
     }
 
+    /// Returns the instances whose route tags cannot be used.
     pub fn left_out<'a>(&'a self, service: &str, table: &'a Table) -> Vec<LeftOutRow<'a>> {
-        let by_tags = table.left_out_tags(service);
+        let warnings_by_tags = table.left_out_tags(service);
         let mut left_out = Vec::new();
-        if by_tags.is_empty() {
+        if warnings_by_tags.is_empty() {
             return left_out;
         }
         for shared in &self.rows {
-            if let Some(warnings) = by_tags.get(&*shared.0.tags).copied() {
+            if let Some(warnings) = warnings_by_tags.get(&*shared.0.tags).copied() {
                 left_out.push(LeftOutRow {
                     row: shared.row(),
                     warnings,
@@ -164,13 +179,14 @@ impl Rows {
         table: &Table,
         declarations: &[&'a [BackendKey]],
     ) -> HashMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
-        let rows = self.rows.iter().map(|shared| &*shared.0).zip(declarations);
+        let rows = self.tagged_rows().zip(declarations);
         let mut healthy_backends: HashSet<&BackendKey> = HashSet::new();
         for (tagged, keys) in rows.clone() {
             if !table.is_down(service, &tagged.tags) {
                 healthy_backends.extend(keys.iter());
             }
         }
+        // `SharedRow::new` leaves a row with metadata only if that sets a panic threshold.
         let has_threshold = self
             .rows
             .iter()
@@ -178,17 +194,17 @@ impl Rows {
         // Assume that every mesh backend has a panic threshold. The threshold can be set in the
         // registrations of the sidecar proxies, which are not available here.
         let may_panic = |key: &BackendKey| has_threshold || key.is_mesh;
-        let mut all = HashMap::<_, Vec<_>>::new();
+        let mut rows_by_backend = HashMap::<_, Vec<_>>::new();
         for (TaggedRow { row, tags }, keys) in rows {
             let is_down = table.is_down(service, tags);
             for key in keys.iter() {
                 let is_excluded = is_down && may_panic(key) && healthy_backends.contains(key);
                 if !is_excluded {
-                    all.entry(key).or_default().push(row);
+                    rows_by_backend.entry(key).or_default().push(row);
                 }
             }
         }
-        all
+        rows_by_backend
     }
 
     /// Returns the new set of instances for the backend `key`, built from these catalog rows and
@@ -203,37 +219,49 @@ impl Rows {
         key: &BackendKey,
         tagged: Option<TaggedInstances<'_>>,
     ) -> Selection {
-        let (instances, declared) = tagged.map(|found| (found.instances, found.among)).unzip();
-        let all = self.rows.iter().map(SharedRow::row);
-        let rows: Vec<&CheckServiceNode> = match instances {
-            None => all.collect(),
-            Some(instances) if key.is_mesh => {
-                let ids = instances
-                    .iter()
-                    .map(|row| (&*row.node.node, &*row.service.id));
-                let mut ids: Vec<(&str, &str)> = ids.collect();
-                ids.order();
-                all.filter(|row| serves(row, &ids)).collect()
-            }
-            Some(instances) => instances.to_vec(),
-        };
-        let left = self
+        // For a mesh backend, `self` holds the proxies, and these are the service's own rows.
+        let service_rows = tagged.as_ref().map(|tagged| tagged.among);
+        let rows = self.members_of(key, tagged);
+        let departed_nodes = self
             .left
             .iter()
-            .chain(declared.iter().flat_map(|declared| &declared.left));
-        let left = left.cloned().collect_set();
+            .chain(service_rows.iter().flat_map(|rows| &rows.left))
+            .cloned()
+            .collect_set();
         let mut selection = match key.port {
             Some(port) if !key.is_mesh => {
                 let mut rows: Vec<_> = rows.into_iter().cloned().collect();
                 for row in &mut rows {
                     row.service.port = port.into();
                 }
-                earlier.follow(&rows, &left, now())
+                earlier.follow(&rows, &departed_nodes, now())
             }
-            _ => earlier.follow_borrowed(&rows, &left, now()),
+            _ => earlier.follow_borrowed(&rows, &departed_nodes, now()),
         };
-        selection.is_hidden = self.is_hidden || declared.is_some_and(|declared| declared.is_hidden);
+        selection.is_hidden = self.is_hidden || service_rows.is_some_and(|rows| rows.is_hidden);
         selection
+    }
+
+    /// Returns the rows to which the backend `key` sends its requests. For a mesh backend, these
+    /// are the rows that accept mesh connections for the `tagged` instances.
+    fn members_of<'a>(
+        &'a self,
+        key: &BackendKey,
+        tagged: Option<TaggedInstances<'a>>,
+    ) -> Vec<&'a CheckServiceNode> {
+        let own_rows = self.rows.iter().map(SharedRow::row);
+        let Some(TaggedInstances { instances, .. }) = tagged else {
+            return own_rows.collect();
+        };
+        if !key.is_mesh {
+            return instances.to_vec();
+        }
+        let mut ids: Vec<(&str, &str)> = instances
+            .iter()
+            .map(|row| (&*row.node.node, &*row.service.id))
+            .collect();
+        ids.order();
+        own_rows.filter(|row| serves(row, &ids)).collect()
     }
 }
 
@@ -241,14 +269,16 @@ impl Rows {
 /// `instances` are sorted pairs of node and service id. A proxy without a destination id matches
 /// any instance on its node.
 fn serves(member: &CheckServiceNode, instances: &[(&str, &str)]) -> bool {
-    let id = if member.service.kind.is_empty() {
+    let is_plain_service = member.service.kind.is_empty();
+    let id = if is_plain_service {
         &member.service.id
     } else {
         &member.service.proxy.destination_service_id
     };
     let wanted = (&*member.node.node, &**id);
-    let first = instances.get(instances.partition_point(|instance| *instance < wanted));
-    let Some((node, instance_id)) = first else {
+    // An empty id sorts first, so for that id the search finds the node's first instance.
+    let position = instances.partition_point(|instance| *instance < wanted);
+    let Some((node, instance_id)) = instances.get(position) else {
         return false;
     };
     let matches_id = id.is_empty() || instance_id == id;

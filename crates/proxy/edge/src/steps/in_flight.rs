@@ -1,5 +1,8 @@
 //! Limits how many requests or connections are in flight at a time.
 //!
+//! A limit groups requests by a *key*, such as a hash of the client's address, and counts each
+//! group separately.
+//!
 //! Invariant: a key has a counter only while something is in flight for it, so `max_connections`
 //! bounds the memory of the counters.
 
@@ -16,6 +19,10 @@ use super::counters::Counter;
 use super::limit_key;
 use crate::lock;
 
+/// How many seconds a refused client is told to wait.
+const RETRY_AFTER_S: i32 = 1;
+
+/// One in-flight limit of a route, with its current counts.
 pub(crate) struct InFlight {
     limit: InFlightLimit,
     counter: Arc<Counter>,
@@ -40,13 +47,16 @@ impl InFlight {
     /// # Errors
     /// Fails with status 429 if the limit is reached.
     pub fn enter(&self, client: IpAddr, headers: &HeaderMap) -> Result<Permit, Refusal> {
-        let key = limit_key(&self.limit.per, 0, client, headers);
+        // Each in-flight limit has its own map of counts, so its keys need no id to tell them
+        // apart.
+        let limit_id = 0;
+        let key = limit_key(&self.limit.per, limit_id, client, headers);
         let mut open = lock(&self.counter.open);
         let count = open.get(&key).copied().unwrap_or(0);
         if count >= self.limit.requests_max {
             let refusal =
                 Refusal::new(StatusCode::TOO_MANY_REQUESTS, "too many requests at a time");
-            return Err(refusal.with_header(RETRY_AFTER, HeaderValue::from(1)));
+            return Err(refusal.with_header(RETRY_AFTER, HeaderValue::from(RETRY_AFTER_S)));
         }
         open.insert(key, count + 1);
         Ok(Permit {

@@ -17,12 +17,23 @@ pub(super) enum Syntax {
     V3,
 }
 
+/// How much of a request's path a matcher must match.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PathExtent {
+    Whole,
+    Prefix,
+}
+
+/// The condition that no request meets.
+const NEVER: Condition = Condition::Any(Vec::new());
+
 /// Turns one rule into a condition.
 pub(super) struct Translator<'a> {
     pub reader: &'a Reader<'a>,
     /// The full key of the tag that contains the rule, for use in warnings.
     pub option: String,
     pub protocol: Protocol,
+    /// The router's `ruleSyntax`, if it sets one.
     pub syntax: Option<Syntax>,
     /// Warnings about parts of the rule that can match no request, neither here nor in Traefik.
     pub warnings: Vec<Problem>,
@@ -36,7 +47,7 @@ enum Failure {
     /// The matcher is wrong, and Traefik would refuse the rule too.
     Invalid(Problem),
     /// The matcher may be valid in Traefik, but Tribune cannot evaluate it.
-    Untested(Problem),
+    Untestable(Problem),
 }
 
 impl Translator<'_> {
@@ -44,9 +55,11 @@ impl Translator<'_> {
     /// Fails if the rule has a syntax error or an invalid matcher.
     pub fn translate(&mut self, text: &str) -> Result<Condition, Problem> {
         let rule = Rule::parse(text).map_err(|error| invalid(&self.option, error.to_string()))?;
-        self.condition(&rule, false)
+        let is_negated = false;
+        self.condition(&rule, is_negated)
     }
 
+    /// Translates a part of a rule. `is_negated` is true if an odd number of `!` apply to the part.
     fn condition(&mut self, rule: &Rule, is_negated: bool) -> Result<Condition, Problem> {
         match rule {
             Rule::All(parts) => Ok(Condition::all(self.conditions(parts, is_negated)?)),
@@ -59,14 +72,18 @@ impl Translator<'_> {
                     Condition::any(parts)
                 })
             }
-            Rule::Not(inner) => Ok(match self.condition(inner, !is_negated)? {
-                never if never == NEVER => Condition::ALWAYS,
-                inner => Condition::Not(Box::new(inner)),
-            }),
-            Rule::Call(call) => match self.call(call) {
+            Rule::Not(inner) => {
+                let inner = self.condition(inner, !is_negated)?;
+                Ok(if inner == NEVER {
+                    Condition::ALWAYS
+                } else {
+                    Condition::Not(Box::new(inner))
+                })
+            }
+            Rule::Call(call) => match self.matcher_condition(call) {
                 Ok(condition) => Ok(condition),
                 Err(Failure::Invalid(problem)) => Err(problem),
-                Err(Failure::Untested(problem)) => {
+                Err(Failure::Untestable(problem)) => {
                     self.untested.get_or_insert(problem);
                     // Tribune cannot evaluate this matcher. Replace it with true, or with false
                     // under a negation, so that the rule matches every request that it might be
@@ -84,13 +101,17 @@ impl Translator<'_> {
             .collect()
     }
 
-    fn call(&mut self, Call { matcher, values }: &Call) -> Result<Condition, Failure> {
-        let name = matcher.to_ascii_lowercase();
-        match (self.protocol, name.as_str(), values.as_slice()) {
+    /// Translates one matcher with its arguments, such as `Host("example.com")`.
+    fn matcher_condition(&mut self, call: &Call) -> Result<Condition, Failure> {
+        let Call { matcher, values } = call;
+        let lowercase_matcher = matcher.to_ascii_lowercase();
+        match (self.protocol, lowercase_matcher.as_str(), values.as_slice()) {
             (_, "clientip", _) => {
-                let all: Option<_> = values.iter().map(|text| parse_network(text).ok()).collect();
-                all.map(Condition::Client)
-                    .ok_or_else(|| self.needs(matcher, "addresses"))
+                let networks: Option<_> =
+                    values.iter().map(|text| parse_network(text).ok()).collect();
+                networks
+                    .map(Condition::Client)
+                    .ok_or_else(|| self.needs_error(matcher, "addresses"))
             }
             (Protocol::Http, "host" | "hostheader", _) | (Protocol::Tcp, "hostsni", _) => {
                 any_of(values, |host| self.host(host))
@@ -99,11 +120,13 @@ impl Translator<'_> {
                 any_of(values, |text| self.host_pattern(text))
             }
             (Protocol::Tcp, "alpn", _) => {
-                Err(Failure::Untested(Problem::Unsupported(matcher.clone())))
+                Err(Failure::Untestable(Problem::Unsupported(matcher.clone())))
             }
-            (Protocol::Http, "path", _) => any_of(values, |path| self.path(matcher, path, true)),
+            (Protocol::Http, "path", _) => {
+                any_of(values, |path| self.path(matcher, path, PathExtent::Whole))
+            }
             (Protocol::Http, "pathprefix", _) => {
-                any_of(values, |path| self.path(matcher, path, false))
+                any_of(values, |path| self.path(matcher, path, PathExtent::Prefix))
             }
             (Protocol::Http, "pathregexp", [regex]) => self.path_pattern(regex),
             (Protocol::Http, "method", _) => any_of(values, |method| {
@@ -169,20 +192,21 @@ impl Translator<'_> {
 
     fn host_pattern(&self, text: &str) -> Result<Condition, Failure> {
         let regex = if self.is_template(text) || self.syntax == Some(Syntax::V2) {
-            format!("(?i)^{}$", self.template(text, "[^.]+")?)
+            format!("(?i)^{}$", self.template_regex(text, "[^.]+")?)
         } else {
             text.to_owned()
         };
         self.pattern(&regex).map(Condition::HostRegex)
     }
 
-    fn path(&self, matcher: &str, path: &str, is_exact: bool) -> Result<Condition, Failure> {
+    fn path(&self, matcher: &str, path: &str, extent: PathExtent) -> Result<Condition, Failure> {
+        let is_exact = extent == PathExtent::Whole;
         if !path.starts_with('/') {
-            return Err(self.needs(matcher, "a path that starts with a slash"));
+            return Err(self.needs_error(matcher, "a path that starts with a slash"));
         }
         if self.is_template(path) {
             let end = if is_exact { "$" } else { "" };
-            return self.path_pattern(&format!("^{}{end}", self.template(path, "[^/]+")?));
+            return self.path_pattern(&format!("^{}{end}", self.template_regex(path, "[^/]+")?));
         }
         Ok(if is_exact {
             Condition::path_exact(path)
@@ -196,7 +220,7 @@ impl Translator<'_> {
         // with a space or a non-ASCII character would therefore behave differently.
         if !regex.bytes().all(|byte| byte.is_ascii_graphic()) {
             let reason = "in a pattern for paths, write a space as %20, and escape non-ASCII too";
-            return Err(Failure::Untested(invalid(&self.option, reason)));
+            return Err(Failure::Untestable(invalid(&self.option, reason)));
         }
         Ok(Condition::Path(PathMatch::Regex(self.pattern(regex)?)))
     }
@@ -218,7 +242,7 @@ impl Translator<'_> {
         let (name, value) = match values {
             [name] => (name, ""),
             [name, value] => (name, value.as_str()),
-            _ => return Err(self.needs(matcher, "a name and a value")),
+            _ => return Err(self.needs_error(matcher, "a name and a value")),
         };
         Ok(Condition::Query {
             name: name.clone(),
@@ -229,12 +253,12 @@ impl Translator<'_> {
     /// Translates one `name=value` argument of the matcher `Query` in the syntax of Traefik 2.
     fn query_pair(&self, matcher: &str, pair: &str) -> Result<Condition, Failure> {
         let Some((name, value)) = pair.split_once('=') else {
-            return Err(self.needs(matcher, "values such as `name=value`"));
+            return Err(self.needs_error(matcher, "values such as `name=value`"));
         };
         let value = if value.is_empty() {
             ValueMatch::Present
         } else if self.is_template(value) {
-            let regex = format!("^{}$", self.template(value, ".*")?);
+            let regex = format!("^{}$", self.template_regex(value, ".*")?);
             ValueMatch::Regex(self.pattern(&regex)?)
         } else {
             ValueMatch::Exact(value.to_owned())
@@ -257,16 +281,17 @@ impl Translator<'_> {
 
     /// Converts a template of Traefik 2 to a regular expression. `default_regex` is used for a
     /// variable that has no expression of its own, such as `{name}`.
-    fn template(&self, mut text: &str, default_regex: &str) -> Result<String, Failure> {
+    fn template_regex(&self, mut text: &str, default_regex: &str) -> Result<String, Failure> {
         let mut regex = String::new();
         while let Some((literal, rest)) = text.split_once('{') {
-            let found = split_at_closing_brace(rest);
-            let (variable, rest) = found.ok_or_else(|| self.needs("{", "a closing brace"))?;
+            let closed = split_at_closing_brace(rest);
+            let (variable, after_variable) =
+                closed.ok_or_else(|| self.needs_error("{", "a closing brace"))?;
             let inner = variable
                 .split_once(':')
                 .map_or(default_regex, |(_, inner)| inner);
             regex += &format!("{}(?:{inner})", regex::escape(literal));
-            text = rest;
+            text = after_variable;
         }
         Ok(regex + &regex::escape(text))
     }
@@ -274,10 +299,11 @@ impl Translator<'_> {
     fn pattern(&self, regex: &str) -> Result<Pattern, Failure> {
         self.reader
             .pattern(&self.option, regex)
-            .map_err(Failure::Untested)
+            .map_err(Failure::Untestable)
     }
 
-    fn needs(&self, matcher: &str, what: &str) -> Failure {
+    /// Builds the error that says "`matcher` needs `what`".
+    fn needs_error(&self, matcher: &str, what: &str) -> Failure {
         Failure::Invalid(invalid(&self.option, format!("{matcher} needs {what}")))
     }
 }
@@ -311,15 +337,14 @@ fn split_at_closing_brace(text: &str) -> Option<(&str, &str)> {
     None
 }
 
+/// Translates each argument of a matcher, and returns the condition that at least one matches.
 fn any_of(
     values: &[String],
-    mut each: impl FnMut(&str) -> Result<Condition, Failure>,
+    mut translate: impl FnMut(&str) -> Result<Condition, Failure>,
 ) -> Result<Condition, Failure> {
     values
         .iter()
-        .map(|value| each(value))
+        .map(|value| translate(value))
         .collect::<Result<Vec<_>, _>>()
         .map(Condition::any)
 }
-
-const NEVER: Condition = Condition::Any(Vec::new());
