@@ -23,6 +23,8 @@ pub struct Call {
     /// The raw query string.
     pub query: String,
     pub params: Params,
+    /// Only the request headers that `HANDLER_HEADERS` lists. A handler that reads another header
+    /// must add it there.
     pub headers: HeaderMap,
     /// The token of the request. If it has none, a handler sees the agent's default token here.
     pub caller: tribune_state::Caller,

@@ -162,9 +162,10 @@ const TARGET_BYTES_FREE: usize = 1 << 10;
 const TARGET_COPIES: usize = 8;
 
 /// The headers that handlers read.
-static HANDLER_HEADERS: [HeaderName; 8] = [
+static HANDLER_HEADERS: [HeaderName; 9] = [
     HeaderName::from_static(crate::ui::PROXY_PREFIX),
     HeaderName::from_static("last-event-id"),
+    HeaderName::from_static("x-forwarded-for"),
     hyper::header::IF_NONE_MATCH,
     ACCEPT,
     ACCEPT_ENCODING,
@@ -184,4 +185,19 @@ fn copy_handler_headers(headers: &HeaderMap) -> HeaderMap {
         }
     }
     copies
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_handler_sees_the_address_that_a_proxy_forwards_but_no_cookie() {
+        let mut headers = HeaderMap::new();
+        headers.insert("x-forwarded-for", HeaderValue::from_static("192.0.2.7"));
+        headers.insert("cookie", HeaderValue::from_static("a=b"));
+        let copies = copy_handler_headers(&headers);
+        assert_eq!(copies["x-forwarded-for"], "192.0.2.7");
+        assert_eq!(copies.len(), 1);
+    }
 }

@@ -6,7 +6,8 @@
 //! the server deletes once it has stored the token. The restore then replaces it with Consul's
 //! record of the same token.
 //!
-//! Invariant: the move adds no token, and no secret to a configuration file.
+//! Invariant: the move adds no token. It writes a secret into the configuration only if that secret
+//! is not a UUID.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
