@@ -13,6 +13,9 @@ use crate::error::Error;
 use crate::lock::Lock;
 use crate::{agent, catalog, coordinate, event, health, kv, session, snapshot, status, txn};
 
+/// The last argument of `Call::new` for a path to which no key, service name or id is appended.
+const NO_NAME: &str = "";
+
 /// A client for one agent, which it reaches over HTTP, HTTPS or a Unix socket. Clones are cheap.
 ///
 /// ```no_run
@@ -240,7 +243,7 @@ impl Client {
     pub fn txn(&self, ops: &[tribune_api::txn::TxnOp]) -> Write<txn::TxnOutcome> {
         Write::new(
             &self.0,
-            Call::new("PUT", "/v1/txn", "").with_json(&ops),
+            Call::new("PUT", "/v1/txn", NO_NAME).with_json(&ops),
             txn::outcome,
         )
     }
@@ -276,7 +279,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn get(&self, path: &str) -> Read<bytes::Bytes> {
-        Read::new(&self.0, Call::new("GET", path, ""), bytes)
+        Read::new(&self.0, Call::new("GET", path, NO_NAME), bytes)
     }
 
     /// Sends a `PUT` request to any path. Use this for routes that have no method in this crate.
@@ -287,7 +290,11 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn put(&self, path: &str, body: impl Into<bytes::Bytes>) -> Write<bytes::Bytes> {
-        Write::new(&self.0, Call::new("PUT", path, "").with_body(body), bytes)
+        Write::new(
+            &self.0,
+            Call::new("PUT", path, NO_NAME).with_body(body),
+            bytes,
+        )
     }
 
     /// Sends a `DELETE` request to any path. Use this for routes that have no method in this crate.
@@ -298,7 +305,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn delete(&self, path: &str) -> Write<bytes::Bytes> {
-        Write::new(&self.0, Call::new("DELETE", path, ""), bytes)
+        Write::new(&self.0, Call::new("DELETE", path, NO_NAME), bytes)
     }
 
     /// Sends a `GET` request and streams the response, for routes with a long or endless body.
@@ -312,7 +319,7 @@ impl Client {
     /// # Errors
     /// The agent cannot be reached, or refuses the request.
     pub async fn download(&self, path: &str) -> Result<Download, Error> {
-        Download::open(&self.0, &Call::new("GET", path, "")).await
+        Download::open(&self.0, &Call::new("GET", path, NO_NAME)).await
     }
 
     /// Returns the ACL rule that caused the most recent denial, if the agent reported the rule.

@@ -1,21 +1,25 @@
-//! The settings of the agent's own services and checks, for the agent's core.
+//! Converts the agent's configuration into the settings of `tribune_agent_core`, which manages the
+//! services and checks that are registered with this agent.
 
 use tribune_agent_core::{CheckDelays, FlapSettings, ProxyPorts, RequestError, Scripts, Settings};
 use tribune_state::catalog::NodeRow;
 
 use super::runtime::RuntimeConfig;
 
-/// Settings for the local services and checks of this node.
+/// Returns the settings for this node's services and checks. `seed` seeds all their randomness.
 pub fn settings(config: &RuntimeConfig, node: NodeRow, seed: [u8; 32]) -> Settings {
     let checks = &config.checks;
     let flap = &config.flap;
+    let scripts = if checks.enable_scripts {
+        Scripts::Enabled
+    } else if checks.enable_local_scripts {
+        Scripts::FilesOnly
+    } else {
+        Scripts::Disabled
+    };
     Settings {
         server: config.role.server,
-        scripts: match (checks.enable_scripts, checks.enable_local_scripts) {
-            (true, _) => Scripts::Enabled,
-            (false, true) => Scripts::FilesOnly,
-            (false, false) => Scripts::Disabled,
-        },
+        scripts,
         flap: flap.enabled.then_some(FlapSettings {
             penalty: flap.penalty,
             half_life: flap.half_life,
@@ -46,8 +50,10 @@ pub fn refusals(config: &RuntimeConfig) -> Vec<RequestError> {
         address: config.network.advertise.to_string(),
         ..NodeRow::default()
     };
+    // Nothing is run, so any seed will do.
+    let seed = [0; 32];
     tribune_agent_core::refusals(
-        settings(config, node, [0; 32]),
+        settings(config, node, seed),
         config.declared.expose().clone(),
     )
 }

@@ -27,6 +27,7 @@ pub enum LookupResult {
     /// The agent must fetch `needs` from the servers, and then look the request up again.
     Missing {
         needs: SortedSet<Need>,
+        /// True if the data would only add the addresses of SRV targets to the reply.
         is_optional: bool,
     },
 }
@@ -34,22 +35,24 @@ pub enum LookupResult {
 /// Looks up the question of a request in the data that `source` has now.
 pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> LookupResult {
     let local = local_name(&request.name, &source.config);
-    let is_transfer = [TYPE_AXFR, TYPE_IXFR].contains(&request.qtype);
+    let is_zone_transfer = [TYPE_AXFR, TYPE_IXFR].contains(&request.qtype);
     let has_recursors = !source.config.network.recursors.is_empty();
     if ![CLASS_IN, CLASS_ANY].contains(&request.class) {
         return LookupResult::Reply(refused());
     }
     let Some(local) = local else {
-        let is_forwarded = has_recursors && !is_transfer;
+        // The name is not one that this agent answers for.
+        let is_forwarded = has_recursors && !is_zone_transfer;
         return if is_forwarded {
             LookupResult::Forward(None)
         } else {
             LookupResult::Reply(refused())
         };
     };
-    if is_transfer {
+    if is_zone_transfer {
         return LookupResult::Reply(Reply::empty(Code::NotImp));
     }
+    // A lookup in another datacenter does not use the agent's own data, which may be outdated.
     let is_remote = matches!(local.lookup, Lookup::Elsewhere(..))
         && ![TYPE_SOA, TYPE_NS].contains(&request.qtype);
     if !is_remote && let Some(outdated) = source.outdated {
@@ -62,8 +65,8 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Look
         needs,
         optional_needs,
         has_failed,
-        outside,
-        basis,
+        outside: outside_cname_target,
+        basis: cache_source,
     } = findings;
     if !needs.is_empty() {
         return LookupResult::Missing {
@@ -79,6 +82,7 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Look
             is_optional: true,
         };
     }
+    // If some datacenters have not answered, an additional record says so.
     if !source.fetched.unanswered.is_empty() {
         reply
             .additional
@@ -88,11 +92,11 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Look
     if has_failed {
         return LookupResult::Reply(reply);
     }
-    if let Some(basis) = basis {
-        return LookupResult::Instances(reply, basis);
+    if let Some(cache_source) = cache_source {
+        return LookupResult::Instances(reply, cache_source);
     }
     if has_recursors {
-        if let Some(target) = outside {
+        if let Some(target) = outside_cname_target {
             return LookupResult::Forward(Some((reply, target)));
         }
         // A recursor may know an address that is not in the catalog.

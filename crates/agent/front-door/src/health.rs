@@ -1,5 +1,5 @@
-//! Finds the problems that keep a front door from serving its routes. This is the single source
-//! for `lb routes`, `why url`, the metrics and `tribune status`.
+//! Finds the problems that keep a front door (a load balancer with a route table) from serving its
+//! routes. This is the single source for `lb routes`, `why url`, the metrics and `tribune status`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,15 +22,20 @@ const TEXT_BYTES_MAX: usize = 400;
 
 #[derive(Clone)]
 pub(crate) struct HealthInspector {
+    /// The running proxy, with its route table.
     pub edge: Edge,
+    /// How far the balancer has read the catalog, and the error that keeps it from reading more.
     pub progress: Arc<Progress>,
+    /// The balancer's certificate for the mesh, if it uses one.
     pub identity: watch::Receiver<Option<Arc<Identity>>>,
 }
 
-/// The current problems of a load balancer. The fields mean the same as in [`RoutingReport`].
+/// The current problems of a load balancer.
 #[derive(Default)]
 pub(crate) struct Problems {
+    /// Why requests fail.
     pub failures: Vec<String>,
+    /// Why the routes, the instances or the certificate for the mesh may be out of date.
     pub delays: Vec<String>,
 }
 
@@ -42,7 +47,7 @@ impl HealthInspector {
             is_failing: !failures.is_empty(),
             is_outdated: !delays.is_empty(),
             closed_routes: table.summary().closed_routes,
-            refused_tags: refusals(&table).len(),
+            refused_tags: refused_tag_warnings(&table).len(),
         }
     }
 
@@ -53,8 +58,8 @@ impl HealthInspector {
                 "the catalog has not been read yet, so only the setting routes takes requests";
             found.failures.push(unread.to_owned());
         }
-        let problem = self.progress.problem.borrow().clone();
-        if let Some(error) = &problem {
+        let catalog_error = self.progress.problem.borrow().clone();
+        if let Some(error) = &catalog_error {
             let text = format!("the balancer cannot follow the catalog: {error}");
             match error.denial() {
                 Some(denial) => found.failures.push(format!("{text}: {denial}")),
@@ -75,7 +80,9 @@ impl HealthInspector {
             }
         }
 
-        if problem.is_none_or(|error| error.denial().is_none()) {
+        // A denial of the catalog, which is reported above, also explains the unread services.
+        let is_catalog_denied = catalog_error.is_some_and(|error| error.denial().is_some());
+        if !is_catalog_denied {
             found.failures.extend(self.unread_services(lacks_identity));
         }
         found
@@ -135,7 +142,7 @@ fn describe_services(start: &str, services: BTreeSet<&str>) -> Option<String> {
     if names.is_empty() {
         return None;
     }
-    Some(cut(&format!("{start} {names}")))
+    Some(truncate(&format!("{start} {names}")))
 }
 
 /// Builds the report of this load balancer's routing problems, which `tribune status` shows.
@@ -145,12 +152,13 @@ fn report(edge: &Edge, Problems { failures, delays }: Problems) -> Option<Routin
     let left_out = edge.left_out_instances();
     // Each message consists of a warning and the names of the service instances that it affects.
     // Truncate the two parts separately, so that the names still appear after a long warning.
-    let describe = |warning: &Warning| cut(&warning.to_string()) + &cut(&left_out.suffix(warning));
+    let describe =
+        |warning: &Warning| truncate(&warning.to_string()) + &truncate(&left_out.suffix(warning));
     let mut refused_tags = BTreeMap::new();
-    for warning in refusals(&table) {
+    for warning in refused_tag_warnings(&table) {
         if refused_tags.len() < TROUBLES_MAX {
             refused_tags
-                .entry(cut(&warning.service))
+                .entry(truncate(&warning.service))
                 .or_insert_with(|| describe(warning));
         }
     }
@@ -158,20 +166,20 @@ fn report(edge: &Edge, Problems { failures, delays }: Problems) -> Option<Routin
         return None;
     }
     let listener = table.settings().listeners.first();
-    let cut_all = |texts: Vec<String>| texts.iter().map(|text| cut(text)).collect();
+    let truncate_all = |texts: Vec<String>| texts.iter().map(|text| truncate(text)).collect();
     Some(RoutingReport {
         balancer: listener
             .map(|listener| listener.address.to_string())
             .unwrap_or_default(),
-        failures: cut_all(failures),
-        delays: cut_all(delays),
+        failures: truncate_all(failures),
+        delays: truncate_all(delays),
         refused_tags,
     })
 }
 
 /// Returns the warnings about refused routing tags. Services for which `allowed_hosts` permits no
 /// host are skipped, since the operator has excluded them on purpose.
-fn refusals(table: &Table) -> Vec<&Warning> {
+fn refused_tag_warnings(table: &Table) -> Vec<&Warning> {
     let allowed = table.settings().tags.allowed_hosts.as_ref();
     let is_wanted = |service: &str| {
         !service.is_empty() && allowed.is_none_or(|hosts| hosts.condition(service).is_some())
@@ -183,7 +191,8 @@ fn refusals(table: &Table) -> Vec<&Warning> {
         .collect()
 }
 
-fn cut(text: &str) -> String {
+/// Shortens a text to `TEXT_BYTES_MAX`, and marks the omission with an ellipsis.
+fn truncate(text: &str) -> String {
     match text.split_at(text.floor_char_boundary(TEXT_BYTES_MAX)) {
         (whole, "") => whole.to_owned(),
         (start, _) => format!("{start}…"),

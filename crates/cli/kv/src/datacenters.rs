@@ -1,6 +1,9 @@
 //! `kv push -wait -all-datacenters`: waits until other datacenters have copied a push, and their
 //! nodes have applied it. Purging the history also waits for those copies.
 //!
+//! A *push* is a write of many keys at once. `home` sends requests to the datacenter that the keys
+//! are written to, and `remote` to one that replicates them.
+//!
 //! Invariant: an unreachable datacenter counts as one that lacks the keys.
 
 use std::thread::sleep;
@@ -19,15 +22,15 @@ use tribune_sorted::SortedMap;
 use super::applied::{self, poll_until_settled, report_wait};
 use super::requests::{Requests, failure, unexpected_answer};
 
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Checks `kv push -all-datacenters` before it writes any keys. Fails if the keys below `prefix`
 /// would not be replicated: either this datacenter itself replicates them from elsewhere, or no
 /// other datacenter is configured to replicate them.
 pub(super) fn check(flags: &Parsed, home: &Requests, prefix: &str) -> Result<(), Failure> {
-    let (own, others) = list(flags, home, prefix)?;
-    let own = own.and_then(|own| own.report).unwrap_or_default();
-    if let Some(copy) = own
+    let (own, others) = list_datacenters(flags, home, prefix)?;
+    let own_report = own.and_then(|own| own.report).unwrap_or_default();
+    if let Some(copy) = own_report
         .key_copies()
         .find(|copy| prefix.starts_with(&copy.prefix))
     {
@@ -82,7 +85,7 @@ fn erasure_warnings(response: Result<Value, tribune_client::Error>) -> Vec<Strin
 
 /// Returns the status of the datacenter that `kv push` writes to, and the statuses of all other
 /// datacenters.
-fn list(
+fn list_datacenters(
     flags: &Parsed,
     home: &Requests,
     prefix: &str,
@@ -91,12 +94,14 @@ fn list(
         (DATACENTERS_ROUTE, ""),
         &vec![("prefix", prefix.to_owned())],
     )?;
-    let mut all = decode::datacenters(answer).map_err(unexpected_answer)?;
+    let mut statuses = decode::datacenters(answer).map_err(unexpected_answer)?;
     let name = flags.given("datacenter");
-    let own = all
+    // Without `-datacenter`, take the first in the list.
+    let own_position = statuses
         .iter()
         .position(|status| name.is_none_or(|name| status.name.eq_ignore_ascii_case(name)));
-    Ok((own.map(|own| all.remove(own)), all))
+    let own = own_position.map(|position| statuses.remove(position));
+    Ok((own, statuses))
 }
 
 /// Waits until the nodes in every datacenter have applied the new values below `prefix`, and prints
@@ -110,10 +115,11 @@ pub(super) fn wait(
 ) -> Result<(), Failure> {
     let began = Instant::now();
     let timeout = applied::timeout(flags)?;
-    let mut all = poll_until_settled(console, home, prefix, written, timeout)?;
+    let mut combined = poll_until_settled(console, home, prefix, written, timeout)?;
     let datacenters = loop {
-        let (_, others) = list(flags, home, prefix)?;
-        if began.elapsed() >= timeout || others.iter().all(|status| status.report.is_some()) {
+        let (_, others) = list_datacenters(flags, home, prefix)?;
+        let have_all_answered = others.iter().all(|status| status.report.is_some());
+        if began.elapsed() >= timeout || have_all_answered {
             break others;
         }
         sleep(applied::PAUSE_MAX);
@@ -127,11 +133,11 @@ pub(super) fn wait(
             }) => {
                 for mut progress in nodes {
                     progress.node = format!("{}.{name}", progress.node);
-                    all.nodes.push(progress);
+                    combined.nodes.push(progress);
                 }
-                all.incomplete |= incomplete;
+                combined.incomplete |= incomplete;
             }
-            Err(Failure { text, .. }) => all.nodes.push(NodeProgress {
+            Err(Failure { text, .. }) => combined.nodes.push(NodeProgress {
                 node: format!("*.{name}"),
                 state: NodeState::Behind,
                 error: text.unwrap_or_default(),
@@ -139,7 +145,7 @@ pub(super) fn wait(
             }),
         }
     }
-    report_wait(console, &all, began)
+    report_wait(console, &combined, began)
 }
 
 /// Waits until `datacenter` has replicated the keys below `prefix`, and its nodes have applied the
@@ -162,7 +168,7 @@ fn wait_for_one(
     if report.key_copies().next().is_none() {
         console.line(&format!("{} does not copy {prefix}", datacenter.name));
     }
-    let mut all = Applied::default();
+    let mut combined = Applied::default();
     for Replication {
         prefix: copied,
         error,
@@ -174,17 +180,14 @@ fn wait_for_one(
         let shared = prefix.max(copied.as_str());
         wait_for_copy(home, remote, shared, error, until)?;
         console.line(&format!("{} has a copy of {shared}", datacenter.name));
-        let found = poll_until_settled(
-            console,
-            remote,
-            shared,
-            None,
-            until.saturating_duration_since(Instant::now()),
-        )?;
-        all.nodes.extend(found.nodes);
-        all.incomplete |= found.incomplete;
+        // The index of the write in the home datacenter means nothing in the remote one.
+        let written = None;
+        let time_left = until.saturating_duration_since(Instant::now());
+        let applied = poll_until_settled(console, remote, shared, written, time_left)?;
+        combined.nodes.extend(applied.nodes);
+        combined.incomplete |= applied.incomplete;
     }
-    Ok(all)
+    Ok(combined)
 }
 
 /// Polls until the keys below `prefix` are the same in both datacenters. `replication_error` is the
@@ -216,23 +219,30 @@ fn wait_for_copy(
             Err(failure) if is_late || !remote.last_error_is_transient() => return Err(failure),
             Err(_) => {}
         }
-        sleep(PAUSE);
+        sleep(POLL_INTERVAL);
     }
+}
+
+/// One key in a replicating datacenter and in its source. Either of them may lack it.
+#[derive(Default)]
+struct KeyInBoth<'a> {
+    copied: Option<&'a KvPair>,
+    original: Option<&'a KvPair>,
 }
 
 /// Compares the keys of a replicating datacenter (`copy`) with the originals (`source`), and
 /// returns the first key that differs. Held locks are ignored, because they are not replicated:
 /// each datacenter has its own.
 fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a KvPair> {
-    let mut pairs = SortedMap::<&str, (Option<&KvPair>, Option<&KvPair>)>::new();
+    let mut by_key = SortedMap::<&str, KeyInBoth<'a>>::new();
     for pair in copy {
-        pairs.entry(&pair.key).or_default().0 = Some(pair);
+        by_key.entry(&pair.key).or_default().copied = Some(pair);
     }
     for pair in source {
-        pairs.entry(&pair.key).or_default().1 = Some(pair);
+        by_key.entry(&pair.key).or_default().original = Some(pair);
     }
     let content = |pair: &'a KvPair| (&pair.value, pair.flags);
-    for (copied, original) in pairs.into_values() {
+    for KeyInBoth { copied, original } in by_key.into_values() {
         let is_lock = original
             .or(copied)
             .is_some_and(|pair| !pair.session.is_empty());

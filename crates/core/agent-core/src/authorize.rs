@@ -24,13 +24,14 @@ pub(crate) fn authorize(
     }
     match request {
         Request::RegisterService { definition, .. } => {
-            let ready = register::ready_service(
+            // One definition can yield several services: the service itself and its sidecar.
+            let services = register::ready_service(
                 state,
                 (**definition).clone(),
                 Origin::Request,
                 &mut SidecarPorts::default(),
             );
-            for ReadyService { service, checks } in ready.unwrap_or_default() {
+            for ReadyService { service, checks } in services.unwrap_or_default() {
                 may_write_service(permissions, &service.row)?;
                 require_service_write(state, permissions, &service.row.id)?;
                 for check in &checks {
@@ -39,10 +40,11 @@ pub(crate) fn authorize(
             }
             Ok(())
         }
-        Request::RegisterCheck(new) => {
-            require_service_write(state, permissions, &new.service_id.as_str().into())?;
-            let service = state.services.get(new.service_id.as_str());
-            match register::ready_check(state, (**new).clone(), service, Origin::Request) {
+        Request::RegisterCheck(definition) => {
+            let service_id = definition.service_id.as_str();
+            require_service_write(state, permissions, &service_id.into())?;
+            let service = state.services.get(service_id);
+            match register::ready_check(state, (**definition).clone(), service, Origin::Request) {
                 Ok(check) => require_check_write(state, permissions, &check.id),
                 Err(_) => Ok(()),
             }
@@ -54,7 +56,9 @@ pub(crate) fn authorize(
             require_check_write(state, permissions, id)
         }
         Request::Maintain { service, .. } => {
-            require_service_write(state, permissions, &service.clone().unwrap_or_default())
+            // Without a service, the request is about the node, for which the empty id stands.
+            let id = service.clone().unwrap_or_default();
+            require_service_write(state, permissions, &id)
         }
         Request::Declare(_)
         | Request::SyncNow
@@ -77,6 +81,7 @@ fn require_service_write(
         None if id.is_empty() => {
             permissions.require(Resource::Node.write(&state.settings.node.node))
         }
+        // The service `consul`, under which the servers are listed, is not in `state.services`.
         None if state.settings.server && id.as_str() == SERVER_SERVICE => {
             permissions.require(Resource::Service.write(id))
         }
@@ -95,7 +100,8 @@ fn require_check_write(
         return require_service_write(state, permissions, &check.persisted.service);
     }
     if matches!(id.as_str(), SERF_HEALTH | NODE_MAINTENANCE_CHECK) {
-        return require_service_write(state, permissions, &ServiceId::default());
+        let node = ServiceId::default();
+        return require_service_write(state, permissions, &node);
     }
     match id.as_str().strip_prefix(SERVICE_MAINTENANCE_CHECK) {
         Some(service) => require_service_write(state, permissions, &service.into()),

@@ -2,6 +2,10 @@
 //! datacenter copies) consistent with the servers' settings, and with the promotions that other
 //! datacenters know about. Every server runs one `OwnershipReconciler`.
 //!
+//! A *claim* is a datacenter's announcement that `operator promote` has made it the primary. A
+//! *survey* asks the other datacenters who the primary is. In a *takeover*, this datacenter
+//! surveys, fetches the last changes of the others, and then records itself as the primary.
+//!
 //! A change of `primary_datacenter` takes effect once a majority of the servers have it, so a
 //! rolling restart moves the primary only once, whichever server leads.
 
@@ -49,6 +53,7 @@ pub struct OwnershipReconciler {
     /// When this server last asked the other datacenters who the primary is, or `None` if it has
     /// not asked since it started.
     surveyed_at: Option<Duration>,
+    /// How long to wait before the next survey. It doubles after each one.
     survey_pause: Duration,
     /// The announcement of a new primary, if the other datacenters reported one when they were last
     /// asked.
@@ -87,14 +92,17 @@ impl OwnershipReconciler {
         let is_new_takeover = is_taking_over && self.taking_over_since.is_none();
         let can_take_over = is_taking_over && self.obstacle.is_none();
         let needs_survey = is_taking_over || self.has_reason_to_survey(context, announced);
-        if !needs_survey || is_pool_new || can_take_over {
+        let resets_backoff = !needs_survey || is_pool_new || can_take_over;
+        if resets_backoff {
             self.survey_pause = Duration::ZERO;
         }
 
         let pause = self.survey_pause.max(SURVEY_PAUSE_MIN);
-        let is_due = self
-            .surveyed_at
-            .is_none_or(|surveyed_at| needs_survey && context.now >= surveyed_at + pause);
+        let is_due = match self.surveyed_at {
+            // Every server surveys once after it has started.
+            None => true,
+            Some(surveyed_at) => needs_survey && context.now >= surveyed_at + pause,
+        };
         if is_due || is_new_takeover {
             ReconcileStep::Survey
         } else {
@@ -122,9 +130,9 @@ impl OwnershipReconciler {
                 .map_or(ReconcileStep::Idle, ReconcileStep::Write);
         }
         if context.ownership().is_taking_over {
-            return self.take_over(context, peers);
+            return self.continue_takeover(context, peers);
         }
-        join_own_federation(context, peers).map_or(ReconcileStep::Idle, ReconcileStep::Write)
+        resume_acl_replication(context, peers).map_or(ReconcileStep::Idle, ReconcileStep::Write)
     }
 
     /// Decides whether to become the primary after a `ReconcileStep::CatchUp`. `is_complete` is
@@ -132,7 +140,8 @@ impl OwnershipReconciler {
     pub fn caught_up(&mut self, context: ServerContext<'_>, is_complete: bool) -> ReconcileStep {
         let is_done = is_complete || !self.is_takeover_younger_than(context, CATCH_UP_TIME_MAX);
         if context.ownership().is_taking_over && is_done && unsettled_rows(context).is_none() {
-            ReconcileStep::Write(promotion::take_over(context, None))
+            let new_claim = None;
+            ReconcileStep::Write(promotion::take_over(context, new_claim))
         } else {
             ReconcileStep::Idle
         }
@@ -146,13 +155,13 @@ impl OwnershipReconciler {
         }
         // A primary that has just started may have been replaced while it was down.
         let is_unconfirmed = context.is_primary() && self.surveyed_at.is_none();
-        if is_unconfirmed || self.knows_promotion(context) {
+        if is_unconfirmed || self.has_unrecorded_claim(context) {
             return true;
         }
         if context.ownership().is_taking_over && self.obstacle.is_none() {
             return true;
         }
-        report_setting(context).is_some() || new_setting(context).is_some()
+        report_setting(context).is_some() || pending_majority_setting(context).is_some()
     }
 
     /// Returns the reason why this datacenter does not become the primary, although its settings
@@ -166,7 +175,9 @@ impl OwnershipReconciler {
         context: ServerContext<'_>,
         announced: Option<(u64, &str)>,
     ) -> bool {
-        if self.knows_promotion(context) || announced > context.claim().map(rank) {
+        // `None` sorts first, so any announcement is newer than no claim at all.
+        let is_announcement_newer = announced > context.claim().map(rank);
+        if self.has_unrecorded_claim(context) || is_announcement_newer {
             return true;
         }
         context.is_leader && keeps_own_tokens(context)
@@ -174,7 +185,7 @@ impl OwnershipReconciler {
 
     /// Checks whether this datacenter can become the primary now, and if so, chooses the
     /// datacenters whose last changes it must fetch first.
-    fn take_over(&mut self, context: ServerContext<'_>, peers: &[Peer]) -> ReconcileStep {
+    fn continue_takeover(&mut self, context: ServerContext<'_>, peers: &[Peer]) -> ReconcileStep {
         self.obstacle = missing_tokens(context, peers).or_else(|| unsettled_rows(context));
         // The timeouts for becoming the primary start to run only once nothing blocks the change.
         if self.obstacle.is_some() || self.taking_over_since.is_none() {
@@ -215,7 +226,7 @@ impl OwnershipReconciler {
 
     /// Returns true if the other datacenters have reported a new primary that is not recorded in
     /// our Raft state yet.
-    fn knows_promotion(&self, context: ServerContext<'_>) -> bool {
+    fn has_unrecorded_claim(&self, context: ServerContext<'_>) -> bool {
         self.found_claim
             .as_ref()
             .is_some_and(|claim| supersedes(context, claim))
@@ -227,6 +238,7 @@ impl OwnershipReconciler {
     }
 }
 
+/// True if the stored claim names this datacenter, as it does after `operator promote`.
 fn is_promoted(context: ServerContext<'_>) -> bool {
     context
         .claim()
@@ -272,6 +284,7 @@ fn unsettled_rows(context: ServerContext<'_>) -> Option<String> {
     ))
 }
 
+/// True for a secondary that manages its own ACL tokens instead of replicating the primary's.
 fn keeps_own_tokens(context: ServerContext<'_>) -> bool {
     context.settings.has_acl && !context.is_primary() && context.has_own_tokens()
 }
@@ -279,13 +292,13 @@ fn keeps_own_tokens(context: ServerContext<'_>) -> bool {
 /// Returns the command that records this server's `primary_datacenter` setting in the Raft state,
 /// where the other servers can see it. Returns `None` if that value is already recorded.
 fn report_setting(context: ServerContext<'_>) -> Option<Command> {
-    let obeyed = context.ownership().configured;
+    let in_effect = context.ownership().configured;
     let primary = &context.settings.primary;
     let reported = context
         .view
         .copies()
         .configured(context.raft_id)
-        .unwrap_or(&obeyed);
+        .unwrap_or(&in_effect);
     if reported == primary || context.view.server(context.raft_id).is_none() {
         return None;
     }
@@ -297,8 +310,8 @@ fn report_setting(context: ServerContext<'_>) -> Option<Command> {
 
 /// Returns the `primary_datacenter` that a majority of the servers report, if it has not taken
 /// effect yet.
-fn new_setting(context: ServerContext<'_>) -> Option<&str> {
-    let obeyed = context.ownership().configured;
+fn pending_majority_setting(context: ServerContext<'_>) -> Option<&str> {
+    let in_effect = context.ownership().configured;
     let mut counts = SortedMap::<&str, usize>::new();
     for server in context.view.current_servers() {
         if let Some(primary) = context.view.copies().configured(server.raft_id) {
@@ -308,7 +321,7 @@ fn new_setting(context: ServerContext<'_>) -> Option<&str> {
     let half = context.view.current_servers().count() / 2;
     counts
         .into_iter()
-        .find(|(name, count)| *count > half && *name != obeyed)
+        .find(|(name, count)| *count > half && *name != in_effect)
         .map(|(name, _)| name)
 }
 
@@ -318,17 +331,17 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
     if !context.is_leader {
         return None;
     }
-    if let Some(configured) = new_setting(context) {
+    if let Some(configured) = pending_majority_setting(context) {
         return Some(context.reconcile(ownership_after_config_change(context, configured)));
     }
     let wanted = context.update(context.view.copies().ownership().cloned());
-    let streams = context
+    let current_streams = context
         .view
         .copies()
         .streams()
         .iter()
         .map(|(scope, stream)| (scope, &stream.settings));
-    if streams.eq(&wanted.streams) {
+    if current_streams.eq(&wanted.streams) {
         return None;
     }
     Some(command(CopyCommand::SetOwnership(wanted)))
@@ -342,7 +355,9 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
 pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &str) -> Ownership {
     let mut ownership = context.ownership();
     let is_late = context.claim().is_some_and(|claim| {
-        claim.term > ownership.configured_in.saturating_add(1) && claim.former.contains(configured)
+        // `term` counts promotions. `configured_in` is its value when the setting last changed.
+        let has_several_promotions = claim.term > ownership.configured_in.saturating_add(1);
+        has_several_promotions && claim.former.contains(configured)
     });
     configured.clone_into(&mut ownership.configured);
     ownership.configured_in = context.claim().map_or(0, |claim| claim.term);
@@ -361,7 +376,7 @@ pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &st
 ///
 /// This applies to a former primary without a replication token. It must not keep changing tokens
 /// that belong to the new primary.
-fn join_own_federation(context: ServerContext<'_>, peers: &[Peer]) -> Option<Command> {
+fn resume_acl_replication(context: ServerContext<'_>, peers: &[Peer]) -> Option<Command> {
     let (_, primary) = answered(peers).find(|(name, _)| *name == context.primary())?;
     let ownership = context.view.copies().ownership()?;
     if !keeps_own_tokens(context) {

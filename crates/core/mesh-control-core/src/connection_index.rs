@@ -1,4 +1,6 @@
-//! Finds the connections of proxies by plan version or by deadline, without scanning the roster.
+//! An index over an agent's connections to mesh proxies. It finds connections by the version of the
+//! configuration that was sent on them, or by the deadline for acknowledging that configuration,
+//! without scanning all of them.
 
 use std::ops::Bound::Included;
 
@@ -11,6 +13,7 @@ pub(crate) struct ConnectionIndex {
     /// Finds a proxy's id by the version number of a configuration that was sent to it. The key
     /// includes the connection because versions are random, so two proxies may share one.
     by_version: SortedMap<(u64, ConnectionId), String>,
+    /// The connections that await an acknowledgment, ordered by their deadline in seconds.
     by_due_s: SortedSet<(u64, ConnectionId)>,
 }
 
@@ -18,7 +21,9 @@ pub(crate) struct ConnectionIndex {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IndexKeys {
     pub id: ConnectionId,
+    /// The version of the last configuration that was sent to the proxy.
     pub sent_version: u64,
+    /// The version of the last configuration that the proxy has acknowledged.
     pub confirmed_version: Option<u64>,
     /// The deadline for the proxy to acknowledge the configuration that was sent to it, or `None`
     /// if no acknowledgment is outstanding.
@@ -50,12 +55,13 @@ impl ConnectionIndex {
         let entries = self
             .by_version
             .iter_from(Included(&(version, ConnectionId::MIN)));
-        let matching = entries.take_while(|((known, _), _)| *known == version);
+        let matching = entries.take_while(|((entry_version, _), _)| *entry_version == version);
         matching
             .map(|((_, id), proxy)| (*id, proxy.clone()))
             .collect()
     }
 
+    /// Returns the earliest deadline that is later than `after_s`.
     pub fn next_due_s(&self, after_s: u64) -> Option<u64> {
         let mut later = self
             .by_due_s

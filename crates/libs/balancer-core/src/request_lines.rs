@@ -22,7 +22,7 @@ enum ParserState {
     /// The framing could not be understood, so the request boundaries are lost.
     Unknown,
     /// The client may have switched to another protocol, such as HTTP/2 or WebSocket.
-    Other,
+    OtherProtocol,
 }
 
 /// The kind of server that receives the requests.
@@ -45,9 +45,9 @@ pub struct RequestLines {
     has_expect: bool,
     state: ParserState,
     /// The state to enter at the end of the current request's headers.
-    next: ParserState,
+    after_headers: ParserState,
     /// The start of a line whose end has not arrived yet.
-    line: Vec<u8>,
+    partial_line: Vec<u8>,
 }
 
 impl RequestLines {
@@ -61,48 +61,58 @@ impl RequestLines {
     /// Processes the next bytes from the client. Returns the bytes that hyper should read in their
     /// place, or `None` if they need no change.
     pub fn encode(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
-        let mut encoded = None::<Vec<u8>>;
+        // The output stays `None` until the first change, and then starts as a copy of the bytes
+        // before that change. So most requests are never copied.
+        let mut encoded: Option<Vec<u8>> = None;
+        let copy_up_to = |end: usize| bytes.split_at(end).0.to_vec();
+        let reader = self.reader;
         let mut rest = bytes;
         while !rest.is_empty() {
-            let length = match self.state {
-                ParserState::Unknown | ParserState::Other => rest.len(),
-                ParserState::Body(left) | ParserState::Chunk(left) => {
-                    usize::try_from(left).unwrap_or(usize::MAX).min(rest.len())
-                }
-                // Take one line. `skip_until` cannot fail on a byte slice.
-                _ => (&mut &*rest).skip_until(b'\n').unwrap_or(rest.len()),
-            };
-            let (part, after) = rest.split_at(length);
-            let reader = self.reader;
-            let before = bytes.len() - rest.len();
-            if self.state == ParserState::RequestLine
-                && part.iter().any(|byte| reader.encodes(*byte))
-            {
-                let encoded = encoded.get_or_insert_with(|| bytes.split_at(before).0.to_vec());
+            let (part, after_part) = rest.split_at(self.next_part_length(rest));
+            let part_start = bytes.len() - rest.len();
+            let part_end = part_start + part.len();
+
+            let needs_encoding = self.state == ParserState::RequestLine
+                && part.iter().any(|byte| reader.encodes(*byte));
+            if needs_encoding {
+                let encoded = encoded.get_or_insert_with(|| copy_up_to(part_start));
                 for byte in part {
-                    encode(*byte, reader, encoded);
+                    push_encoded(*byte, reader, encoded);
                 }
             } else if let Some(encoded) = &mut encoded {
                 encoded.extend(part);
             }
+
             self.advance(part);
             if self.has_expect {
                 self.has_expect = false;
                 // hyper only looks at the last `Expect` header, so adding an empty one stops it
                 // from sending `100 Continue` by itself.
-                let passed = || bytes.split_at(before + length).0.to_vec();
-                encoded.get_or_insert_with(passed).extend(b"expect:\r\n");
+                let encoded = encoded.get_or_insert_with(|| copy_up_to(part_end));
+                encoded.extend(b"expect:\r\n");
             }
-            rest = after;
+            rest = after_part;
         }
         encoded
+    }
+
+    /// Returns how many bytes at the start of `bytes` belong to the current line, body or chunk.
+    fn next_part_length(&self, bytes: &[u8]) -> usize {
+        match self.state {
+            ParserState::Unknown | ParserState::OtherProtocol => bytes.len(),
+            ParserState::Body(remaining) | ParserState::Chunk(remaining) => {
+                let remaining = usize::try_from(remaining).unwrap_or(usize::MAX);
+                remaining.min(bytes.len())
+            }
+            _ => first_line_length(bytes),
+        }
     }
 
     /// Returns true if the client is, or may be, in the middle of sending a request.
     pub fn is_inside(&self) -> bool {
         match self.state {
-            ParserState::RequestLine => !self.line.is_empty(),
-            state => state != ParserState::Other,
+            ParserState::RequestLine => !self.partial_line.is_empty(),
+            state => state != ParserState::OtherProtocol,
         }
     }
 
@@ -110,29 +120,39 @@ impl RequestLines {
     fn advance(&mut self, part: &[u8]) {
         let length = u64::try_from(part.len()).unwrap_or(u64::MAX);
         self.state = match self.state {
-            ParserState::Unknown | ParserState::Other => self.state,
-            ParserState::Body(left) if left > length => ParserState::Body(left - length),
-            ParserState::Body(_) => ParserState::RequestLine,
-            ParserState::Chunk(left) if left > length => ParserState::Chunk(left - length),
-            ParserState::Chunk(_) => ParserState::ChunkSize,
-            _ if part.ends_with(b"\n") && self.line.is_empty() => self.after_line(part),
-            state => {
-                let free_bytes = LINE_BYTES_MAX.saturating_sub(self.line.len());
-                self.line.extend(part.iter().take(free_bytes));
-                if part.ends_with(b"\n") {
-                    let line = std::mem::take(&mut self.line);
-                    self.after_line(&line)
-                } else {
-                    state
-                }
+            ParserState::Unknown | ParserState::OtherProtocol => self.state,
+            ParserState::Body(remaining) if remaining > length => {
+                ParserState::Body(remaining - length)
             }
+            ParserState::Body(_) => ParserState::RequestLine,
+            ParserState::Chunk(remaining) if remaining > length => {
+                ParserState::Chunk(remaining - length)
+            }
+            ParserState::Chunk(_) => ParserState::ChunkSize,
+            _ => self.after_line_part(part),
         };
+    }
+
+    /// Returns the state that follows a line or a piece of one. Pieces are collected until the
+    /// line feed arrives.
+    fn after_line_part(&mut self, part: &[u8]) -> ParserState {
+        let ends_line = part.ends_with(b"\n");
+        if ends_line && self.partial_line.is_empty() {
+            return self.after_line(part);
+        }
+        let free_bytes = LINE_BYTES_MAX.saturating_sub(self.partial_line.len());
+        self.partial_line.extend(part.iter().take(free_bytes));
+        if !ends_line {
+            return self.state;
+        }
+        let line = std::mem::take(&mut self.partial_line);
+        self.after_line(&line)
     }
 
     /// Returns the state that follows a line. A line without a line feed has been truncated to
     /// `LINE_BYTES_MAX`.
     fn after_line(&mut self, line: &[u8]) -> ParserState {
-        let is_cut = !line.ends_with(b"\n");
+        let is_truncated = !line.ends_with(b"\n");
         let line = line.trim_ascii_end();
         match self.state {
             // Some clients send an empty line after a body.
@@ -141,18 +161,18 @@ impl RequestLines {
             ParserState::RequestLine
                 if line.starts_with(b"PRI ") || line.starts_with(b"CONNECT ") =>
             {
-                ParserState::Other
+                ParserState::OtherProtocol
             }
             ParserState::RequestLine => {
-                self.next = ParserState::RequestLine;
+                self.after_headers = ParserState::RequestLine;
                 ParserState::Headers
             }
-            ParserState::Headers if line.is_empty() => self.next,
+            ParserState::Headers if line.is_empty() => self.after_headers,
             ParserState::Headers => {
-                self.after_header(line, is_cut);
+                self.inspect_header(line, is_truncated);
                 ParserState::Headers
             }
-            ParserState::ChunkSize if is_cut && !line.contains(&b';') => ParserState::Unknown,
+            ParserState::ChunkSize if is_truncated && !line.contains(&b';') => ParserState::Unknown,
             ParserState::ChunkSize => after_chunk_size(line),
             ParserState::Trailers if line.is_empty() => ParserState::RequestLine,
             ParserState::Trailers => ParserState::Trailers,
@@ -161,8 +181,8 @@ impl RequestLines {
     }
 
     /// Inspects one header line. If the header determines what comes after the request's headers,
-    /// such as a body of a given length or another protocol, records that in `self.next`.
-    fn after_header(&mut self, line: &[u8], is_cut: bool) {
+    /// such as a body of a given length or another protocol, records that in `after_headers`.
+    fn inspect_header(&mut self, line: &[u8], is_truncated: bool) {
         // This function only handles `Content-Length`, `Expect`, `Transfer-Encoding` and `Upgrade`,
         // so most other headers can be skipped by their first letter.
         if !matches!(
@@ -171,36 +191,36 @@ impl RequestLines {
         ) {
             return;
         }
-        let value_of = |name: &[u8]| header_value(line, name, is_cut);
+        let value_of = |name: &[u8]| header_value(line, name, is_truncated);
         let is_proxy = self.reader == Reader::Proxy;
         self.has_expect = is_proxy
             && value_of(b"expect:")
                 .is_some_and(|value| value.eq_ignore_ascii_case(b"100-continue"));
-        if self.next == ParserState::Other {
+        if self.after_headers == ParserState::OtherProtocol {
             return;
         }
 
         if let Some(length) = value_of(b"content-length:") {
             // An earlier header that has set the framing, such as chunked coding, takes precedence.
-            if self.next == ParserState::RequestLine {
-                self.next = match parse_number(length, 10) {
+            if self.after_headers == ParserState::RequestLine {
+                self.after_headers = match parse_number(length, 10) {
                     Some(0) => ParserState::RequestLine,
                     Some(length) => ParserState::Body(length),
                     None => ParserState::Unknown,
                 };
             }
         } else if let Some(coding) = value_of(b"transfer-encoding:") {
-            self.next =
-                if self.next != ParserState::Unknown && coding.eq_ignore_ascii_case(b"chunked") {
-                    ParserState::ChunkSize
-                } else {
-                    ParserState::Unknown
-                };
+            let is_framing_lost = self.after_headers == ParserState::Unknown;
+            self.after_headers = if !is_framing_lost && coding.eq_ignore_ascii_case(b"chunked") {
+                ParserState::ChunkSize
+            } else {
+                ParserState::Unknown
+            };
         } else if is_proxy
             && let Some(protocols) = value_of(b"upgrade:")
             && !is_ignored_upgrade(protocols)
         {
-            self.next = ParserState::Other;
+            self.after_headers = ParserState::OtherProtocol;
         }
     }
 }
@@ -248,6 +268,13 @@ pub fn is_ignored_upgrade(protocols: &[u8]) -> bool {
         .any(|name| starts_with_ignore_case(name, b"h2") || starts_with_ignore_case(name, b"tls/"))
 }
 
+/// Returns the length of the first line with its line feed, or of all bytes if there is none.
+fn first_line_length(bytes: &[u8]) -> usize {
+    let mut unread = bytes;
+    // `skip_until` cannot fail on a byte slice.
+    unread.skip_until(b'\n').unwrap_or(bytes.len())
+}
+
 fn starts_with_ignore_case(bytes: &[u8], prefix: &[u8]) -> bool {
     bytes
         .get(..prefix.len())
@@ -257,12 +284,16 @@ fn starts_with_ignore_case(bytes: &[u8], prefix: &[u8]) -> bool {
 /// Returns the value in a header line if the line starts with `name`, which includes the colon.
 /// The value of a truncated line is unknown, and is returned as `?`.
 #[inline]
-fn header_value<'a>(line: &'a [u8], name: &[u8], is_cut: bool) -> Option<&'a [u8]> {
+fn header_value<'a>(line: &'a [u8], name: &[u8], is_truncated: bool) -> Option<&'a [u8]> {
     let (line_name, value) = line.split_at_checked(name.len())?;
     if !line_name.eq_ignore_ascii_case(name) {
         return None;
     }
-    Some(if is_cut { b"?" } else { value.trim_ascii() })
+    Some(if is_truncated {
+        b"?"
+    } else {
+        value.trim_ascii()
+    })
 }
 
 fn after_chunk_size(line: &[u8]) -> ParserState {
@@ -284,12 +315,14 @@ fn parse_number(text: &[u8], radix: u32) -> Option<u64> {
     u64::from_str_radix(text, radix).ok()
 }
 
-fn encode(byte: u8, reader: Reader, encoded: &mut Vec<u8>) {
+/// Appends `byte` to `encoded`, in the form `%XX` if `reader` needs that.
+fn push_encoded(byte: u8, reader: Reader, encoded: &mut Vec<u8>) {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     if reader.encodes(byte) {
         let digit = |value: u8| DIGITS.get(usize::from(value)).copied();
         encoded.push(b'%');
-        encoded.extend([digit(byte >> 4), digit(byte & 15)].into_iter().flatten());
+        encoded.extend(digit(byte / 16));
+        encoded.extend(digit(byte % 16));
     } else {
         encoded.push(byte);
     }

@@ -1,6 +1,10 @@
 //! One instance of a service, and what the balancer has learned about it: how many requests are in
 //! progress, how they turn out, and whether the instance is ejected.
 //!
+//! An instance that keeps failing is *ejected*: it gets no requests for a time, which doubles with
+//! each ejection until a request succeeds. During its *slow start*, a new or recovered instance
+//! gets a growing share of its weight.
+//!
 //! All threads of a balancer share this state, so each one learns from the requests of the others.
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -54,7 +58,8 @@ impl Instance {
     /// Returns a number that identifies this instance on every balancer, without revealing its name
     /// or its address.
     pub fn pin(&self) -> u64 {
-        hash_of(self.id.as_bytes(), 0)
+        let seed = 0;
+        hash_of(self.id.as_bytes(), seed)
     }
 
     /// Returns true if a catalog row describes this instance.
@@ -86,11 +91,12 @@ impl Instance {
             if check.check_id == AGENT_CHECK {
                 return true;
             }
+            // The ids of maintenance checks begin with an underscore.
             let is_maintenance = check.check_id.starts_with('_');
             // A check that the agent does not run itself, and that has changed since it was
             // registered, was set to critical on purpose, even if its output is empty.
-            let was_set =
-                ["", "ttl"].contains(&&*check.kind) && check.modify_index > check.create_index;
+            let is_set_from_outside = matches!(&*check.kind, "" | "ttl");
+            let was_set = is_set_from_outside && check.modify_index > check.create_index;
             check.output.is_empty() && !is_maintenance && !was_set
         })
     }
@@ -164,7 +170,7 @@ pub(crate) fn id_of(row: &CheckServiceNode) -> String {
 pub struct Target {
     pub instance: Instance,
     pub(crate) agent: AgentState,
-    outcomes: Arc<Outcomes>,
+    statistics: Arc<Statistics>,
 }
 
 /// The state of an instance's agent, according to the latest response from the catalog.
@@ -177,8 +183,9 @@ pub(crate) enum AgentState {
     LeftGracefully,
 }
 
+/// The statistics of one instance, which all threads update.
 #[derive(Debug, Default)]
-struct Outcomes {
+struct Statistics {
     /// When the instance was added to the balancer, or when it last came back into use after
     /// failing its health checks. Its slow start begins at this time.
     since_ms: AtomicU64,
@@ -216,15 +223,15 @@ pub enum RequestResult {
 impl Target {
     pub fn new(instance: Instance, since: Duration) -> Target {
         let since_ms = to_ms(since);
-        let outcomes = Outcomes {
+        let statistics = Statistics {
             since_ms: AtomicU64::new(since_ms),
             out_since_ms: AtomicU64::new(since_ms),
-            ..Outcomes::default()
+            ..Statistics::default()
         };
         Target {
             instance,
             agent: AgentState::NoneOrFailed,
-            outcomes: Arc::new(outcomes),
+            statistics: Arc::new(statistics),
         }
     }
 
@@ -240,53 +247,53 @@ impl Target {
         Target {
             instance,
             agent: self.agent,
-            outcomes: self.outcomes.clone(),
+            statistics: self.statistics.clone(),
         }
     }
 
     /// Makes this target share the statistics of `other`, if both have the same address.
     pub(crate) fn join(&mut self, other: &Target) {
         if self.instance.address == other.instance.address {
-            self.outcomes = other.outcomes.clone();
+            self.statistics = other.statistics.clone();
         }
     }
 
     /// Records that the instance receives requests again, which restarts its slow start.
     pub(crate) fn restart(&self, now: Duration) {
-        self.outcomes.since_ms.store(to_ms(now), Relaxed);
+        self.statistics.since_ms.store(to_ms(now), Relaxed);
     }
 
     /// Records that the instance stops receiving requests now.
     pub(crate) fn mark_out(&self, now: Duration) {
-        self.outcomes.out_since_ms.store(to_ms(now), Relaxed);
+        self.statistics.out_since_ms.store(to_ms(now), Relaxed);
     }
 
     /// Returns how long ago the instance stopped receiving requests. The result is meaningless for
     /// an instance that still receives them.
     pub(crate) fn out_for(&self, now: Duration) -> Duration {
-        Duration::from_millis(to_ms(now).saturating_sub(self.outcomes.out_since_ms.load(Relaxed)))
+        Duration::from_millis(to_ms(now).saturating_sub(self.statistics.out_since_ms.load(Relaxed)))
     }
 
     /// Counts a request as in progress until the returned guard is dropped.
     pub fn begin(&self) -> OpenRequest {
-        self.outcomes.open.fetch_add(1, Relaxed);
-        self.outcomes.requests.fetch_add(1, Relaxed);
-        OpenRequest(self.outcomes.clone())
+        self.statistics.open.fetch_add(1, Relaxed);
+        self.statistics.requests.fetch_add(1, Relaxed);
+        OpenRequest(self.statistics.clone())
     }
 
     /// Records the outcome of a request. If this outcome ejects the instance, returns how long the
     /// ejection lasts.
     pub fn learn(&self, result: RequestResult, now: Duration) -> Option<Duration> {
-        let outcomes = &self.outcomes;
+        let statistics = &self.statistics;
         if result == RequestResult::Good {
-            if outcomes.failures_in_a_row.load(Relaxed) > 0 {
-                outcomes.failures_in_a_row.store(0, Relaxed);
-                outcomes.ejections.store(0, Relaxed);
+            if statistics.failures_in_a_row.load(Relaxed) > 0 {
+                statistics.failures_in_a_row.store(0, Relaxed);
+                statistics.ejections.store(0, Relaxed);
             }
             return None;
         }
-        outcomes.errors.fetch_add(1, Relaxed);
-        let failures = outcomes.failures_in_a_row.fetch_add(1, Relaxed) + 1;
+        statistics.errors.fetch_add(1, Relaxed);
+        let failures = statistics.failures_in_a_row.fetch_add(1, Relaxed) + 1;
         let should_eject = result == RequestResult::Unreachable || failures >= FAILURES_MAX;
         if !should_eject || self.is_ejected(now) {
             return None;
@@ -294,49 +301,51 @@ impl Target {
         if !self.is_on_trial() {
             self.mark_out(now);
         }
-        let earlier_ejections = outcomes.ejections.fetch_add(1, Relaxed);
-        let factor = 1 << earlier_ejections.min(10);
+        let earlier_ejections = statistics.ejections.fetch_add(1, Relaxed);
+        let factor = 2_u32.pow(earlier_ejections.min(DOUBLINGS_MAX));
         let time = (EJECTED_FIRST * factor).min(EJECTED_MAX);
-        outcomes.ejected_until_ms.store(to_ms(now + time), Relaxed);
+        statistics
+            .ejected_until_ms
+            .store(to_ms(now + time), Relaxed);
         Some(time)
     }
 
     /// Returns true while the instance is excluded from requests because it has failed.
     pub fn is_ejected(&self, now: Duration) -> bool {
-        self.outcomes.ejected_until_ms.load(Relaxed) > to_ms(now)
+        self.statistics.ejected_until_ms.load(Relaxed) > to_ms(now)
     }
 
     /// Returns true if the instance has been ejected and no request has succeeded since.
     pub fn is_on_trial(&self) -> bool {
-        self.outcomes.ejections.load(Relaxed) > 0
+        self.statistics.ejections.load(Relaxed) > 0
     }
 
     /// Returns the number of requests or connections in progress.
     pub fn open(&self) -> u32 {
-        self.outcomes.open.load(Relaxed)
+        self.statistics.open.load(Relaxed)
     }
 
     /// Remembers how long the instance took to answer.
     pub fn add_latency(&self, time: Duration, now: Duration) {
-        self.outcomes.latencies.add(time, now);
+        self.statistics.latencies.add(time, now);
     }
 
     /// Records that a request to the instance has succeeded over HTTP/2, or else over HTTP/1.1.
     pub fn add_protocol(&self, is_http2: bool) {
-        let known = if is_http2 {
-            &self.outcomes.has_http2
+        let has_succeeded = if is_http2 {
+            &self.statistics.has_http2
         } else {
-            &self.outcomes.has_http1
+            &self.statistics.has_http1
         };
-        if !known.load(Relaxed) {
-            known.store(true, Relaxed);
+        if !has_succeeded.load(Relaxed) {
+            has_succeeded.store(true, Relaxed);
         }
     }
 
     /// Returns true if requests to the instance have succeeded only over the other HTTP version.
     pub fn lacks_protocol(&self, is_http2: bool) -> bool {
-        let has_http1 = self.outcomes.has_http1.load(Relaxed);
-        let has_http2 = self.outcomes.has_http2.load(Relaxed);
+        let has_http1 = self.statistics.has_http1.load(Relaxed);
+        let has_http2 = self.statistics.has_http2.load(Relaxed);
         if is_http2 {
             has_http1 && !has_http2
         } else {
@@ -348,7 +357,7 @@ impl Target {
     pub fn set_reason(&self, reason: &str) {
         let reason = reason.chars().take(REASON_CHARS_MAX).collect();
         *self
-            .outcomes
+            .statistics
             .reason
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = reason;
@@ -358,28 +367,29 @@ impl Target {
     /// receives no requests, and is empty if it does receive them. If the instance is ejected, or
     /// has `open_max` requests in progress, the report gives that reason instead of `out`.
     pub fn status(&self, open_max: u32, now: Duration, out: &str) -> BalancedInstance {
-        let outcomes = &self.outcomes;
-        let left_ms = outcomes
+        let statistics = &self.statistics;
+        let retry_in_ms = statistics
             .ejected_until_ms
             .load(Relaxed)
             .saturating_sub(to_ms(now));
-        let out = if left_ms > 0 {
-            let reason = outcomes
+        let is_ejected = retry_in_ms > 0;
+        let out = if is_ejected {
+            let reason = statistics
                 .reason
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner);
             format!(
                 "it failed, and gets requests again in {} s: {reason}",
-                left_ms.div_ceil(1000)
+                retry_in_ms.div_ceil(1000)
             )
         } else if self.open() >= open_max {
             "it has reached max_requests".to_owned()
         } else {
             out.to_owned()
         };
-        let [p50, p99] = outcomes.latencies.p50_and_p99(now).map(Into::into);
+        let [p50, p99] = statistics.latencies.p50_and_p99(now).map(Into::into);
         let is_drained_out = self.instance.is_drained && !out.is_empty();
-        let out_for = if left_ms > 0 || is_drained_out {
+        let out_for = if is_ejected || is_drained_out {
             self.out_for(now)
         } else {
             Duration::ZERO
@@ -387,10 +397,10 @@ impl Target {
         BalancedInstance {
             out,
             out_for: out_for.into(),
-            retry_in: Duration::from_millis(left_ms).into(),
+            retry_in: Duration::from_millis(retry_in_ms).into(),
             open: self.open(),
-            requests: outcomes.requests.load(Relaxed),
-            errors: outcomes.errors.load(Relaxed),
+            requests: statistics.requests.load(Relaxed),
+            errors: statistics.errors.load(Relaxed),
             p50,
             p99,
             ..self.instance.describe()
@@ -400,18 +410,19 @@ impl Target {
     /// Returns the percentage of its weight that the instance has now. The percentage grows to 100
     /// during `slow_start`.
     pub fn warmth(&self, slow_start: Duration, now: Duration) -> u64 {
-        let since = Duration::from_millis(self.outcomes.since_ms.load(Relaxed));
+        let since = Duration::from_millis(self.statistics.since_ms.load(Relaxed));
         let age = now.saturating_sub(since);
         if age >= slow_start {
             return 100;
         }
-        (to_ms(age) * 100 / to_ms(slow_start).max(1)).max(WARMTH_MIN)
+        let percent = to_ms(age) * 100 / to_ms(slow_start).max(1);
+        percent.max(WARMTH_MIN)
     }
 }
 
 /// Counts a request as in progress at an instance, until this guard is dropped.
 #[derive(Debug)]
-pub struct OpenRequest(Arc<Outcomes>);
+pub struct OpenRequest(Arc<Statistics>);
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
@@ -429,6 +440,8 @@ const FAILURES_MAX: u32 = 5;
 /// The first ejection of an instance lasts this long, and each further one twice as long.
 const EJECTED_FIRST: Duration = Duration::from_secs(1);
 const EJECTED_MAX: Duration = Duration::from_secs(60);
+/// Limits how often the time of an ejection is doubled, so that the factor cannot overflow.
+const DOUBLINGS_MAX: u32 = 10;
 /// The percentage of its weight that an instance has at the beginning of its slow start.
 const WARMTH_MIN: u64 = 10;
 /// The reason for an ejection is truncated, because an instance controls the length of its errors.

@@ -1,4 +1,7 @@
 //! The `manual` command, which writes a manual page for each command.
+//!
+//! The pages are in the roff format, in which `.TH` sets the title, `.SH` starts a section, `.PP` a
+//! paragraph, and `.TP` an item of a list.
 
 use std::path::Path;
 
@@ -64,38 +67,54 @@ fn page(command: &Command) -> String {
         format!(".SH SYNOPSIS\n{}\n.SH DESCRIPTION", escaped(&usage)),
     ];
 
+    parts.push(description(command));
+    parts.extend(section("OPTIONS", &option_items(command)));
+    parts.extend(section("COMMANDS", &subcommand_items(command)));
+    parts.join("\n") + "\n"
+}
+
+/// Formats a command's help text as roff paragraphs.
+fn description(command: &Command) -> String {
     let text = escaped(&command.description("tribune"));
-    let paragraphs = text.split("\n\n").map(|text| {
-        // An indented paragraph is an example, whose lines roff must not join.
-        if text.starts_with(' ') {
-            format!(".nf\n{text}\n.fi")
-        } else {
-            text.to_owned()
-        }
-    });
-    parts.push(paragraphs.collect::<Vec<_>>().join("\n.PP\n"));
+    let paragraphs: Vec<String> = text.split("\n\n").map(paragraph).collect();
+    paragraphs.join("\n.PP\n")
+}
 
+/// Formats one paragraph. An indented one is an example, whose lines roff must not join.
+fn paragraph(text: &str) -> String {
+    if text.starts_with(' ') {
+        format!(".nf\n{text}\n.fi")
+    } else {
+        text.to_owned()
+    }
+}
+
+fn option_items(command: &Command) -> Vec<String> {
     let own_flags = command.own_flags();
-    let mut options = Vec::new();
+    let mut items = Vec::new();
     for flag in own_flags.iter().chain(command.api_flags()) {
-        options.push(list_item(&help::spelling(flag), flag.help));
+        items.push(list_item(&help::spelling(flag), flag.help));
     }
-    if !options.is_empty() {
-        parts.push(format!(".SH OPTIONS\n{}", options.join("\n")));
-    }
+    items
+}
 
-    let mut subcommands = Vec::new();
+fn subcommand_items(command: &Command) -> Vec<String> {
+    let mut items = Vec::new();
     for other in COMMANDS {
         let parent = other.name.rsplit_once(' ').map_or("", |(parent, _)| parent);
         if parent == command.name {
-            subcommands.push(list_item(&(page_name(other) + "(1)"), other.synopsis));
+            items.push(list_item(&(page_name(other) + "(1)"), other.synopsis));
         }
     }
-    if !subcommands.is_empty() {
-        parts.push(format!(".SH COMMANDS\n{}", subcommands.join("\n")));
-    }
+    items
+}
 
-    parts.join("\n") + "\n"
+/// Formats a list under a heading. Returns `None` if the list is empty.
+fn section(heading: &str, items: &[String]) -> Option<String> {
+    if items.is_empty() {
+        return None;
+    }
+    Some(format!(".SH {heading}\n{}", items.join("\n")))
 }
 
 /// Formats one entry of a list in roff, with `name` in bold and `text` indented below it.

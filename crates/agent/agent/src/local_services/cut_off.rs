@@ -30,6 +30,7 @@ const JITTER_MAX: Duration = Duration::from_secs(120);
 /// gossip traffic.
 const TAGGED_MEMBERS_MAX: usize = 20;
 
+/// Keeps a client agent's `CUT_OFF` gossip tag up to date. Returns at once on a server.
 pub async fn announce(api: Arc<Api>) {
     let pool = &api.membership.lan;
     let node = &api.config.node;
@@ -37,17 +38,19 @@ pub async fn announce(api: Arc<Api>) {
         return;
     }
     let members = pool.watch();
-    let mut reached_at = Instant::now();
-    let turn_percent = u32::try_from(random_u64() % 100).unwrap_or(0);
+    // The last time at which the agent had a server, or gossip knew of none to connect to.
+    let mut last_fine_at = Instant::now();
+    let jitter_percent = u32::try_from(random_u64() % 100).unwrap_or(0);
     let mut is_tagged = false;
     loop {
         sleep(CHECK_INTERVAL).await;
         if api.cluster.current_server().is_some()
             || !has_server(&members.borrow(), &node.datacenter, &node.name)
         {
-            reached_at = Instant::now();
+            last_fine_at = Instant::now();
         }
-        let is_cut_off = reached_at.elapsed() >= wait(members.borrow().len(), turn_percent);
+        let member_count = members.borrow().len();
+        let is_cut_off = last_fine_at.elapsed() >= wait(member_count, jitter_percent);
         if !is_cut_off {
             is_tagged = false;
         } else if !is_tagged {
@@ -60,12 +63,15 @@ pub async fn announce(api: Arc<Api>) {
     }
 }
 
-fn wait(members: usize, turn_percent: u32) -> Duration {
+/// Returns how long an agent must be without a server before it sets the tag. `jitter_percent` is
+/// this agent's random share of the largest extra delay.
+fn wait(members: usize, jitter_percent: u32) -> Duration {
     let members = u32::try_from(members).unwrap_or(u32::MAX);
-    let jitter = JITTER_MAX.min(JITTER_PER_MEMBER * members) * turn_percent / 100;
+    let jitter = JITTER_MAX.min(JITTER_PER_MEMBER * members) * jitter_percent / 100;
     WAIT_MAX.min(WAIT_MIN + WAIT_PER_MEMBER * members) + jitter
 }
 
+/// True if so many live members have the `CUT_OFF` tag that no further agent should set it.
 fn is_widespread<'a>(members: impl Iterator<Item = &'a Member>) -> bool {
     let alive = members.filter(|member| member.status == MemberStatus::Alive);
     let tagged = alive.filter(|member| member.tags.get(CUT_OFF).is_some());

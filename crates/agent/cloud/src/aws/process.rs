@@ -1,4 +1,5 @@
-//! Runs the `credential_process` of a profile, such as the helper of IAM Roles Anywhere.
+//! Runs the `credential_process` of an AWS profile: a shell command that prints access keys as
+//! JSON, such as the helper of IAM Roles Anywhere.
 //!
 //! Source: AWS SDKs and Tools Reference Guide, "Process credential provider".
 
@@ -48,7 +49,8 @@ async fn run(shell: &str, command: &str, time_max: Duration) -> io::Result<Keys>
             bytes.extend_from_slice(part);
         }
     };
-    match tribune_subprocess::run(program, &[], time_max, collect_output).await {
+    let no_input: &[u8] = &[];
+    match tribune_subprocess::run(program, no_input, time_max, collect_output).await {
         Ok(Some(status)) if status.success() => decode_keys(&bytes),
         Ok(Some(status)) => Err(io::Error::other(status.to_string())),
         Ok(None) => Err(io::Error::other(format!(

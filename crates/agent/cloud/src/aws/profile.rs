@@ -1,4 +1,5 @@
-//! The profiles in the files `~/.aws/config` and `~/.aws/credentials`.
+//! Parses the profiles in `~/.aws/config` and `~/.aws/credentials`. These files have sections such
+//! as `[profile NAME]`, with lines of the form `key = value`.
 //!
 //! Source: AWS SDKs and Tools Reference Guide, "Using shared config and credentials files"; the
 //! shared files as botocore 1.45, AWS's library for Python, reads them.
@@ -23,18 +24,22 @@ impl SharedFiles {
     /// because the region and the credentials may come from elsewhere.
     pub fn read(environment: &Environment, log: &mut SearchLog) -> SharedFiles {
         let mut files = SharedFiles::default();
-        for (variable, default) in [
+        for (variable, default_path) in [
             ("AWS_CONFIG_FILE", ".aws/config"),
             ("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials"),
         ] {
-            let in_home = || environment.in_home(default).filter(|path| path.exists());
+            let in_home = || {
+                environment
+                    .in_home(default_path)
+                    .filter(|path| path.exists())
+            };
             let Some(path) = environment.path(variable).or_else(in_home) else {
                 continue;
             };
             match read_file(path) {
                 Ok(text) => files.add(&text),
                 Err(cause) if environment.value(variable).is_some() => log.ignore(variable, cause),
-                Err(cause) => log.ignore(format!("~/{default}"), cause),
+                Err(cause) => log.ignore(format!("~/{default_path}"), cause),
             }
         }
         files
@@ -68,6 +73,7 @@ impl SharedFiles {
 
     /// Parses one file and merges in its sections. Its values override those of earlier files.
     fn add(&mut self, text: &str) {
+        // Settings before the first section go into a profile that is thrown away.
         let mut profile = &mut Profile::default();
         let mut group: Option<Group> = None;
         // A file that was concatenated from several files can have a byte-order mark on any line.
@@ -91,15 +97,18 @@ impl SharedFiles {
             let mut key = key.trim().to_lowercase();
             let value = value.trim();
             let indent = whole_line.len() - whole_line.trim_start().len();
-            match &group {
-                Some(group) if indent > group.indent => key = format!("{}.{key}", group.key),
-                _ if value.is_empty() || value.starts_with(COMMENT_MARKS) => {
-                    group = Some(Group {
-                        key: key.clone(),
-                        indent,
-                    });
-                }
-                _ => group = None,
+            let has_no_value = value.is_empty() || value.starts_with(COMMENT_MARKS);
+            if let Some(parent) = &group
+                && indent > parent.indent
+            {
+                key = format!("{}.{key}", parent.key);
+            } else if has_no_value {
+                group = Some(Group {
+                    key: key.clone(),
+                    indent,
+                });
+            } else {
+                group = None;
             }
             // The value of `credential_process` is a shell command, so quotes and `#` are kept.
             let value = if key == "credential_process" {
@@ -160,10 +169,11 @@ fn section_title(line: &str) -> Option<String> {
 
 /// Removes a trailing comment and surrounding quotes from a value.
 fn plain_value(text: &str) -> &str {
-    let mut marks = text
+    // A comment mark starts a comment only after whitespace.
+    let mut texts_before_marks = text
         .match_indices(COMMENT_MARKS)
         .filter_map(|(start, _)| text.get(..start));
-    let before_comment = marks.find(|before| before.ends_with(char::is_whitespace));
+    let before_comment = texts_before_marks.find(|before| before.ends_with(char::is_whitespace));
     before_comment
         .unwrap_or(text)
         .trim_end()

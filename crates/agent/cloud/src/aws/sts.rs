@@ -1,4 +1,4 @@
-//! Assumes an IAM role, which yields temporary keys.
+//! Assumes an IAM role through AWS's Security Token Service (STS), which yields temporary keys.
 //!
 //! Source: the model of STS 2011-06-15 in botocore 1.45.
 
@@ -28,25 +28,28 @@ impl Role<'_> {
             ("WebIdentityToken", token),
         ];
         let call = self
-            .call("sts:AssumeRoleWithWebIdentity", &fields)
+            .build_call("sts:AssumeRoleWithWebIdentity", &fields)
             .with_secret(token);
         send(&call).await
     }
 
+    /// Assumes the role with a request that is signed with `keys`.
     pub async fn assume(&self, keys: Keys) -> Result<Keys, CloudError> {
         let fields = [("Action", "AssumeRole"), ("ExternalId", self.external_id)];
         let call = self
-            .call("sts:AssumeRole", &fields)
+            .build_call("sts:AssumeRole", &fields)
             .with_secret(self.external_id);
         let signer = Signer {
             keys,
             region: self.region.to_owned(),
             service: Service::Sts,
         };
-        send(&signer.sign(call, jiff::Timestamp::now())?).await
+        let signed_call = signer.sign(call, jiff::Timestamp::now())?;
+        send(&signed_call).await
     }
 
-    fn call(&self, permission: &'static str, action_fields: &[(&str, &str)]) -> Call {
+    /// Builds an unsigned request to STS. `permission` is the IAM permission that it needs.
+    fn build_call(&self, permission: &'static str, action_fields: &[(&str, &str)]) -> Call {
         let common_fields = [
             ("Version", "2011-06-15"),
             ("RoleArn", self.arn),

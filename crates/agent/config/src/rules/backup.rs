@@ -11,6 +11,7 @@ use crate::settings::Settings;
 
 const TIME_MIN: Duration = Duration::from_secs(1);
 
+/// Adds the mistakes in the `backup` block to `findings`, and adjusts the default of `backup.keep`.
 pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings: &mut Findings) {
     let backup = &mut config.backup;
     let is_set = |name: &str| settings.is_set(&format!("backup.{name}"));
@@ -26,31 +27,32 @@ pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings
     if backup.command.first().is_some_and(String::is_empty) {
         findings.rule("backup.command must begin with a program");
     }
-    if backup.interval.is_zero() {
+    let is_disabled = backup.interval.is_zero();
+    if is_disabled {
         return;
     }
 
     let has_directory = backup.directory.is_some();
     let has_command = !backup.command.is_empty();
-    match (has_directory, has_command) {
-        (true, true) => findings.rule("backup has a directory and a command: choose one"),
-        (false, true) if has_retention => findings.rule(
+    let has_destination = has_directory || has_command;
+    if has_directory && has_command {
+        findings.rule("backup has a directory and a command: choose one");
+    } else if has_command && has_retention {
+        findings.rule(
             "backup.keep and backup.keep_for need a directory: a command deletes its own files",
-        ),
-        (false, false) if has_retention || has_other_keys => {
-            findings.rule("backup needs a directory or a command");
-        }
-        (true, _) | (_, true) if !config.role.server => {
-            findings
-                .warnings
-                .push("backup has no effect on a client agent".to_owned());
-        }
-        _ => {}
+        );
+    } else if !has_destination && (has_retention || has_other_keys) {
+        findings.rule("backup needs a directory or a command");
+    } else if has_destination && !config.role.server {
+        findings
+            .warnings
+            .push("backup has no effect on a client agent".to_owned());
     }
-    if backup.interval.min(backup.timeout) < TIME_MIN {
+    if backup.interval < TIME_MIN || backup.timeout < TIME_MIN {
         findings.rule("backup.interval and backup.timeout must be at least 1s");
     }
     // If only an age limit is given, the default limit on the number of backups does not apply.
+    // Zero stands for no limit.
     if is_set("keep_for") && !is_set("keep") {
         backup.keep = 0;
     }

@@ -103,33 +103,23 @@ impl Observers {
     /// # Errors
     /// 400 if the parameters are invalid, or if none of these balancers would receive the request.
     pub fn explain(&self, params: &Params) -> Result<Vec<UrlReport>, HttpError> {
-        let question = question(params)?;
+        let question = parse_question(params)?;
         let mut reports = Vec::new();
-        let mut refusal = None::<QuestionError>;
+        let mut last_error: Option<QuestionError> = None;
         for observer in self.0.load_full().iter() {
             match observer.explain(&question) {
                 Some(Ok(report)) => reports.push(report),
-                Some(Err(error)) => refusal = Some(error),
+                Some(Err(error)) => last_error = Some(error),
                 None => {}
             }
         }
         if reports.is_empty()
-            && let Some(error) = refusal
+            && let Some(error) = last_error
         {
             return Err(HttpError::bad(error.to_string()));
         }
 
-        let port = question
-            .url
-            .parse::<hyper::Uri>()
-            .ok()
-            .and_then(|url| url.port_u16());
-        let has_port = |report: &UrlReport| {
-            port.is_some_and(|port| report.listen.ends_with(&format!(":{port}")))
-        };
-        if reports.iter().any(has_port) {
-            reports.retain(has_port);
-        }
+        prefer_port_of_url(&mut reports, &question);
         Ok(reports)
     }
 
@@ -142,34 +132,49 @@ impl Observers {
     fn add_gauges(&self, gauges: &mut Vec<ComputedGauge>) {
         let running = self.0.load_full();
         for (address, health) in running.iter().filter_map(|observer| observer.health()) {
-            let labels = vec![("balancer", address.to_string())];
-            for (name, value) in health_values(health) {
-                let labels = labels.clone();
-                gauges.push(ComputedGauge {
-                    name,
-                    labels,
-                    value,
-                });
-            }
+            let labels = [("balancer", address.to_string())];
+            push_gauges(gauges, &labels, &health_values(health));
         }
 
         for balanced in self.status() {
             for instance in &balanced.instances {
-                let labels = vec![
+                let labels = [
                     ("balancer", balanced.listen.clone()),
                     ("service", balanced.service.clone()),
                     ("instance", format!("{}/{}", instance.node, instance.id)),
                 ];
-                for (name, value) in instance_values(instance) {
-                    let labels = labels.clone();
-                    gauges.push(ComputedGauge {
-                        name,
-                        labels,
-                        value,
-                    });
-                }
+                push_gauges(gauges, &labels, &instance_values(instance));
             }
         }
+    }
+}
+
+/// Keeps only the reports of balancers that listen on the port in the URL, if there are any.
+fn prefer_port_of_url(reports: &mut Vec<UrlReport>, question: &Question) {
+    let port = question
+        .url
+        .parse::<hyper::Uri>()
+        .ok()
+        .and_then(|url| url.port_u16());
+    let has_port =
+        |report: &UrlReport| port.is_some_and(|port| report.listen.ends_with(&format!(":{port}")));
+    if reports.iter().any(has_port) {
+        reports.retain(has_port);
+    }
+}
+
+/// Adds one gauge with the given labels for each name and value.
+fn push_gauges(
+    gauges: &mut Vec<ComputedGauge>,
+    labels: &[(&'static str, String)],
+    values: &[(&'static str, f64)],
+) {
+    for &(name, value) in values {
+        gauges.push(ComputedGauge {
+            name,
+            labels: labels.to_vec(),
+            value,
+        });
     }
 }
 
@@ -190,7 +195,7 @@ fn parse_header(text: &str) -> Result<(String, String), HttpError> {
 
 /// Parses the query parameters that describe a hypothetical HTTP request. The caller wants to know
 /// how a load balancer would route that request.
-fn question(params: &Params) -> Result<Question, HttpError> {
+fn parse_question(params: &Params) -> Result<Question, HttpError> {
     let given = |name| params.find(name).filter(|text| !text.is_empty());
     let client = given("client").map(str::parse).transpose();
     Ok(Question {
@@ -224,14 +229,13 @@ fn health_values(health: Health) -> [(&'static str, f64); 4] {
 
 fn instance_values(instance: &BalancedInstance) -> [(&'static str, f64); 6] {
     let seconds = |time: tribune_api::duration::GoDuration| time.to_std().as_secs_f64();
+    // `out` is the reason why an instance gets no requests.
+    let is_in_use = instance.out.is_empty();
     [
         ("load_balancer.requests", count_as_f64(instance.requests)),
         ("load_balancer.errors", count_as_f64(instance.errors)),
         ("load_balancer.open_requests", f64::from(instance.open)),
-        (
-            "load_balancer.in_use",
-            if instance.out.is_empty() { 1.0 } else { 0.0 },
-        ),
+        ("load_balancer.in_use", f64::from(is_in_use)),
         ("load_balancer.p50_seconds", seconds(instance.p50)),
         ("load_balancer.p99_seconds", seconds(instance.p99)),
     ]

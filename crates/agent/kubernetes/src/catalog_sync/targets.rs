@@ -1,4 +1,6 @@
-//! The addresses and ports under which one service is registered.
+//! Computes the *targets* of a Kubernetes service: the addresses and ports under which its
+//! instances are registered in the catalog. Depending on the settings and the type of the service,
+//! they are those of its pods, its external IPs, its load balancer, or the nodes that run its pods.
 //!
 //! Source: Kubernetes 1.34 documentation, "Service" and "EndpointSlices"; Consul 1.8 documentation,
 //! "Syncing Kubernetes and Consul Services", on service types and ports.
@@ -29,6 +31,7 @@ pub(super) struct TargetSource<'a> {
     pub slices: &'a [&'a EndpointSlice],
     /// The value of the service's annotation `service-port`.
     pub chosen_port: Option<&'a str>,
+    /// The user's choice between the addresses of pods and those that Consul's sync would use.
     pub addresses: Addresses,
 }
 
@@ -42,7 +45,7 @@ impl<'a> TargetSource<'a> {
     ) -> Option<Vec<InstanceAddress<'a>>> {
         let Service { spec, status, .. } = self.service;
         let Addresses::Consul(choice) = self.addresses else {
-            return Some(self.pods(remarks));
+            return Some(self.pod_targets(remarks));
         };
         if !spec.external_ips.is_empty() {
             return Some(self.at_service_ports(spec.external_ips.iter().map(String::as_str)));
@@ -55,16 +58,20 @@ impl<'a> TargetSource<'a> {
                 }
                 Some(targets)
             }
-            ServiceType::NodePort => Some(self.nodes(nodes?, choice, remarks)),
-            ServiceType::ExternalName | ServiceType::ClusterIp => Some(self.pods(remarks)),
+            ServiceType::NodePort => Some(self.node_targets(nodes?, choice, remarks)),
+            ServiceType::ExternalName | ServiceType::ClusterIp => Some(self.pod_targets(remarks)),
         }
     }
 
-    fn pods(&self, remarks: &mut Vec<Remark>) -> Vec<InstanceAddress<'a>> {
+    /// Returns one target for each ready pod of the service.
+    fn pod_targets(&self, remarks: &mut Vec<Remark>) -> Vec<InstanceAddress<'a>> {
         let mut targets = Vec::new();
         for (slice, endpoint, address) in self.ready_endpoints() {
-            let port = self.port(|exposed| {
-                let pod_port = slice.ports.iter().find(|port| port.name == exposed.name);
+            let port = self.port_to_register(|service_port| {
+                let pod_port = slice
+                    .ports
+                    .iter()
+                    .find(|port| port.name == service_port.name);
                 pod_port.map(|port| port.number)
             });
             let ports = slice.ports.iter().map(|port| (&*port.name, port.number));
@@ -101,6 +108,7 @@ impl<'a> TargetSource<'a> {
             .any(|pod| pod.port.is_some_and(|port| port != chosen))
     }
 
+    /// Returns a target with the service's own port numbers at each of `addresses`.
     fn at_service_ports(
         &self,
         addresses: impl Iterator<Item = &'a str>,
@@ -112,7 +120,7 @@ impl<'a> TargetSource<'a> {
 
     /// Returns the addresses of the Kubernetes nodes that run the service's ready pods. A node with
     /// several such pods appears once for each pod.
-    fn nodes(
+    fn node_targets(
         &self,
         nodes: &'a Objects<Node>,
         choice: NodeAddressChoice,
@@ -144,15 +152,15 @@ impl<'a> TargetSource<'a> {
         targets
     }
 
-    /// Builds the target at `address`. `number` maps a port of the service to its number there.
-    fn target(&self, address: &'a str, number: fn(&Port) -> i64) -> InstanceAddress<'a> {
+    /// Builds the target at `address`. `port_number` maps a service port to its number there.
+    fn target(&self, address: &'a str, port_number: fn(&Port) -> i64) -> InstanceAddress<'a> {
         let ports = self
             .service
             .spec
             .ports
             .iter()
-            .map(|port| (&*port.name, number(port)));
-        let port = self.port(|exposed| Some(number(exposed)));
+            .map(|port| (&*port.name, port_number(port)));
+        let port = self.port_to_register(|service_port| Some(port_number(service_port)));
         InstanceAddress {
             address,
             port,
@@ -166,15 +174,15 @@ impl<'a> TargetSource<'a> {
     ///
     /// A port that is chosen by number is used without translation if the service does not list it,
     /// or if the addresses are `Addresses::Consul`.
-    fn port(&self, translate: impl Fn(&Port) -> Option<i64>) -> Option<i64> {
-        let exposed = self
+    fn port_to_register(&self, translate: impl Fn(&Port) -> Option<i64>) -> Option<i64> {
+        let service_port = self
             .service
             .spec
             .ports
             .iter()
             .find(|port| self.is_chosen(port));
-        match (exposed, self.chosen_port) {
-            (Some(exposed), _) => translate(exposed),
+        match (service_port, self.chosen_port) {
+            (Some(service_port), _) => translate(service_port),
             (None, Some(_)) => self.chosen_number(),
             (None, None) => Some(0),
         }
@@ -193,10 +201,12 @@ impl<'a> TargetSource<'a> {
         translates_numbers && chosen == port.number.to_string()
     }
 
+    /// Returns the annotation `service-port`, if it is a port number rather than a name.
     fn chosen_number(&self) -> Option<i64> {
         self.chosen_port?.parse::<u16>().ok().map(i64::from)
     }
 
+    /// Returns each ready endpoint (usually a pod), with the slice that lists it and its address.
     fn ready_endpoints(&self) -> impl Iterator<Item = (&'a EndpointSlice, &'a Endpoint, &'a str)> {
         self.slices.iter().flat_map(|&slice| {
             let ready =

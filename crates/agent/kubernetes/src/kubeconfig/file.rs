@@ -1,4 +1,5 @@
-//! The lists of a kubeconfig file, and the choice of its current context.
+//! Parses and merges kubeconfig files, and resolves their current context. A file lists clusters,
+//! users and contexts by name. A context names the cluster to connect to and the user to log in as.
 //!
 //! Invariant: only the entries of the current context are decoded, so a mistake in another is
 //! harmless.
@@ -22,6 +23,7 @@ pub(super) struct Kubeconfig {
     contexts: Vec<Entry>,
     clusters: Vec<Entry>,
     users: Vec<Entry>,
+    /// The remaining keys of the file, which may cause warnings.
     #[serde(flatten)]
     other_keys: OtherKeys,
     #[serde(skip)]
@@ -58,6 +60,7 @@ impl Kubeconfig {
         self.warnings.extend(later.warnings);
     }
 
+    /// Decodes the current context, and the cluster and the user that it names.
     pub fn into_current_context(self) -> Result<Context, ConfigError> {
         // As in kubectl, an unset `current-context` selects a context that has no name.
         let is_unnamed = |entry: &Entry| entry.name.is_empty() && !entry.context.is_null();
@@ -75,14 +78,16 @@ impl Kubeconfig {
         let entry = find(self.clusters, "cluster", &context.cluster)?;
         let section: ClusterSection =
             lenient::decode(&entry.path, "the cluster", entry.cluster, &mut warnings)?;
-        let cluster = section.into_cluster(&entry.path.with_file_name(""), &mut warnings)?;
+        let directory = entry.path.with_file_name("");
+        let cluster = section.into_cluster(&directory, &mut warnings)?;
 
         let mut user = match load_user(self.users, &context.user, &mut warnings) {
+            // Without TLS, a user that cannot be loaded is replaced by an anonymous one.
             Err(error) if !cluster.uses_tls() => {
                 warnings.push(Warning::Anonymous(error.to_string()));
                 User::default()
             }
-            user => user?,
+            loaded => loaded?,
         };
         if !cluster.uses_tls() && !user.username.is_empty() {
             user.username.clear();
@@ -131,12 +136,15 @@ fn load_user(
     name: &str,
     warnings: &mut Vec<Warning>,
 ) -> Result<User, ConfigError> {
-    if name.is_empty() && users.iter().all(|entry| !entry.name.is_empty()) {
+    // A context without a user is anonymous, unless there is a user that has no name.
+    let has_unnamed_user = users.iter().any(|entry| entry.name.is_empty());
+    if name.is_empty() && !has_unnamed_user {
         return Ok(User::default());
     }
     let entry = find(users, "user", name)?;
     let section: UserSection = lenient::decode(&entry.path, "the user", entry.user, warnings)?;
-    section.into_user(&entry.path.with_file_name(""), warnings)
+    let directory = entry.path.with_file_name("");
+    section.into_user(&directory, warnings)
 }
 
 fn find(entries: Vec<Entry>, kind: &'static str, name: &str) -> Result<Entry, ConfigError> {

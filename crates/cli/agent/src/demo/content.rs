@@ -14,6 +14,7 @@ pub(super) const KEY_PREFIX: &str = "demo/";
 /// The name of the prepared query that selects the instances of `api` other than its canary.
 pub(super) const QUERY_NAME: &str = "stable-api";
 
+/// Writes the mesh's configuration, the demo's service instances, a prepared query and some keys.
 pub(super) async fn write(client: &Client, fleet: &Fleet) -> Result<(), Error> {
     for entry in mesh::entries() {
         client
@@ -30,15 +31,25 @@ pub(super) async fn write(client: &Client, fleet: &Fleet) -> Result<(), Error> {
     }
     let query = json!({ "Name": QUERY_NAME, "Service": { "Service": "api", "Tags": ["!canary"] } });
     raw::send(client, "POST", "/v1/query", "", &query).await?;
-    let session = SessionCreate {
+    acquire_leader_lock(client).await?;
+    write_key_history(client).await
+}
+
+/// Creates a session that holds a lock, as if `api` had elected a leader.
+async fn acquire_leader_lock(client: &Client) -> Result<(), Error> {
+    let definition = SessionCreate {
         name: "the leader of api".into(),
         ..SessionCreate::default()
     };
-    let session = client.session().create(&session).await?;
+    let session = client.session().create(&definition).await?;
     let lock = client
         .kv()
         .acquire(format!("{KEY_PREFIX}api/leader"), "api-1", &session);
     lock.option("reason", "elected").await?;
+    Ok(())
+}
+
+async fn write_key_history(client: &Client) -> Result<(), Error> {
     for Change { key, value, reason } in CHANGES {
         client
             .kv()

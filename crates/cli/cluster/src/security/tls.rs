@@ -137,6 +137,9 @@ with the first free number.
     ..Command::LOCAL
 };
 
+const CA_DAYS_DEFAULT: u64 = 1825;
+const CERTIFICATE_DAYS_DEFAULT: u64 = 365;
+
 const SERVER_WARNING: &str = "\
 ==> WARNING: Server Certificates grants authority to become a
     server and access all state in the cluster including root keys
@@ -164,12 +167,56 @@ fn create_ca(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             .given("cluster-id")
             .map(|id| format!("spiffe://{id}.{domain}")),
         domains,
-        valid_for: valid_for(flags, 1825)?,
+        valid_for: valid_for(flags, CA_DAYS_DEFAULT)?,
     };
-    save(console, &stem, &spec.create(None).map_err(failed)?)
+    let existing_key = None;
+    let pair = spec.create(existing_key).map_err(failed)?;
+    save(console, &stem, &pair)
 }
 
 fn create_certificate(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let kind = certificate_kind(flags)?;
+    let datacenter = plain_name(flags, "dc", "dc1")?;
+    let domain = plain_name(flags, "domain", "consul")?;
+    let mut spec = agent_spec(
+        &format!("{kind}.{datacenter}.{domain}"),
+        valid_for(flags, CERTIFICATE_DAYS_DEFAULT)?,
+    );
+    let node = plain_name(flags, "node", "")?;
+    if !node.is_empty() {
+        if kind != "server" {
+            return Err(Failure::text("-node requires -server"));
+        }
+        let node_name = format!("{node}.{}", server_name(datacenter, domain));
+        spec.dns_names.push(node_name);
+    }
+    if kind == "cli" {
+        spec.used_by = LeafUse::Command;
+        spec.addresses.clear();
+    }
+    add_alternative_names(&mut spec, flags)?;
+
+    // `#DOMAIN#` in these flags stands for the domain.
+    let ca_file = flags
+        .text_or("ca", "#DOMAIN#-agent-ca.pem")
+        .replace("#DOMAIN#", domain);
+    let key_file = flags
+        .text_or("key", "#DOMAIN#-agent-ca-key.pem")
+        .replace("#DOMAIN#", domain);
+    let authority = Authority::load(&read(&ca_file, "CA")?, &read(&key_file, "CA key")?);
+    let pair = authority
+        .and_then(|authority| authority.create(&spec))
+        .map_err(failed)?;
+    if kind == "server" {
+        console.print(SERVER_WARNING);
+    }
+    console.line(&format!("==> Using {ca_file} and {key_file}"));
+    let stem = first_free_stem(&format!("{datacenter}-{kind}-{domain}"));
+    save(console, &stem, &pair)
+}
+
+/// Returns `server`, `client` or `cli`. Fails unless exactly one of these flags is set.
+fn certificate_kind(flags: &Parsed) -> Result<&'static str, Failure> {
     let kinds: Vec<_> = ["server", "client", "cli"]
         .into_iter()
         .filter(|kind| flags.bool(kind))
@@ -179,42 +226,7 @@ fn create_certificate(console: &mut Console, flags: &Parsed) -> Result<(), Failu
             "Please provide either -server, -client, or -cli",
         ));
     };
-    let datacenter = plain_name(flags, "dc", "dc1")?;
-    let domain = plain_name(flags, "domain", "consul")?;
-    let mut spec = agent_spec(
-        &format!("{kind}.{datacenter}.{domain}"),
-        valid_for(flags, 365)?,
-    );
-    match (kind, plain_name(flags, "node", "")?) {
-        ("cli", "") => {
-            spec.used_by = LeafUse::Command;
-            spec.addresses.clear();
-        }
-        (_, "") => {}
-        ("server", node) => spec
-            .dns_names
-            .push(format!("{node}.{}", server_name(datacenter, domain))),
-        _ => return Err(Failure::text("-node requires -server")),
-    }
-    add_alternative_names(&mut spec, flags)?;
-
-    // `#DOMAIN#` in these flags stands for the domain.
-    let ca = flags
-        .text_or("ca", "#DOMAIN#-agent-ca.pem")
-        .replace("#DOMAIN#", domain);
-    let key = flags
-        .text_or("key", "#DOMAIN#-agent-ca-key.pem")
-        .replace("#DOMAIN#", domain);
-    let authority = Authority::load(&read(&ca, "CA")?, &read(&key, "CA key")?);
-    let pair = authority
-        .and_then(|authority| authority.create(&spec))
-        .map_err(failed)?;
-    if kind == "server" {
-        console.print(SERVER_WARNING);
-    }
-    console.line(&format!("==> Using {ca} and {key}"));
-    let stem = first_free_stem(&format!("{datacenter}-{kind}-{domain}"));
-    save(console, &stem, &pair)
+    Ok(kind)
 }
 
 /// Adds the values of `-additional-dnsname` and `-additional-ipaddress` to `spec`.
@@ -253,7 +265,8 @@ fn first_free_stem(prefix: &str) -> String {
 
 /// Returns a name for a new CA. A random number distinguishes it from other CAs.
 pub(super) fn new_ca_name() -> String {
-    format!("{CA_NAME} {}", Uuid::new_v4().as_fields().0)
+    let (random_number, ..) = Uuid::new_v4().as_fields();
+    format!("{CA_NAME} {random_number}")
 }
 
 /// Describes an agent's certificate for `name`. It is also valid for localhost and 127.0.0.1.
@@ -336,11 +349,13 @@ fn as_sec1(pkcs8: &str) -> Option<String> {
         .lines()
         .filter(|line| !line.starts_with('-'))
         .collect();
-    let der: [u8; 138] = STANDARD.decode(text).ok()?.try_into().ok()?;
-    let private_key = &der[36..68];
-    let public_key = &der[73..];
-    let der = [BEFORE, private_key, BETWEEN, public_key].concat();
-    let lines: String = der
+    // A P-256 key in PKCS #8 has a fixed size, and its two parts are at fixed offsets.
+    let pkcs8_der: [u8; 138] = STANDARD.decode(text).ok()?.try_into().ok()?;
+    let private_key = &pkcs8_der[36..68];
+    let public_key = &pkcs8_der[73..];
+    let sec1_der = [BEFORE, private_key, BETWEEN, public_key].concat();
+    // 48 bytes make one PEM line of 64 characters.
+    let lines: String = sec1_der
         .chunks(48)
         .map(|line| STANDARD.encode(line) + "\n")
         .collect();
@@ -349,6 +364,7 @@ fn as_sec1(pkcs8: &str) -> Option<String> {
     ))
 }
 
+/// Writes the certificate to `STEM.pem` and its key to `STEM-key.pem`.
 fn save(console: &mut Console, stem: &str, pair: &PemPair) -> Result<(), Failure> {
     let [certificate_file, key_file] = file_names(stem);
     write_pair(pair, certificate_file.as_ref(), key_file.as_ref()).map_err(|error| {
@@ -370,7 +386,8 @@ fn write_pair(pair: &PemPair, certificate_path: &Path, key_path: &Path) -> io::R
         .as_file()
         .set_permissions(Permissions::from_mode(0o644))?;
     certificate.write_all(pair.certificate.as_bytes())?;
-    key.write_all(as_sec1(&pair.key).as_ref().unwrap_or(&pair.key).as_bytes())?;
+    let sec1_key = as_sec1(&pair.key);
+    key.write_all(sec1_key.as_ref().unwrap_or(&pair.key).as_bytes())?;
     for file in [certificate, key] {
         let (file, _path) = file.keep()?;
         tribune_os::files::sync_all(&file)?;

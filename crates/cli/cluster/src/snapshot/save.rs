@@ -48,6 +48,35 @@ can read the file. With -stale it also works without a leader.
 const UNWRITABLE: &str = "Error writing unverified snapshot file";
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let consul_version = requested_consul_version(flags)?;
+    let path = file_name(console, flags)?;
+    require_regular_file(&path)?;
+
+    let mut archive = LiveArchive::open(console, flags)?;
+    let mut file = temporary(&path, "unverified")?;
+    copy(&mut archive, file.as_file_mut()).map_err(failed(UNWRITABLE))?;
+    drop(archive);
+
+    let meta = file.rewind().and_then(|()| tribune_archive::verify(&file));
+    let meta = meta.map_err(failed("Error verifying snapshot file"))?;
+    let index = meta.index;
+    if let Some(version) = consul_version {
+        let mut original = std::mem::replace(&mut file, temporary(&path, "converted")?);
+        let losses =
+            tribune_archive::convert_for_consul(&mut original, meta, version, file.as_file_mut())
+                .map_err(failed("Error converting snapshot file"))?;
+        for loss in &losses {
+            console.error(&format!("Warning: {loss}"));
+        }
+    }
+    persist(file, &path).map_err(failed("Error writing snapshot file"))?;
+    console.line(&format!("Saved and verified snapshot to index {index}"));
+    Ok(())
+}
+
+/// Returns the version of Consul that must be able to restore the file, or `None` if the file is to
+/// have Tribune's format.
+fn requested_consul_version(flags: &Parsed) -> Result<Option<ConsulVersion>, Failure> {
     let is_for_consul = match flags.text_or("format", "tribune") {
         "tribune" => false,
         "consul" => true,
@@ -64,33 +93,19 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             .map_err(|why| Failure::text(why.to_string()))?,
         None => ConsulVersion::NEWEST,
     };
-    let path = file_name(console, flags)?;
-    // The finished file is renamed to `path`, which would replace a device such as /dev/stdout.
+    Ok(is_for_consul.then_some(version))
+}
+
+/// Fails if `path` names something other than a regular file. The finished file is renamed to
+/// `path`, which would replace a device such as /dev/stdout.
+fn require_regular_file(path: &Path) -> Result<(), Failure> {
     let is_stream = path.as_os_str() == "-" || path.parent() == Some("/dev".as_ref());
-    if is_stream || path.metadata().is_ok_and(|found| !found.is_file()) {
+    if is_stream || path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
         return Err(Failure::text(format!(
             "{UNWRITABLE}: {} is not a regular file",
             path.display()
         )));
     }
-    let mut archive = LiveArchive::open(console, flags)?;
-    let mut file = temporary(&path, "unverified")?;
-    copy(&mut archive, file.as_file_mut()).map_err(failed(UNWRITABLE))?;
-    drop(archive);
-    let meta = file.rewind().and_then(|()| tribune_archive::verify(&file));
-    let meta = meta.map_err(failed("Error verifying snapshot file"))?;
-    let index = meta.index;
-    if is_for_consul {
-        let mut original = std::mem::replace(&mut file, temporary(&path, "converted")?);
-        let losses =
-            tribune_archive::convert_for_consul(&mut original, meta, version, file.as_file_mut())
-                .map_err(failed("Error converting snapshot file"))?;
-        for loss in &losses {
-            console.error(&format!("Warning: {loss}"));
-        }
-    }
-    persist(file, &path).map_err(failed("Error writing snapshot file"))?;
-    console.line(&format!("Saved and verified snapshot to index {index}"));
     Ok(())
 }
 
@@ -117,7 +132,8 @@ fn temporary(path: &Path, state: &str) -> Result<NamedTempFile, Failure> {
 fn persist(file: NamedTempFile, path: &Path) -> io::Result<()> {
     sync_all(file.as_file())?;
     file.persist(path)?;
-    sync_all(&File::open(path.with_file_name("."))?)
+    let directory = File::open(path.with_file_name("."))?;
+    sync_all(&directory)
 }
 
 /// Returns the path to write to. The parts that `-append-filename` names are inserted before its
@@ -130,31 +146,30 @@ fn file_name(console: &mut Console, flags: &Parsed) -> Result<PathBuf, Failure> 
     let client = console.client(flags)?;
     let agent = console.wait(client.agent().itself(), "Error connecting to Consul agent")?;
     let agent = serde_json::json!(agent);
-    let text = |pointer| {
+    let agent_field = |pointer| {
         agent
             .pointer(pointer)
             .and_then(|value| value.as_str())
             .unwrap_or_default()
     };
-    let status = if text("/Stats/consul/leader") == "true" {
+    let status = if agent_field("/Stats/consul/leader") == "true" {
         "leader"
     } else {
         "follower"
     };
     let additions = [
-        ("version", text("/Config/Version")),
-        ("dc", text("/Config/Datacenter")),
-        ("node", text("/Config/NodeName")),
+        ("version", agent_field("/Config/Version")),
+        ("dc", agent_field("/Config/Datacenter")),
+        ("node", agent_field("/Config/NodeName")),
         ("status", status),
     ];
     let wanted: Vec<&str> = wanted.split(',').map(str::trim).collect();
-    if let Some(other) = wanted
-        .iter()
-        .find(|word| additions.iter().all(|(known, _)| known != *word))
-    {
-        return Err(Failure::with_usage(format!(
-            "Unknown part of -append-filename: {other}"
-        )));
+    for word in &wanted {
+        if !additions.iter().any(|(name, _)| name == word) {
+            return Err(Failure::with_usage(format!(
+                "Unknown part of -append-filename: {word}"
+            )));
+        }
     }
     let mut name = path.file_stem().unwrap_or_default().to_owned();
     for (_, addition) in additions.iter().filter(|(word, _)| wanted.contains(word)) {

@@ -1,4 +1,5 @@
-//! Finds out whether new limits for all keys would delete versions that exist now.
+//! Finds out whether new global limits on the history of keys would delete old versions of keys
+//! that exist now. The limits are the number of changes per key, their age, and their total size.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -69,47 +70,63 @@ pub(crate) fn of_new_limits(
     if new.bytes.is_some_and(|bytes| bytes < old.used_bytes) {
         return Some(Loss::Certain);
     }
+    // Only limits that are lower than the current ones can delete anything.
     let changes_max = new.changes.filter(|changes| *changes < old.history.into());
-    let age = new.age.filter(|age| {
+    let age_max = new.age.filter(|age| {
         old.age
             .parse()
             .is_ok_and(|old: GoDuration| *age < old.to_std())
     });
     // A prefix with its own history limits is exempt from the global limits on the number and the
     // age of a key's old values.
-    let others: Vec<_> = rules
+    let prefix_rules: Vec<_> = rules
         .iter()
         .filter(|rule| !rule.prefix.is_empty())
         .collect();
-    let others_bytes: u64 = others.iter().map(|rule| rule.used_bytes).sum();
-    let is_stricter = changes_max.is_some() || age.is_some();
-    let has_affected_versions = old.used_bytes > others_bytes;
+    let exempt_bytes: u64 = prefix_rules.iter().map(|rule| rule.used_bytes).sum();
+    let is_stricter = changes_max.is_some() || age_max.is_some();
+    let has_affected_versions = old.used_bytes > exempt_bytes;
     if !is_stricter || !has_affected_versions {
         return None;
     }
-    let soon = (SystemTime::now() + EXPIRY_MARGIN).duration_since(SystemTime::UNIX_EPOCH);
-    let expired = age.map(|age| soon.unwrap_or_default().saturating_sub(age));
-    let mut counts = BTreeMap::<String, u64>::new();
-    let found = has_version(requests, |version| {
+    search_history(requests, changes_max, age_max, &prefix_rules)
+}
+
+/// Reads the history, and looks for a version that exceeds one of the given limits. The keys below
+/// the prefixes of `prefix_rules` are exempt.
+fn search_history(
+    requests: &Requests,
+    changes_max: Option<u64>,
+    age_max: Option<Duration>,
+    prefix_rules: &[&HistoryLimits],
+) -> Option<Loss> {
+    let soon = (SystemTime::now() + EXPIRY_MARGIN)
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default();
+    let oldest_kept = age_max.map(|age| soon.saturating_sub(age));
+    let mut changes_by_key = BTreeMap::<String, u64>::new();
+    let would_be_deleted = |version: KeyVersion| {
         let Some(time_ms) = version.time.and_then(GoTime::unix_ms) else {
             return false;
         };
-        if others
+        let is_exempt = prefix_rules
             .iter()
-            .any(|rule| version.key.starts_with(&rule.prefix))
-        {
+            .any(|rule| version.key.starts_with(&rule.prefix));
+        if is_exempt {
             return false;
         }
-        let count = counts.entry(version.key).or_default();
-        *count += 1;
-        changes_max.is_some_and(|changes_max| *count > changes_max)
-            || expired.is_some_and(|expired| Duration::from_millis(time_ms) < expired)
-    });
+        let changes = changes_by_key.entry(version.key).or_default();
+        *changes += 1;
+        let is_too_many = changes_max.is_some_and(|changes_max| *changes > changes_max);
+        let is_too_old = oldest_kept.is_some_and(|oldest| Duration::from_millis(time_ms) < oldest);
+        is_too_many || is_too_old
+    };
+    let found = has_version(requests, would_be_deleted);
     match found {
         Some(true) => Some(Loss::Certain),
         // An empty history does not prove that nothing would be deleted. The servers may be hiding
         // keys, and they do not say so to a client without a token.
-        Some(false) if !counts.is_empty() => None,
+        Some(false) if !changes_by_key.is_empty() => None,
         _ => Some(Loss::Possible),
     }
 }
@@ -118,24 +135,29 @@ pub(crate) fn of_new_limits(
 /// `None` if nothing matched, but some versions could not be read.
 fn has_version(requests: &Requests, mut matches: impl FnMut(KeyVersion) -> bool) -> Option<bool> {
     let limit = PAGE_VERSIONS.to_string();
+    // The history is read in pages, newest first. Each page has the versions below this index.
     let mut before = u64::MAX;
     loop {
-        let end = before.to_string();
+        let before_text = before.to_string();
         let query = [
             ("history", ""),
             ("values", "false"),
             ("limit", &limit),
-            ("before", &end),
+            ("before", &before_text),
         ];
         let answer = requests
             .wait(raw::read(&requests.client, (KV, ""), &query).answer())
             .ok()?;
         let mut page: Vec<KeyVersion> = decode(answer.value).ok()?;
-        if page.len() < PAGE_VERSIONS {
+        let is_last_page = page.len() < PAGE_VERSIONS;
+        if is_last_page {
             if page.into_iter().any(&mut matches) {
                 return Some(true);
             }
-            return (!answer.meta.filtered_by_acl).then_some(false);
+            if answer.meta.filtered_by_acl {
+                return None;
+            }
+            return Some(false);
         }
         let first_index = page.first()?.index;
         let last_index = page.last()?.index;

@@ -1,6 +1,9 @@
 //! `why connection`: follows a call from one service to another, up to the first thing that fails.
 //! Consul has no such command.
 //!
+//! Each step checks one thing, adds a line to the `Report`, and hands its result to the next step.
+//! *Callers* are the sidecars of the source, and *callees* are the proxies that receive the call.
+//!
 //! Invariant: it computes the plans of both proxies, meaning their listeners, routes and targets,
 //! with the same code as their agents.
 
@@ -81,10 +84,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         source,
         destination,
     };
-    let walked = Catalog::read(agent, flags.given("datacenter"))
+    let outcome = Catalog::read(agent, flags.given("datacenter"))
         .and_then(|catalog| walk(&catalog, call, &mut report));
-    let verdict = match walked {
-        Ok(()) if !report.broken.is_empty() => {
+    let has_failed_step = !report.broken.is_empty();
+    let verdict = match outcome {
+        // The only failure after which the steps continue is a source without a sidecar.
+        Ok(()) if has_failed_step => {
             format!("Only a load balancer with mesh_service = {source:?} can call {destination}")
         }
         Ok(()) => format!("{source} can call {destination}"),
@@ -95,10 +100,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let verdict = tribune_api::visible::line(&verdict);
     let text = format!("{}\n{verdict}\n", table(&rows));
     show(console, as_json, &serde_json::json!(report), |_| text);
-    if report.broken.is_empty() {
-        Ok(())
-    } else {
+    if has_failed_step {
         Err(Failure::code(2))
+    } else {
+        Ok(())
     }
 }
 
@@ -108,8 +113,8 @@ fn walk(catalog: &Catalog, call: Call<'_>, report: &mut Report) -> Result<(), St
         return walk_without_sidecar(catalog, call, report);
     };
     let caller = report.add("upstream", caller)?;
-    let way = report.add("chain", caller.way())?;
-    walk_destination(catalog, call, &caller.proxies, way, report)
+    let path = report.add("chain", caller.way())?;
+    walk_destination(catalog, call, &caller.proxies, path, report)
 }
 
 /// Checks a call from a service that has no sidecar. The missing sidecar may be a mistake, so the
@@ -125,25 +130,29 @@ fn walk_without_sidecar(
         no_sidecar(call.source, call.source)
     );
     report.fail("upstream", &why);
-    let way = source::direct_way(catalog, call);
-    match way.and_then(|way| walk_destination(catalog, call, &[], &way, report)) {
+    let callers = &[];
+    let outcome = source::direct_way(catalog, call)
+        .and_then(|path| walk_destination(catalog, call, callers, &path, report));
+    match outcome {
         Err(StepError::Unknown(_)) => Err(StepError::Broken(why)),
         outcome => outcome,
     }
 }
 
+/// Checks the receiving end of the call: its sidecars, their certificates, the intention and the
+/// application.
 fn walk_destination(
     catalog: &Catalog,
     call: Call<'_>,
     callers: &[CheckServiceNode],
-    way: &CallPath,
+    path: &CallPath,
     report: &mut Report,
 ) -> Result<(), StepError> {
     let callees = report.add(
         "sidecars",
-        destination::find(catalog, call.destination, way),
+        destination::find(catalog, call.destination, path),
     )?;
-    let verifier = report.add(
+    let tls_identity = report.add(
         "certificate",
         destination::verify(catalog, call.source, callers, &callees),
     )?;
@@ -153,7 +162,7 @@ fn walk_destination(
     )?;
     // Not every proxy reports whether it can reach its application, so this step is shown only if
     // it fails.
-    match destination::dead_application(catalog, &verifier, &callees) {
+    match destination::dead_application(catalog, &tls_identity, &callees) {
         Some(why) => report.add("application", Err(StepError::Broken(why))),
         None => Ok(()),
     }

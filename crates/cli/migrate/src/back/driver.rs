@@ -1,5 +1,12 @@
-//! Carries out the way back: observes both clusters, asks `decision` for one step, takes it, and
-//! observes again.
+//! Carries out `migrate back`, which moves a datacenter from Tribune's servers to Consul's. A loop
+//! observes both clusters, asks `decision` for one step, and takes it.
+//!
+//! The steps are: rehearse the restore, pause Tribune's writes, copy the data to Consul, withdraw
+//! (hide) Tribune's servers, and join Consul's servers to the agents' gossip pool. Until that join,
+//! Consul's servers are *apart* from the pool. The *gap* is the time from the pause to the join.
+//!
+//! The *journal* is the file that saves the progress, so that the command can be run again. The
+//! *marker* is a prepared query that shows that Consul's servers have Tribune's data.
 
 use std::io::{self, Cursor};
 use std::net::{IpAddr, SocketAddr};
@@ -45,18 +52,22 @@ const NODES_PATH: &str = "/v1/catalog/nodes";
 const SESSIONS_PATH: &str = "/v1/session/list";
 
 struct Driver {
+    /// The directory that holds the journal.
     directory: Directory,
     journal: Journal,
     tribune: Tribune,
     consul: Client,
+    /// The oldest version among Consul's servers, for which snapshots are converted.
     version: ConsulVersion,
+    /// How long to wait for each step.
     time_max: Duration,
     /// The gossip addresses of the agents to join.
     agents: Vec<SocketAddr>,
     is_rehearsed: bool,
     /// How many nodes and sessions Tribune had when its data was last restored into Consul.
     copied: Option<Counts>,
-    copies: u32,
+    /// How many times this process has begun to restore the paused Tribune's data into Consul.
+    copy_attempts: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +76,7 @@ struct Counts {
     sessions: usize,
 }
 
+/// Checks both clusters, and then takes the steps that remain according to `journal`.
 pub(super) async fn run(
     console: &mut Console,
     flags: &Parsed,
@@ -80,8 +92,10 @@ pub(super) async fn run(
         super::refuse_tribune_clients(&tribune, &report).await?;
         tribune.refuse_other_clusters().await?;
     }
-    let time_max = crate::timeout(flags, false)?;
+    let is_manual = false;
+    let time_max = crate::timeout(flags, is_manual)?;
     let tribune = tribune.with_retries(time_max);
+    // An `-undo` was begun after the copy, but not finished. Continue from the copy.
     if journal.progress == Progress::Undoing {
         journal.progress = Progress::Copied;
         directory.store(JOURNAL, &journal)?;
@@ -92,7 +106,7 @@ pub(super) async fn run(
     {
         console.error(&warning);
     }
-    let version = check(
+    let checked = check_consul_servers(
         &directory,
         &mut journal,
         &tribune,
@@ -101,22 +115,14 @@ pub(super) async fn run(
         time_max,
     )
     .await;
-    let version = version.map_err(|error| match report.mode {
+    let version = checked.map_err(|error| match report.mode {
         Mode::Serving => error.into_failure(),
-        Mode::Standby | Mode::Withdrawn => incomplete(error, journal.progress),
+        Mode::Standby | Mode::Withdrawn => incomplete_failure(error, journal.progress),
     })?;
     if report.mode == Mode::Serving && !flags.bool("force") {
         reach::check_from_here(&consul, journal.gossip_port).await?;
     }
     let members = consul::members(&tribune.client).await?;
-    let mut alive: Vec<_> = members.iter().filter(|member| member.is_alive()).collect();
-    // Choose the agents through which Consul's servers will join the gossip pool, and prefer
-    // Consul's client agents. A Tribune server may still advertise itself as a server at that
-    // point, and Consul's leader would then add it to its own Raft configuration.
-    let is_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
-    if alive.iter().any(is_client) {
-        alive.retain(is_client);
-    }
     let mut driver = Driver {
         directory,
         journal,
@@ -124,22 +130,34 @@ pub(super) async fn run(
         consul,
         version,
         time_max,
-        agents: alive
-            .into_iter()
-            .filter_map(|member| member.gossip_address())
-            .take(JOINS_MAX)
-            .collect(),
+        agents: agents_to_join(&members),
         is_rehearsed: false,
         copied: None,
-        copies: 0,
+        copy_attempts: 0,
     };
     let outcome = interruptible(driver.step_until_done(console)).await;
-    outcome.map_err(|error| incomplete(error, driver.journal.progress))
+    outcome.map_err(|error| incomplete_failure(error, driver.journal.progress))
+}
+
+/// Chooses the agents through which Consul's servers will join the gossip pool, and prefers
+/// Consul's client agents. A Tribune server may still advertise itself as a server at that point,
+/// and Consul's leader would then add it to its own Raft configuration.
+fn agents_to_join(members: &[Member]) -> Vec<SocketAddr> {
+    let mut alive: Vec<_> = members.iter().filter(|member| member.is_alive()).collect();
+    let is_consul_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
+    if alive.iter().any(is_consul_client) {
+        alive.retain(is_consul_client);
+    }
+    alive
+        .into_iter()
+        .filter_map(|member| member.gossip_address())
+        .take(JOINS_MAX)
+        .collect()
 }
 
 /// Verifies that the Consul servers which are to take over from Tribune are ready, and saves them
 /// in `journal`, the progress file of `migrate back`. Returns the oldest Consul version among them.
-async fn check(
+async fn check_consul_servers(
     directory: &Directory,
     journal: &mut Journal,
     tribune: &Tribune,
@@ -211,7 +229,7 @@ pub(super) async fn despite_election<T>(
 
 /// Adds to `error` that the migration back to Consul is unfinished. It also says how to continue,
 /// unless `error` has its own advice.
-fn incomplete(error: WayBackError, progress: Progress) -> Failure {
+fn incomplete_failure(error: WayBackError, progress: Progress) -> Failure {
     let advice = match error {
         WayBackError::WithAdvice(_) => "",
         WayBackError::Resumable(_) if progress == Progress::Joined => {
@@ -227,34 +245,30 @@ fn incomplete(error: WayBackError, progress: Progress) -> Failure {
 
 impl Driver {
     async fn step_until_done(&mut self, console: &mut Console) -> Result<(), WayBackError> {
-        let mut first_join = None;
+        let mut first_join_at = None;
+        // The length of the gap is printed only if this process saw the state before the join.
         let mut has_seen_gap = false;
         loop {
             let facts = self.observe().await?;
             let step = decision::next(facts, self.journal.progress);
             has_seen_gap |= decision::is_before_join(facts, self.journal.progress);
+            // Consul's servers may already be in the pool although the journal does not say so.
             if !facts.is_apart && matches!(step, Step::Withdraw | Step::Join) {
                 self.record_join()?;
             }
             match step {
                 Step::Rehearse => self.rehearse(console).await?,
-                Step::Pause => {
-                    console.line("Pausing Tribune, which begins the gap");
-                    self.journal.progress = Progress::Pausing;
-                    self.journal.paused_ms = wall_ms();
-                    self.directory.store(JOURNAL, &self.journal)?;
-                    self.tribune.set(Mode::Standby, Vec::new()).await?;
-                }
+                Step::Pause => self.pause(console).await?,
                 Step::Copy => self.copy(console).await?,
                 Step::Withdraw => {
                     console.line("Withdrawing Tribune's servers");
                     self.withdraw().await?;
                 }
                 Step::Join => {
-                    if first_join.is_none() {
+                    if first_join_at.is_none() {
                         console.line("Joining Consul's servers to the pool");
                     }
-                    let began = *first_join.get_or_insert_with(Instant::now);
+                    let began = *first_join_at.get_or_insert_with(Instant::now);
                     if let Some(joined_ms) = self.join().await {
                         self.record_join()?;
                         if has_seen_gap {
@@ -286,11 +300,13 @@ impl Driver {
         })
     }
 
+    /// True if Consul still has as many nodes and sessions as this process has restored into it.
     async fn is_copy_intact(&self) -> Result<bool, Failure> {
         let Some(wanted) = self.copied else {
             return Ok(false);
         };
-        let count = |path| consul::count(&self.consul, path, false);
+        let is_stale = false;
+        let count = |path| consul::count(&self.consul, path, is_stale);
         let found = tokio::try_join!(count(NODES_PATH), count(SESSIONS_PATH));
         let (nodes, sessions) = found.map_err(failed("Cannot read Consul's nodes and sessions"))?;
         Ok(nodes >= wanted.nodes && sessions >= wanted.sessions)
@@ -316,20 +332,31 @@ impl Driver {
         marker::rehearse(&self.consul, &self.journal.id).await?;
         reach::rehearse_join(&self.consul, self.journal.gossip_port).await?;
         self.adopt_pool_keys().await?;
-        if let Some(rest) = NEW_PORT_DELAY.checked_sub(since(self.journal.stopped_ms)) {
+        if let Some(time_left) = NEW_PORT_DELAY.checked_sub(since(self.journal.stopped_ms)) {
             console.line(&format!(
                 "Waiting {} until agents accept the new port",
-                seconds(rest)
+                seconds(time_left)
             ));
-            sleep(rest).await;
+            sleep(time_left).await;
         }
         self.is_rehearsed = true;
         Ok(())
     }
 
+    /// Makes Tribune refuse writes. The journal records this first, in case the command is killed.
+    async fn pause(&mut self, console: &mut Console) -> Result<(), WayBackError> {
+        console.line("Pausing Tribune, which begins the gap");
+        self.journal.progress = Progress::Pausing;
+        self.journal.paused_ms = wall_ms();
+        self.directory.store(JOURNAL, &self.journal)?;
+        self.tribune.set(Mode::Standby, Vec::new()).await?;
+        Ok(())
+    }
+
+    /// Restores a snapshot of the paused Tribune into Consul, and creates the marker there.
     async fn copy(&mut self, console: &mut Console) -> Result<(), Failure> {
-        self.copies += 1;
-        if self.copies > COPIES_MAX {
+        self.copy_attempts += 1;
+        if self.copy_attempts > COPIES_MAX {
             return Err(Failure::text(
                 "Consul lacks nodes or sessions after each restore",
             ));
@@ -455,6 +482,8 @@ impl Driver {
         join_some(joins).await.into_iter().max()
     }
 
+    /// Removes the traces of Tribune's servers from Consul, checks that agents reach Consul's
+    /// servers, and deletes the journal.
     async fn finish(&mut self, console: &mut Console) -> Result<(), Failure> {
         console.line("Cleaning up");
         // If Tribune's servers still advertise themselves as servers to Consul's agents, set the
@@ -465,7 +494,7 @@ impl Driver {
         self.remove_tribune_peers().await?;
         let servers = reach::raft_servers(&self.consul).await?;
         let port = self.journal.gossip_port;
-        self.list_servers(&servers).await?;
+        self.replace_servers_in_catalog(&servers).await?;
         console.line("Checking that agents reach Consul's servers");
         let consul = &self.consul;
         let observer = &self.tribune.client;
@@ -489,11 +518,10 @@ impl Driver {
         let raft: RaftConfiguration =
             consul::read(&self.consul, "/v1/operator/raft/configuration").await?;
         for peer in &raft.servers {
-            if !peer.voter
-                && tribune_servers
-                    .iter()
-                    .any(|server| server.address == peer.address)
-            {
+            let is_tribune = tribune_servers
+                .iter()
+                .any(|server| server.address == peer.address);
+            if !peer.voter && is_tribune {
                 let removed = self.consul.operator().remove_peer(&peer.id).await;
                 removed.map_err(failed("Cannot remove Tribune's servers from Consul's Raft"))?;
             }
@@ -504,8 +532,8 @@ impl Driver {
     /// Registers Consul's servers as the service `consul`, and deregisters Tribune's servers, which
     /// the restored catalog lists there. Consul's leader would add its own servers only after a
     /// minute, and would never remove Tribune's.
-    async fn list_servers(&self, servers: &Servers) -> Result<(), Failure> {
-        let cannot = "Cannot update Consul's catalog";
+    async fn replace_servers_in_catalog(&self, servers: &Servers) -> Result<(), Failure> {
+        let error_prefix = "Cannot update Consul's catalog";
         for (name, address) in servers {
             let registration = ServerRegistration {
                 node: name,
@@ -516,11 +544,11 @@ impl Driver {
                     port: address.port(),
                 },
             };
-            let body = serde_json::to_vec(&registration).map_err(failed(cannot))?;
+            let body = serde_json::to_vec(&registration).map_err(failed(error_prefix))?;
             self.consul
                 .put("/v1/catalog/register", body)
                 .await
-                .map_err(failed(cannot))?;
+                .map_err(failed(error_prefix))?;
         }
 
         let tribune_agents = self.tribune.report().await?.tribune_agents;
@@ -534,11 +562,11 @@ impl Driver {
                 node,
                 service_id: SERVER_SERVICE,
             };
-            let body = serde_json::to_vec(&service).map_err(failed(cannot))?;
+            let body = serde_json::to_vec(&service).map_err(failed(error_prefix))?;
             self.consul
                 .put("/v1/catalog/deregister", body)
                 .await
-                .map_err(failed(cannot))?;
+                .map_err(failed(error_prefix))?;
         }
         Ok(())
     }

@@ -1,5 +1,7 @@
-//! HTTP and gRPC checks that use a listener of their service's proxy, as `proxy.expose.checks`
-//! requests. Only the proxy can reach such a service.
+//! Routes HTTP and gRPC checks through their service's proxy, as `proxy.expose.checks` requests.
+//! Only the proxy can reach such a service. So the proxy *exposes* each check on a listener of its
+//! own, and the agent probes that listener instead of the service.
+//!
 //! Source: Consul 2.1 documentation, "Health checks", `expose` of a proxy.
 
 use std::sync::Arc;
@@ -41,7 +43,7 @@ impl Exposes {
         service: Option<&Service>,
         settings: &Settings,
     ) {
-        let exposed = service.and_then(|service| exposes(service, settings));
+        let exposed = service.and_then(|service| exposed_service(service, settings));
         if self.proxies.get(id) != exposed.as_ref() {
             self.is_due = true;
             match exposed {
@@ -66,7 +68,7 @@ impl Exposes {
 
 /// If `service` is a proxy with `expose.checks` set, returns the id of the service behind the
 /// proxy, and the host on which the proxy listens for that service's checks.
-fn exposes(service: &Service, settings: &Settings) -> Option<(ServiceId, String)> {
+fn exposed_service(service: &Service, settings: &Settings) -> Option<(ServiceId, String)> {
     let proxy = service
         .persisted
         .definition
@@ -89,7 +91,7 @@ pub(crate) fn via_listener(spec: &Arc<ProbeSpec>, listener: Option<&Listener>) -
     let target = host_and_port(host, *port);
     match spec.as_ref() {
         ProbeSpec::Http(http) => Arc::new(ProbeSpec::Http(HttpProbe {
-            url: at_host(&http.url, &target),
+            url: replace_host(&http.url, &target),
             ..http.clone()
         })),
         ProbeSpec::Grpc(grpc) => Arc::new(ProbeSpec::Grpc(GrpcProbe {
@@ -108,14 +110,8 @@ pub(crate) fn path_of(check: &super::Check) -> Option<ExposePath> {
         return None;
     };
     let (protocol, path) = match &*probe.spec {
-        ProbeSpec::Http(http) => {
-            let (_, after_scheme) = http.url.split_once("://")?;
-            let host_and_path = after_scheme.split(['?', '#']).next()?;
-            let path = host_and_path
-                .find('/')
-                .and_then(|start| host_and_path.get(start..));
-            ("http", path.unwrap_or("/"))
-        }
+        ProbeSpec::Http(http) => ("http", url_path(&http.url)?),
+        // The only other kind of check that can be exposed is gRPC.
         _ => ("http2", "/grpc.health.v1.Health/Check"),
     };
     Some(ExposePath {
@@ -127,8 +123,18 @@ pub(crate) fn path_of(check: &super::Check) -> Option<ExposePath> {
     })
 }
 
+/// Returns the path of a URL, without its query or fragment. Returns `None` if it has no scheme.
+fn url_path(url: &str) -> Option<&str> {
+    let (_, after_scheme) = url.split_once("://")?;
+    let host_and_path = after_scheme.split(['?', '#']).next()?;
+    let path = host_and_path
+        .find('/')
+        .and_then(|start| host_and_path.get(start..));
+    Some(path.unwrap_or("/"))
+}
+
 /// Replaces the host and port of a URL with `target`.
-fn at_host(url: &str, target: &str) -> String {
+fn replace_host(url: &str, target: &str) -> String {
     let Some((scheme, rest)) = url.split_once("://") else {
         return url.to_owned();
     };
@@ -143,7 +149,7 @@ fn at_host(url: &str, target: &str) -> String {
 mod tests {
     use proptest::prelude::*;
 
-    use super::at_host;
+    use super::replace_host;
 
     #[test]
     fn only_the_host_of_a_url_is_replaced() {
@@ -153,14 +159,14 @@ mod tests {
             ("http://x?y=http://z/", "http://h:1?y=http://z/"),
             ("nonsense", "nonsense"),
         ] {
-            assert_eq!(at_host(url, "h:1"), expected);
+            assert_eq!(replace_host(url, "h:1"), expected);
         }
     }
 
     proptest! {
         #[test]
         fn no_url_makes_it_panic(url in "\\PC*") {
-            let _ = at_host(&url, "h:1");
+            let _ = replace_host(&url, "h:1");
         }
     }
 }

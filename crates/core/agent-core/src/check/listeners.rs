@@ -1,4 +1,6 @@
-//! Assigns the listeners of proxies to the checks that they expose.
+//! Assigns ports to exposed checks. A proxy *exposes* a check of its service by opening a listener
+//! for it, which the agent probes instead of the service.
+//!
 //! Invariants: no two checks have the same port; the port of an exposed check does not change.
 
 use std::sync::Arc;
@@ -18,6 +20,7 @@ use crate::state::State;
 /// Assigns a listener port on the proxy to each check that a proxy exposes. Checks that are not
 /// exposed any more lose their port.
 pub(crate) fn assign_listeners(state: &mut State) {
+    // `is_due` is set when a proxy or one of the checks that it exposes has changed.
     if !state.checks.exposes.is_due {
         return;
     }
@@ -26,21 +29,22 @@ pub(crate) fn assign_listeners(state: &mut State) {
     let exposed = checks_to_expose(state);
     let mut ports = std::mem::take(&mut state.checks.exposes.ports);
     for (id, _) in ports.remove_if(|id, _| !exposed.contains_key(id)) {
-        set_listener(state, &id, None);
+        remove_listener(state, &id);
     }
 
-    let mut used: SortedSet<u16> = ports.values().copied().collect();
+    let mut used_ports: SortedSet<u16> = ports.values().copied().collect();
     for (id, host) in exposed {
         let current_port = ports.get(&id).copied();
         let mut range = state.settings.proxy_ports.expose.clone();
-        let Some(port) = current_port.or_else(|| range.find(|port| !used.contains(port))) else {
+        let first_free_port = || range.find(|port| !used_ports.contains(port));
+        let Some(port) = current_port.or_else(first_free_port) else {
             state
                 .effects
                 .push(Effect::Note(Note::NotExposed { check: id.clone() }));
-            set_listener(state, &id, None);
+            remove_listener(state, &id);
             continue;
         };
-        used.insert(port);
+        used_ports.insert(port);
         ports.insert(id.clone(), port);
         set_listener(state, &id, Some(Listener { host, port }));
     }
@@ -52,11 +56,8 @@ fn checks_to_expose(state: &State) -> SortedMap<CheckId, String> {
     let mut exposed = SortedMap::new();
     for (service, host) in state.checks.exposes.proxies.values() {
         for id in state.checks.of_service(service) {
-            if state
-                .checks
-                .get(&id)
-                .is_some_and(|check| can_be_exposed(&check.plan.run))
-            {
+            let check = state.checks.get(&id);
+            if check.is_some_and(|check| can_be_exposed(&check.plan.run)) {
                 exposed.entry(id).or_insert_with(|| host.clone());
             }
         }
@@ -69,6 +70,11 @@ fn can_be_exposed(run: &Run) -> bool {
     matches!(*probe.spec, ProbeSpec::Http(_) | ProbeSpec::Grpc(_))
 }
 
+fn remove_listener(state: &mut State, id: &CheckId) {
+    set_listener(state, id, None);
+}
+
+/// Changes a check's listener, updates the exposed port in its catalog row, and restarts it.
 fn set_listener(state: &mut State, id: &CheckId, listener: Option<Listener>) {
     let Some(check) = state.checks.get_mut(id) else {
         return;
@@ -76,14 +82,15 @@ fn set_listener(state: &mut State, id: &CheckId, listener: Option<Listener>) {
     if check.listener == listener {
         return;
     }
-    let exposed = listener.as_ref().map(|listener| {
+    // The row has no field for the exposed port, so the port is stored among its other fields.
+    let other_fields = listener.as_ref().map(|listener| {
         let exposed_port = listener.port.into();
         OtherFields::of(&HealthCheck {
             exposed_port,
             ..HealthCheck::default()
         })
     });
-    Arc::make_mut(&mut check.row).other = exposed.unwrap_or_default();
+    Arc::make_mut(&mut check.row).other = other_fields.unwrap_or_default();
     check.listener = listener;
     state.check_changed(id);
     register::restart_check(state, id);

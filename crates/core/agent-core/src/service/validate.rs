@@ -48,11 +48,11 @@ fn add_sidecar_mistakes(service: &ServiceDefinition, mistakes: &mut Vec<String>)
     if !sidecar.id.is_empty() {
         mistakes.push(messages::SIDECAR_ID.to_owned());
     }
-    if sidecar
+    let has_nested_sidecar = sidecar
         .connect
         .as_ref()
-        .is_some_and(|connect| connect.sidecar_service.is_some())
-    {
+        .is_some_and(|connect| connect.sidecar_service.is_some());
+    if has_nested_sidecar {
         mistakes.push(messages::SIDECAR_NESTED.to_owned());
     }
 }

@@ -1,4 +1,8 @@
-//! One token with the views that it may read.
+//! Tracks which of a client agent's cached data one ACL token may read.
+//!
+//! The agent caches data in *views*. Each view holds one *topic*, such as a service or a key
+//! prefix, as it was read in one *scope*, which is a cluster and a set of permissions. The agent
+//! also follows a stream of updates about each token, so that it learns when a token is revoked.
 
 use std::time::Duration;
 
@@ -22,6 +26,7 @@ pub(super) struct Token {
     /// It includes a fingerprint of the token's ACL rules.
     pub position: Option<Position>,
     pub expires_ms: Option<u64>,
+    /// The state of the stream of updates about this token.
     pub stream: Stream,
     /// The data that a server has allowed the token to read, such as one service or one key prefix.
     /// Each value is the time at which the token last asked for that data.
@@ -33,12 +38,15 @@ impl Token {
         self.position?.scope
     }
 
+    /// True if a server has allowed the token to read `topic`, and the token has this scope.
     pub fn reads(&self, topic: &FeedTopic, scope: Scope) -> bool {
         self.scope() == Some(scope) && self.topics.contains_key(topic)
     }
 
+    /// True if the token has not expired at the time `wall_ms`, and is confirmed for `view`.
     pub fn is_valid_for(&self, view: &TopicView, wall_ms: u64) -> bool {
-        self.is_confirmed_for(view) && self.expires_ms.is_none_or(|at_ms| wall_ms < at_ms)
+        let is_expired = self.expires_ms.is_some_and(|at_ms| wall_ms >= at_ms);
+        self.is_confirmed_for(view) && !is_expired
     }
 
     /// False if the cached data in `view` changed after the agent stopped getting updates about
@@ -52,6 +60,7 @@ impl Token {
         };
         // `caller` is `None` for a token that was loaded from disk. A server last confirmed that
         // token before the restart, and thus before any change that this process has received.
-        self.caller.is_some() && changed_at <= self.stream.confirmed.at + LOSS_TIME_MAX
+        let is_from_disk = self.caller.is_none();
+        !is_from_disk && changed_at <= self.stream.confirmed.at + LOSS_TIME_MAX
     }
 }

@@ -1,4 +1,6 @@
-//! Fields whose value is one of a few words.
+//! Fields of configuration entries whose value is one of a few words, such as `allow` or `deny`.
+//! `keywords!` declares an enum of the valid words. `Keyword` is the type of such a field, which
+//! may also be unset or hold an invalid word.
 
 use std::fmt;
 
@@ -6,7 +8,8 @@ use serde_json::Value;
 
 use super::{Decoder, DurationForm, Field, Shape, decode};
 
-/// Declares enums whose variants each correspond to one string in JSON.
+/// Declares enums whose variants each correspond to one string in JSON. A variant is written as
+/// `Allow = "allow",`. Each enum implements `Word` and `Display`, and converts into `&str`.
 macro_rules! keywords {
     ($(
         $(#[$attribute:meta])*

@@ -1,4 +1,5 @@
-//! Validates the kinds of entry that no proxy uses, to the extent that Consul's clients expect.
+//! Validates the kinds of configuration entry that no proxy uses, to the extent that Consul's
+//! clients expect. `require!` returns an error with the given message unless its condition holds.
 
 use tribune_mesh_model::codec::Field as _;
 use tribune_mesh_model::entry::{Entry, ExportedServices, HttpRoute, PathMatch, PathTest};
@@ -7,7 +8,7 @@ use super::error::{InvalidEntry, NO_SAMENESS, require};
 
 pub(super) fn validate(entry: &Entry) -> Result<(), InvalidEntry> {
     match entry {
-        Entry::ExportedServices(entry) => exports(entry)?,
+        Entry::ExportedServices(entry) => validate_exports(entry)?,
         Entry::SamenessGroup(_) => return Err(InvalidEntry(NO_SAMENESS.to_owned())),
         Entry::RateLimit(_) => {
             return Err(InvalidEntry(
@@ -24,7 +25,7 @@ pub(super) fn validate(entry: &Entry) -> Result<(), InvalidEntry> {
                 );
             }
         }
-        Entry::HttpRoute(entry) => http_route(entry)?,
+        Entry::HttpRoute(entry) => validate_http_route(entry)?,
         Entry::TcpRoute(entry) => {
             require!(
                 entry.services.len() <= 1,
@@ -47,33 +48,33 @@ pub(super) fn validate(entry: &Entry) -> Result<(), InvalidEntry> {
     Ok(())
 }
 
-fn exports(entry: &ExportedServices) -> Result<(), InvalidEntry> {
+fn validate_exports(entry: &ExportedServices) -> Result<(), InvalidEntry> {
     require!(
         entry.name == "default",
         "exported-services Name must be \"default\""
     );
-    for (at, service) in entry.services.iter().enumerate() {
+    for (index, service) in entry.services.iter().enumerate() {
         require!(
             !service.name.is_empty(),
-            "Services[{at}]: service name cannot be empty"
+            "Services[{index}]: service name cannot be empty"
         );
         require!(
             !service.consumers.is_empty(),
-            "Services[{at}]: must have at least one consumer"
+            "Services[{index}]: must have at least one consumer"
         );
     }
     Ok(())
 }
 
-fn http_route(entry: &HttpRoute) -> Result<(), InvalidEntry> {
-    for (rule_at, rule) in entry.rules.iter().enumerate() {
-        for (at, condition) in rule.matches.iter().enumerate() {
+fn validate_http_route(entry: &HttpRoute) -> Result<(), InvalidEntry> {
+    for (rule_index, rule) in entry.rules.iter().enumerate() {
+        for (match_index, condition) in rule.matches.iter().enumerate() {
             let PathMatch { test, value } = &condition.path;
             let is_literal = matches!(test.known(), Some(PathTest::Exact | PathTest::Prefix));
             require!(
                 !is_literal || value.starts_with('/'),
-                "Rule[{rule_at}], Match[{at}], Path, {test} type match doesn't start with '/': \
-                 {value:?}"
+                "Rule[{rule_index}], Match[{match_index}], Path, {test} type match doesn't start \
+                 with '/': {value:?}"
             );
         }
     }

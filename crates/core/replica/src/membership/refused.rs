@@ -15,12 +15,14 @@ const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// The servers that were refused a short time ago.
 #[derive(Debug, Default)]
 pub(crate) struct RefusedServers {
+    /// The servers by their Raft ids.
     by_id: SortedMap<u64, RefusedServer>,
 }
 
 /// A server that this one has refused to accept, for example because it is from another cluster.
 #[derive(Debug)]
 struct RefusedServer {
+    /// The random id of the server's process, which changes at each start.
     process: u64,
     last_refused_at: Duration,
     refusal: Refusal,
@@ -32,10 +34,11 @@ impl RefusedServers {
     pub fn record(&mut self, hello: &Hello, refusal: &Refusal, now: Duration) -> bool {
         let id = hello.server.raft_id;
         let process = hello.process;
-        let known = self.by_id.get(&id);
+        let earlier = self.by_id.get(&id);
         let is_new =
-            known.is_none_or(|known| known.process != process || known.refusal != *refusal);
-        if self.by_id.len() < OTHERS_MAX || known.is_some() {
+            earlier.is_none_or(|earlier| earlier.process != process || earlier.refusal != *refusal);
+        let has_room = earlier.is_some() || self.by_id.len() < OTHERS_MAX;
+        if has_room {
             self.by_id.insert(
                 id,
                 RefusedServer {
@@ -57,7 +60,8 @@ impl RefusedServers {
         }
         let mut messages = Vec::new();
         for (id, refused) in &self.by_id {
-            if now < refused.last_refused_at + GONE_AFTER && must_be_sent(&refused.refusal) {
+            let is_still_asking = now < refused.last_refused_at + GONE_AFTER;
+            if is_still_asking && must_be_sent(&refused.refusal) {
                 let body = MessageBody::Refuse {
                     process: refused.process,
                     why: refused.refusal.clone(),

@@ -2,6 +2,9 @@
 //! rule with the longest matching prefix, then the default policy. Prefix rules are sorted, and
 //! each points to the longest other prefix that it starts with. A decision is therefore a binary
 //! search followed by a few steps along those pointers.
+//!
+//! A `Need` is a requested access to one name, or to all names with a prefix. The rules *below* a
+//! prefix are those whose names start with it.
 
 use std::sync::Arc;
 
@@ -43,34 +46,11 @@ impl CompiledRule {
 
 impl Authorizer {
     pub fn new(policies: &[NamedRules], allows_by_default: bool) -> Authorizer {
-        // If several rules have the same resource and name, the one with the greatest access wins.
-        // `Deny` is the greatest of all.
-        let mut merged = SortedMap::new();
-        for NamedRules { name, rules } in policies {
-            for rule in rules.iter() {
-                let key = (rule.resource, &rule.name, rule.is_prefix);
-                let value = (rule.access, name);
-                let winner = merged.entry(key).or_insert(value);
-                *winner = value.max(*winner);
-            }
-        }
+        let mut merged = merge_rules(policies);
+        add_implied_rules(&mut merged);
 
-        // An operator rule also applies to mesh and peering, and a service rule to the service's
-        // intentions, unless those have explicit rules.
-        for ((resource, name, is_prefix), (access, source)) in merged.clone() {
-            let (implied, access): (&[Resource], _) = match resource {
-                Resource::Operator => (&[Resource::Mesh, Resource::Peering], access),
-                Resource::Service if access == Access::Deny => (&[Resource::Intention], access),
-                Resource::Service => (&[Resource::Intention], Access::Read),
-                _ => continue,
-            };
-            for resource in implied {
-                merged
-                    .entry((*resource, name, is_prefix))
-                    .or_insert((access, source));
-            }
-        }
-
+        // The rules are added in sorted order, so `longest_prefix` already finds the shorter
+        // prefixes of each name.
         let mut authorizer = Authorizer {
             allows_by_default,
             exact: Vec::new(),
@@ -104,11 +84,11 @@ impl Authorizer {
 
     /// True if this access is allowed for at least one name of the resource.
     pub fn allows_any(&self, resource: Resource, access: Access) -> bool {
-        let need = resource.need(access, "").and_below();
-        self.grants(self.matching_rule(need), need)
+        let every_name = resource.need(access, "").and_below();
+        self.grants(self.matching_rule(every_name), every_name)
             || self
-                .rules_below(need)
-                .any(|found| found.rule.access.includes(access))
+                .rules_below(every_name)
+                .any(|compiled| compiled.rule.access.includes(access))
     }
 
     /// Explains a decision by naming the rule that made it, or the rule that is missing.
@@ -128,7 +108,7 @@ impl Authorizer {
         // `used` that have exactly that scope.
         let mut scopes: SortedMap<_, (&Rule, Vec<&Rule>)> = SortedMap::new();
         for rule in used {
-            let key = (rule.resource, &rule.name, !rule.is_prefix);
+            let key = scope_key(rule);
             let (_, uses) = scopes.entry(key).or_insert((rule, Vec::new()));
             uses.push(rule);
         }
@@ -136,7 +116,7 @@ impl Authorizer {
         // less. The new policy must keep that restriction, so it may need a rule for that name too.
         for prefix in used.iter().filter(|rule| rule.is_prefix) {
             for CompiledRule { rule, .. } in self.rules_below(prefix.need()) {
-                let key = (rule.resource, &rule.name, !rule.is_prefix);
+                let key = scope_key(rule);
                 scopes.entry(key).or_insert((rule, Vec::new()));
             }
         }
@@ -175,8 +155,9 @@ impl Authorizer {
 
     /// The approximate memory that the compiled rules use, in bytes.
     pub fn bytes(&self) -> usize {
-        let all = self.exact.iter().chain(&self.prefixes);
-        all.map(|found| size_of_val(found) + found.rule.name.len())
+        let rules = self.exact.iter().chain(&self.prefixes);
+        rules
+            .map(|compiled| size_of_val(compiled) + compiled.rule.name.len())
             .sum()
     }
 
@@ -189,10 +170,10 @@ impl Authorizer {
         self.grants(self.matching_rule(need), need)
     }
 
-    /// True if the rule `found` allows `need`. Without a rule, the default policy decides.
-    fn grants(&self, found: Option<&CompiledRule>, need: Need<'_>) -> bool {
-        match found {
-            Some(found) => found.rule.access.includes(need.access),
+    /// True if the rule `compiled` allows `need`. Without a rule, the default policy decides.
+    fn grants(&self, compiled: Option<&CompiledRule>, need: Need<'_>) -> bool {
+        match compiled {
+            Some(compiled) => compiled.rule.access.includes(need.access),
             // A default policy of "allow" never covers ACLs, or anybody could create a token.
             // Source: recording random/acl4.
             None => self.allows_by_default && need.resource != Resource::Acl,
@@ -203,13 +184,13 @@ impl Authorizer {
     /// for a whole prefix, any rule for a name under that prefix can deny it by allowing too
     /// little.
     fn deciding_rule(&self, need: Need<'_>) -> Option<&CompiledRule> {
-        let found = self.matching_rule(need);
-        if !need.is_prefix || !self.grants(found, need) {
-            return found;
+        let matching = self.matching_rule(need);
+        if !need.is_prefix || !self.grants(matching, need) {
+            return matching;
         }
         self.rules_below(need)
             .find(|inner| !inner.rule.access.includes(need.access))
-            .or(found)
+            .or(matching)
     }
 
     /// Returns the rule for the exact name in `need`, or else the rule with the longest matching
@@ -217,7 +198,7 @@ impl Authorizer {
     fn matching_rule(&self, need: Need<'_>) -> Option<&CompiledRule> {
         let exact_match = self
             .exact
-            .binary_search_by(|found| found.key().cmp(&(need.resource, need.name)));
+            .binary_search_by(|compiled| compiled.key().cmp(&(need.resource, need.name)));
         match exact_match {
             Ok(position) if !need.is_prefix => self.exact.get(position),
             _ => self.prefixes.get(self.longest_prefix(need)?),
@@ -226,19 +207,21 @@ impl Authorizer {
 
     /// Returns the position in `prefixes` of the longest prefix that the name starts with.
     fn longest_prefix(&self, Need { resource, name, .. }: Need<'_>) -> Option<usize> {
+        // Start at the last prefix that does not sort after the name. Any prefix of the name is
+        // either that one, or is reached from it through `parent`.
         let mut position = self
             .prefixes
-            .partition_point(|found| found.key() <= (resource, name))
+            .partition_point(|compiled| compiled.key() <= (resource, name))
             .checked_sub(1)?;
         loop {
-            let found = self.prefixes.get(position)?;
-            if found.rule.resource != resource {
+            let compiled = self.prefixes.get(position)?;
+            if compiled.rule.resource != resource {
                 return None;
             }
-            if name.starts_with(found.rule.name.as_bytes()) {
+            if name.starts_with(compiled.rule.name.as_bytes()) {
                 return Some(position);
             }
-            position = found.parent?;
+            position = compiled.parent?;
         }
     }
 
@@ -250,12 +233,56 @@ impl Authorizer {
         [&self.exact, &self.prefixes]
             .into_iter()
             .flat_map(move |list| {
-                let start = list.partition_point(|found| found.key() < (resource, name));
-                list.iter().skip(start).take_while(move |found| {
-                    found.rule.resource == resource && found.rule.name.as_bytes().starts_with(name)
+                let start = list.partition_point(|compiled| compiled.key() < (resource, name));
+                list.iter().skip(start).take_while(move |compiled| {
+                    compiled.rule.resource == resource
+                        && compiled.rule.name.as_bytes().starts_with(name)
                 })
             })
     }
+}
+
+/// Maps a rule's resource, its name and whether that is a prefix, to the access that the rule gives
+/// and the name of the policy that it comes from.
+type MergedRules<'a> = SortedMap<(Resource, &'a String, bool), (Access, &'a Arc<str>)>;
+
+/// Merges the rules of all policies. If several rules have the same resource and name, the one with
+/// the greatest access wins. `Deny` is the greatest of all.
+fn merge_rules(policies: &[NamedRules]) -> MergedRules<'_> {
+    let mut merged = SortedMap::new();
+    for NamedRules { name, rules } in policies {
+        for rule in rules.iter() {
+            let key = (rule.resource, &rule.name, rule.is_prefix);
+            let candidate = (rule.access, name);
+            let winner = merged.entry(key).or_insert(candidate);
+            *winner = candidate.max(*winner);
+        }
+    }
+    merged
+}
+
+/// Extends an operator rule to mesh and peering, and a service rule to the service's intentions,
+/// unless those have explicit rules.
+fn add_implied_rules(merged: &mut MergedRules<'_>) {
+    for ((resource, name, is_prefix), (access, source)) in merged.clone() {
+        let (implied, access): (&[Resource], _) = match resource {
+            Resource::Operator => (&[Resource::Mesh, Resource::Peering], access),
+            Resource::Service if access == Access::Deny => (&[Resource::Intention], access),
+            Resource::Service => (&[Resource::Intention], Access::Read),
+            _ => continue,
+        };
+        for resource in implied {
+            merged
+                .entry((*resource, name, is_prefix))
+                .or_insert((access, source));
+        }
+    }
+}
+
+/// Returns the key that sorts rules by resource and name, with a prefix before the same exact name.
+fn scope_key(rule: &Rule) -> (Resource, &String, bool) {
+    let is_exact = !rule.is_prefix;
+    (rule.resource, &rule.name, is_exact)
 }
 
 /// True if the rule `outer` applies to every name that `scope` applies to.

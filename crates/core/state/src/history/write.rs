@@ -1,4 +1,5 @@
-//! Undo, and the writes that limit or purge the history.
+//! Applies the commands that use or change the history of keys: undoing changes, erasing (purging)
+//! old values, and setting limits on how much history is kept.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -58,13 +59,15 @@ fn try_apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Result<usize,
         HistoryCommand::Undo { target, index, cas } => undo(writer, target, *index, *cas),
         HistoryCommand::Purge(target) => {
             rules::allow_purge(writer.tables, target)?;
+            // The stored error messages of rollouts may quote the values, so they are erased too.
             errors::purge(writer.tables, Some(target));
             Ok(writer.tables.history.purge(target, |_| true))
         }
         HistoryCommand::PurgeDeleted { after } => {
-            Ok(history.purge(&KeyOrPrefix::prefix(""), |found| {
-                found.changes.last().is_some_and(|last| last.index > *after)
-                    && kv.get(&Key::from(&*found.key)).is_none()
+            let all_keys = KeyOrPrefix::prefix("");
+            Ok(history.purge(&all_keys, |list| {
+                let has_changed_after = list.changes.last().is_some_and(|last| last.index > *after);
+                has_changed_after && kv.get(&Key::from(&*list.key)).is_none()
             }))
         }
         HistoryCommand::Limit(_, Some(limits)) if limits.changes > CHANGES_MAX => Err(
@@ -77,12 +80,16 @@ fn try_apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Result<usize,
                 )));
             }
             history.set_rule(writer.index, prefix, *limits);
-            errors::purge(writer.tables, None);
+            // Erase the rollout errors that may quote keys which now keep no old values.
+            let purged_target = None;
+            errors::purge(writer.tables, purged_target);
             Ok(0)
         }
     }
 }
 
+/// Resets the keys of `target` to their values at `index`, or else to those before their newest
+/// change. Returns the number of keys written. With `cas`, fails if a key changed after that index.
 pub(super) fn undo(
     writer: &mut Writer<'_>,
     target: &KeyOrPrefix,
@@ -95,10 +102,12 @@ pub(super) fn undo(
         require_unchanged(target, tables, cas, |key| !tables.history.is_off(key))?;
     }
 
+    let every_key = |_: &[u8]| true;
+    // `last` is the newest change, if the caller gave no index and so wants to undo that change.
     let (index, last) = match index {
         Some(index) => (index, None),
         None => {
-            let last = point_in_time::last_change(tables, target, &|_| true)?;
+            let last = point_in_time::last_change(tables, target, &every_key)?;
             (last.index_before(), Some(last))
         }
     };
@@ -109,7 +118,8 @@ pub(super) fn undo(
         )));
     }
 
-    let mut differences = point_in_time::diff(tables, target, index, None, &|_| true)?;
+    let up_to_now = None;
+    let mut differences = point_in_time::diff(tables, target, index, up_to_now, &every_key)?;
     let is_held = |difference: &KeyDiff| locks::is_held(tables, &difference.key.0);
     if target.is_prefix {
         // Skip keys that are locked, and also keys that were locked at `index`. Otherwise the undo
@@ -122,6 +132,8 @@ pub(super) fn undo(
         };
         differences.retain(|difference| !is_held(difference) && !was_held(difference));
     } else if tables.has_lock_rule() && differences.iter().any(is_held) {
+        // Older versions let the undo of a single key change a lock. `has_lock_rule` is false while
+        // the cluster must still behave like them.
         let key = target.key.to_string();
         return Err(Refusal::Conflict(format!(
             "{key:?} is a held lock, which no undo changes"

@@ -1,4 +1,5 @@
-//! Splits a push into entries of the log.
+//! Splits a push (an atomic write of many keys) into entries of the Raft log. `Part` commands
+//! buffer the edits on the servers, and one `Finish` command applies them all.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ pub fn commands(
         id,
         prefix,
         commands: Vec::new(),
-        offset: 0,
+        staged_count: 0,
         edits: Vec::new(),
         bytes: encoded_bytes(&plan),
     };
@@ -38,7 +39,7 @@ pub fn commands(
     commands.push(PushCommand::Finish {
         id,
         prefix: parts.prefix,
-        staged: parts.offset,
+        staged: parts.staged_count,
         edits: parts.edits,
         plan,
     });
@@ -52,7 +53,7 @@ struct Parts {
     /// The commands that are already full, one for each log entry.
     commands: Vec<PushCommand>,
     /// The total number of key writes and deletions in `commands`.
-    offset: u64,
+    staged_count: u64,
     /// The key writes and deletions collected for the next command.
     edits: Vec<Edit>,
     /// The encoded size of what has been collected for the next command.
@@ -65,14 +66,14 @@ impl Parts {
     fn reserve(&mut self, bytes: usize) {
         if self.bytes + bytes > PART_BYTES && !self.edits.is_empty() {
             let edits = std::mem::take(&mut self.edits);
-            let next_offset = self.offset + edits.len() as u64;
+            let edit_count = edits.len() as u64;
             self.commands.push(PushCommand::Part {
                 id: self.id,
                 prefix: self.prefix.clone(),
-                offset: self.offset,
+                offset: self.staged_count,
                 edits,
             });
-            self.offset = next_offset;
+            self.staged_count += edit_count;
             self.bytes = 0;
         }
         self.bytes += bytes;

@@ -1,4 +1,5 @@
-//! Envoy's access log, as `AccessLogs` in `proxy-defaults` describes it.
+//! Builds the configuration of Envoy's access log from `AccessLogs` in the `proxy-defaults` entry.
+//! `message!` creates a protobuf message from the listed fields, with defaults for the others.
 
 use serde_json::{Map, Value};
 use tribune_mesh_model::plan::{LogSink, Plan};
@@ -26,20 +27,18 @@ const VARIABLE_FIELDS: &str = "start_time duration protocol route_name bytes_rec
     downstream_peer_uri_san upstream_cluster upstream_host upstream_local_address \
     upstream_transport_failure_reason";
 
+/// Returns the proxy's access log, or an empty list if logging is off.
 pub(super) fn of(plan: &Plan) -> Vec<AccessLog> {
-    let log_format = match plan.envoy.log_text_format.trim_end() {
-        "" => {
-            let json_format = match serde_json::from_slice(plan.envoy.log_json_format.as_bytes()) {
-                Ok(user_fields) => object(&user_fields),
-                Err(_) => default_format(),
-            };
-            message!(LogFormat { json_format })
-        }
-        line => message!(LogFormat {
+    let text_format = plan.envoy.log_text_format.trim_end();
+    let log_format = if text_format.is_empty() {
+        let json_format = json_log_format(plan);
+        message!(LogFormat { json_format })
+    } else {
+        message!(LogFormat {
             text_format_source: message!(DataSource {
-                inline_string: format!("{line}\n")
+                inline_string: format!("{text_format}\n")
             })
-        }),
+        })
     };
     let typed_config = match &plan.access_log {
         LogSink::Off => return Vec::new(),
@@ -51,6 +50,14 @@ pub(super) fn of(plan: &Plan) -> Vec<AccessLog> {
         name: "access_log",
         typed_config
     })]
+}
+
+/// Returns the user's JSON format, or the default one if that is missing or not a JSON object.
+fn json_log_format(plan: &Plan) -> Struct {
+    match serde_json::from_slice(plan.envoy.log_json_format.as_bytes()) {
+        Ok(user_fields) => to_struct(&user_fields),
+        Err(_) => default_format(),
+    }
 }
 
 fn default_format() -> Struct {
@@ -70,11 +77,11 @@ fn default_format() -> Struct {
 }
 
 /// Converts a user's JSON log format, which can have any structure, to a protobuf `Struct`.
-fn object(fields: &Map<String, Value>) -> Struct {
+fn to_struct(fields: &Map<String, Value>) -> Struct {
     let fields = fields.iter().map(|(key, json)| {
         message!(StructField {
             key,
-            value: value(json)
+            value: to_struct_value(json)
         })
     });
     Struct {
@@ -82,14 +89,14 @@ fn object(fields: &Map<String, Value>) -> Struct {
     }
 }
 
-fn value(json: &Value) -> StructValue {
+fn to_struct_value(json: &Value) -> StructValue {
     match json {
         Value::Object(fields) => message!(StructValue {
-            struct_value: object(fields)
+            struct_value: to_struct(fields)
         }),
-        Value::Array(all) => message!(StructValue {
+        Value::Array(items) => message!(StructValue {
             list_value: ListValue {
-                values: all.iter().map(value).collect()
+                values: items.iter().map(to_struct_value).collect()
             }
         }),
         Value::String(text) => message!(StructValue { string_value: text }),

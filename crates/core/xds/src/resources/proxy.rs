@@ -1,4 +1,8 @@
-//! The resources of a sidecar or a gateway. Clusters have Consul's names, which dashboards rely on.
+//! Converts the plan of a sidecar or a gateway into Envoy's resources: secrets, listeners, clusters
+//! and endpoints. Clusters have Consul's names, which dashboards rely on.
+//!
+//! In a plan, a *split* is one branch of a route's traffic. It has one *target* (a set of
+//! instances), or several to fail over between. Each target becomes a cluster.
 
 use tribune_mesh_model::plan::{Listener, Plan, Role, SourceKind, Split, Target};
 
@@ -10,6 +14,7 @@ use crate::inputs::{Inputs, Pool};
 use crate::messages::{Cluster, split_address};
 use crate::snapshot::{Resource, ResourceType, Snapshot};
 
+/// Builds all resources of a proxy, once its plan and its trust domain are known.
 pub fn of_proxy(inputs: &Inputs) -> Snapshot {
     let (Some(plan), Some(trust_domain)) = (inputs.plan.as_deref(), inputs.trust_domain()) else {
         return Snapshot::loading();
@@ -38,13 +43,11 @@ pub fn of_proxy(inputs: &Inputs) -> Snapshot {
         lifetimes,
         access_log: &access_log::of(plan),
     };
-    // The metrics listener is skipped. It is in the bootstrap file, so that it works without the
-    // agent.
-    for listener in plan
-        .listeners
-        .iter()
-        .filter(|listener| listener.role != Role::Metrics)
-    {
+    for listener in &plan.listeners {
+        // The metrics listener is in the bootstrap file, so that it works without the agent.
+        if listener.role == Role::Metrics {
+            continue;
+        }
         listeners.add(listener, &mut snapshot, &|site, split, snapshot| {
             clusters.add_split(split, listener, &site.server_name, snapshot)
         });
@@ -52,6 +55,7 @@ pub fn of_proxy(inputs: &Inputs) -> Snapshot {
     snapshot
 }
 
+/// Adds the clusters of one plan to a snapshot.
 struct Clusters<'a> {
     inputs: &'a Inputs,
     plan: &'a Plan,
@@ -60,7 +64,8 @@ struct Clusters<'a> {
 }
 
 impl Clusters<'_> {
-    /// Returns the name of the cluster that gets the traffic of a split.
+    /// Adds a cluster for each target of a split, and an aggregate cluster if there are several.
+    /// Returns the name of the cluster that gets the split's traffic.
     fn add_split(
         &self,
         split: &Split,
@@ -68,22 +73,9 @@ impl Clusters<'_> {
         server_name: &str,
         snapshot: &mut Snapshot,
     ) -> Option<String> {
-        let domain = self.trust_domain;
         let mut members = Vec::new();
         for target in self.plan.targets_of(split) {
-            let source = &target.source;
-            let name = match source.kind {
-                SourceKind::Address if listener.role == Role::Inbound => "local_app".to_owned(),
-                SourceKind::Address => format!("exposed_cluster_{}", split_address(&source.name).1),
-                SourceKind::Mesh => format!("{}{domain}", target.server_name),
-                SourceKind::PreparedQuery => {
-                    format!(
-                        "{}.default.{}.query.{domain}",
-                        source.name, source.datacenter
-                    )
-                }
-                SourceKind::Catalog => format!("{server_name}{domain}"),
-            };
+            let name = self.cluster_name(target, listener, server_name);
             members.push(self.add_target(target, &name, snapshot));
         }
         if members.len() < 2 {
@@ -96,6 +88,28 @@ impl Clusters<'_> {
         }))
     }
 
+    /// Returns the name that Consul gives to the cluster of a target.
+    fn cluster_name(&self, target: &Target, listener: &Listener, server_name: &str) -> String {
+        let domain = self.trust_domain;
+        let source = &target.source;
+        match source.kind {
+            SourceKind::Address if listener.role == Role::Inbound => "local_app".to_owned(),
+            SourceKind::Address => {
+                let (_host, port) = split_address(&source.name);
+                format!("exposed_cluster_{port}")
+            }
+            SourceKind::Mesh => format!("{}{domain}", target.server_name),
+            SourceKind::PreparedQuery => {
+                format!(
+                    "{}.default.{}.query.{domain}",
+                    source.name, source.datacenter
+                )
+            }
+            SourceKind::Catalog => format!("{server_name}{domain}"),
+        }
+    }
+
+    /// Adds the cluster and the endpoints of a target, and returns the cluster's final name.
     fn add_target(&self, target: &Target, name: &str, snapshot: &mut Snapshot) -> String {
         let pool = self.inputs.pool(&target.source);
         let is_local = target.source.kind == SourceKind::Address;
@@ -111,10 +125,15 @@ impl Clusters<'_> {
             }
             _ => tls::to_outside(target),
         };
+        // While the instances are uncertain, Envoy should keep any that it already has.
         let is_placeholder = !is_local && pool.is_none_or(Pool::is_doubtful);
         let reuse_time = transport_socket
             .is_some()
             .then(|| self.lifetimes.for_new_requests());
+        let is_outside_mesh = matches!(
+            target.source.kind,
+            SourceKind::Address | SourceKind::Catalog
+        );
         let name = add_cluster(snapshot, name, &|name| {
             let transport_socket = transport_socket.clone();
             let plain = cluster::for_envoy(name, target, &endpoints, reuse_time);
@@ -123,10 +142,7 @@ impl Clusters<'_> {
                 ..plain
             };
             tls::verify_host_names(&mut cluster, target);
-            if matches!(
-                target.source.kind,
-                SourceKind::Address | SourceKind::Catalog
-            ) {
+            if is_outside_mesh {
                 cluster.circuit_breakers = Some(cluster::without_limits());
             }
             Resource {
@@ -163,15 +179,15 @@ fn failover_name(listener: &Listener, members: &[String]) -> Option<String> {
     Some(format!("failover~{address}~{member}"))
 }
 
-/// Adds the cluster that `named` builds, and returns its name. The name gets a numeric prefix if a
-/// cluster with different settings already has it.
-fn add_cluster(snapshot: &mut Snapshot, name: &str, named: &dyn Fn(&str) -> Resource) -> String {
+/// Adds the cluster that `build` makes for a name, and returns that name. It gets a numeric prefix
+/// if a cluster with different settings already has it.
+fn add_cluster(snapshot: &mut Snapshot, name: &str, build: &dyn Fn(&str) -> Resource) -> String {
     let mut unique = name.to_owned();
     let mut count = 0;
     loop {
-        let new = named(&unique);
-        let known = snapshot.of(ResourceType::Clusters).get(&unique);
-        if known.is_none_or(|known| known.version == new.version) {
+        let new = build(&unique);
+        let existing = snapshot.of(ResourceType::Clusters).get(&unique);
+        if existing.is_none_or(|existing| existing.version == new.version) {
             snapshot.add(&unique, new);
             return unique;
         }

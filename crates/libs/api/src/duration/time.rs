@@ -43,18 +43,18 @@ impl GoTime {
         };
         let (seconds, rest) = rest.split_first_chunk()?;
         let seconds = i64::from_be_bytes(*seconds);
-        let nanos = *rest.first_chunk()?;
+        let nanos = i32::from_be_bytes(*rest.first_chunk()?);
         if seconds == 0 {
             return Some(GoTime(None));
         }
         let unix_secs = seconds.checked_sub(SECONDS_BEFORE_1970)?;
-        Timestamp::new(unix_secs, i32::from_be_bytes(nanos))
-            .ok()
-            .map(|time| GoTime(Some(time)))
+        let time = Timestamp::new(unix_secs, nanos).ok()?;
+        Some(GoTime(Some(time)))
     }
 
     /// Encodes the time in version 1 of Go's binary format, with UTC as its zone.
     pub fn to_binary(self) -> Vec<u8> {
+        const VERSION: [u8; 1] = [1];
         const UTC: [u8; 2] = [0xff, 0xff];
         let (seconds, nanos) = match self.0 {
             None => (0, 0),
@@ -69,7 +69,13 @@ impl GoTime {
                 }
             }
         };
-        [&[1], &seconds.to_be_bytes()[..], &nanos.to_be_bytes(), &UTC].concat()
+        [
+            &VERSION[..],
+            &seconds.to_be_bytes(),
+            &nanos.to_be_bytes(),
+            &UTC,
+        ]
+        .concat()
     }
 }
 

@@ -16,6 +16,7 @@ pub struct RestoreReport {
     pub is_from_consul: bool,
     /// The number of restored rows of each kind.
     pub taken: BTreeMap<String, u64>,
+    /// The rows of each kind that are not restored.
     pub left_out: BTreeMap<String, LeftOut>,
     /// How the restore changes ACL tokens. `None` if it leaves them alone, or ACLs are disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -48,6 +49,7 @@ pub const STANDBY_WARNING: &str = "the cluster is in standby, so it accepts no w
 pub struct TokenChanges {
     /// The tokens that the restore leaves unchanged, because agents or the operator need them.
     pub kept: Vec<String>,
+    /// The tokens that the restore deletes.
     pub removed: Vec<String>,
     /// The tokens that exist only in the archive, including those deleted since the backup.
     pub added: Vec<String>,
@@ -94,8 +96,8 @@ impl RestoreReport {
     /// # Errors
     /// Fails if the backup contains no tokens.
     pub fn keep_acl(&mut self) -> Result<(), String> {
-        self.taken.retain(|what, _| what.contains("ACL"));
-        self.left_out.retain(|what, _| what.contains("ACL"));
+        self.taken.retain(|kind, _| kind.contains("ACL"));
+        self.left_out.retain(|kind, _| kind.contains("ACL"));
         if self.taken.contains_key("ACL tokens") {
             Ok(())
         } else {

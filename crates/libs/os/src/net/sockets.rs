@@ -1,6 +1,9 @@
 //! Opens listening sockets. At `0.0.0.0` and at `::` they serve both IPv4 and IPv6, as Go's do.
 //! Such a socket reports an IPv4 peer as `::ffff:192.0.2.1`, which [`canonical`] converts back.
 //!
+//! `cfg!(linux_forms)` is true in an ordinary Linux build. Other builds take extra steps, because
+//! macOS can let two listeners share a port.
+//!
 //! Source: RFC 3493, 3.7 and 5.3; the documentation of Go's `net.Listen`.
 
 use std::io;
@@ -43,8 +46,9 @@ pub fn listen_at(name: impl ToSocketAddrs) -> io::Result<TcpListener> {
     }
 }
 
+/// Listens on the first address of `name` that works, without sharing its port.
 fn listen_alone_at(name: impl ToSocketAddrs) -> io::Result<TcpListener> {
-    let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
+    let mut last_error = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
     // IPv4 addresses are tried first. macOS lists `::1` first for `localhost`, but many clients try
     // only 127.0.0.1.
     let mut addresses: Vec<SocketAddr> = name.to_socket_addrs()?.collect();
@@ -52,10 +56,10 @@ fn listen_alone_at(name: impl ToSocketAddrs) -> io::Result<TcpListener> {
     for address in addresses {
         match listen_tcp(address) {
             Ok(listener) => return Ok(listener),
-            Err(error) => failure = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(failure)
+    Err(last_error)
 }
 
 /// Listens for TCP and UDP on one port.
@@ -65,8 +69,8 @@ fn listen_alone_at(name: impl ToSocketAddrs) -> io::Result<TcpListener> {
 pub fn listen_with_udp(address: SocketAddr) -> io::Result<(TcpListener, UdpSocket)> {
     with_both_families(address, |address| {
         let listener = listen_tcp(address)?;
-        let packets = bound_socket(listener.local_addr()?, Type::DGRAM, Families::Both)?;
-        Ok((listener, packets.into()))
+        let udp_socket = bound_socket(listener.local_addr()?, Type::DGRAM, Families::Both)?;
+        Ok((listener, udp_socket.into()))
     })
 }
 
@@ -132,17 +136,19 @@ fn with_both_families<T>(
     // dual-stack bind below would fail. If that process then exited, the IPv4 fallback would
     // succeed, and IPv6 would be lost for no reason.
     drop(open(address)?);
-    open((Ipv6Addr::UNSPECIFIED, address.port()).into()).or_else(|error| {
-        let opened = open(address)?;
-        if error.kind() == io::ErrorKind::AddrInUse {
-            tracing::warn!(
-                %address,
-                "listening for IPv4 only: another socket has this port for IPv6. Close it and \
-                 restart, if clients need IPv6"
-            );
-        }
-        Ok(opened)
-    })
+    let dual_stack_error = match open((Ipv6Addr::UNSPECIFIED, address.port()).into()) {
+        Ok(dual_stack) => return Ok(dual_stack),
+        Err(error) => error,
+    };
+    let ipv4_only = open(address)?;
+    if dual_stack_error.kind() == io::ErrorKind::AddrInUse {
+        tracing::warn!(
+            %address,
+            "listening for IPv4 only: another socket has this port for IPv6. Close it and \
+             restart, if clients need IPv6"
+        );
+    }
+    Ok(ipv4_only)
 }
 
 fn listen_tcp(address: SocketAddr) -> io::Result<TcpListener> {
@@ -161,6 +167,7 @@ enum Families {
     Both,
 }
 
+/// Creates a TCP or UDP socket, and binds it so that it shares its port with no other socket.
 fn bound_socket(address: SocketAddr, kind: Type, families: Families) -> io::Result<Socket> {
     let bind = |may_reuse| bind(address, kind, families, may_reuse);
     // Only TCP sockets get `SO_REUSEADDR`. For UDP, it would let two programs share a port.
@@ -171,7 +178,7 @@ fn bound_socket(address: SocketAddr, kind: Type, families: Families) -> io::Resu
     let bound = if is_tcp {
         bind_alone(bind, || is_served(address, families))
     } else {
-        bind(false)
+        bind(WITHOUT_REUSE)
     };
     bound.map_err(|error| with_alias_hint(address.ip(), error))
 }
@@ -189,7 +196,7 @@ fn bind_alone(
     bind: impl Fn(bool) -> io::Result<Socket>,
     is_served: impl FnOnce() -> bool,
 ) -> io::Result<Socket> {
-    match bind(false) {
+    match bind(WITHOUT_REUSE) {
         // Accepted connections inherit `SO_REUSEADDR`. If they linger after this process exits,
         // they then do not keep its successor from binding the port.
         Ok(socket) => socket.set_reuse_address(true).map(|()| socket),
@@ -197,8 +204,12 @@ fn bind_alone(
             // Test whether `SO_REUSEADDR` allows the bind, and close that socket again. `is_served`
             // looks for an existing listener by connecting to the port, and the test socket would
             // hide that listener.
-            drop(bind(true)?);
-            if is_served() { Err(error) } else { bind(true) }
+            drop(bind(WITH_REUSE)?);
+            if is_served() {
+                Err(error)
+            } else {
+                bind(WITH_REUSE)
+            }
         }
         Err(error) => Err(error),
     }
@@ -248,6 +259,9 @@ fn bind(
     Ok(socket)
 }
 
+/// The values of `may_reuse`, which says whether a socket is bound with `SO_REUSEADDR`.
+const WITH_REUSE: bool = true;
+const WITHOUT_REUSE: bool = false;
 /// The timeout for probing a local port. A local connection succeeds or fails at once, unless a
 /// firewall drops the attempt.
 const PROBE_TIME_MAX: Duration = Duration::from_millis(100);

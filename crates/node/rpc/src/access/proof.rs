@@ -11,6 +11,8 @@ use tribune_gossip::{GossipKey, Keyring};
 /// The length in bytes of the random challenge that each end sends in the handshake, and of the
 /// HMAC with which it proves that it knows the gossip key.
 pub(super) const NUMBER_BYTES: usize = 32;
+/// The key that stands for unencrypted gossip.
+const EMPTY_KEY: &[u8] = &[];
 /// Separates this use of the gossip key from all others.
 const KEY_LABEL: &[u8] = b"tribune server port 1";
 
@@ -18,30 +20,34 @@ const KEY_LABEL: &[u8] = b"tribune server port 1";
 /// both ends (`dialler` and `acceptor`) make the signature valid for one connection only.
 #[derive(Clone, Copy)]
 pub(super) struct Claim {
+    /// The byte that says what the connection is for.
     pub purpose: u8,
+    /// True if the proof comes from the end that opened the connection.
     pub is_dialler: bool,
     pub dialler: [u8; NUMBER_BYTES],
     pub acceptor: [u8; NUMBER_BYTES],
 }
 
 impl Claim {
+    /// Signs this claim with the key with which the agent sends gossip.
     pub fn prove(&self, keyring: &Keyring) -> hmac::Tag {
-        let gossip_key: &[u8] = keyring.outgoing().map_or(&[], GossipKey::bytes);
-        hmac::sign(&derive_key(gossip_key), &self.bytes())
+        let gossip_key: &[u8] = keyring.outgoing().map_or(EMPTY_KEY, GossipKey::bytes);
+        hmac::sign(&derive_key(gossip_key), &self.signed_bytes())
     }
 
+    /// True if `proof` is a signature of this claim with a key that the agent accepts.
     pub fn is_proven(&self, keyring: &Keyring, proof: &[u8]) -> bool {
         let is_signed_with =
-            |key: &[u8]| hmac::verify(&derive_key(key), &self.bytes(), proof).is_ok();
+            |key: &[u8]| hmac::verify(&derive_key(key), &self.signed_bytes(), proof).is_ok();
         if keyring.keys.iter().any(|key| is_signed_with(key.bytes())) {
             return true;
         }
-        keyring.accepts_plain_text() && is_signed_with(&[])
+        keyring.accepts_plain_text() && is_signed_with(EMPTY_KEY)
     }
 
-    fn bytes(&self) -> Vec<u8> {
-        let kind = [self.purpose, u8::from(self.is_dialler)];
-        [&kind[..], &self.dialler, &self.acceptor].concat()
+    fn signed_bytes(&self) -> Vec<u8> {
+        let header = [self.purpose, u8::from(self.is_dialler)];
+        [&header[..], &self.dialler, &self.acceptor].concat()
     }
 }
 

@@ -1,5 +1,9 @@
-//! Streams the feed to a client agent. Each stream has its own task, and runs until the agent
-//! cancels it. An agent that reads slowly keeps its tasks waiting, and then gets larger batches.
+//! Streams the feed (the ordered changes to the state) to a client agent. Each stream has its own
+//! task, and runs until the agent cancels it. An agent that reads slowly keeps its tasks waiting,
+//! and then gets larger batches.
+//!
+//! An agent that follows one service may also ask for *seals*. A seal is a signed list of the
+//! service's instances, which the agent can pass on to others while no server is reachable.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -40,6 +44,8 @@ pub(super) async fn run(handler: RequestHandler, query: Bytes, wants_seals: bool
     handler.number
 }
 
+/// Sends the first answer and then each batch of changes. The stream counts against the agent's
+/// memory limit and against that of all agents, for as long as it runs.
 async fn follow(
     handler: &RequestHandler,
     query: Bytes,
@@ -57,21 +63,23 @@ async fn follow(
         .try_acquire_many(bytes)
         .map_err(|_| ClusterError::Overloaded)?;
 
-    let (mut reader, service) = Box::pin(begin(handler, query)).await?;
-    let sealed = if wants_seals { service } else { None };
-    if sealed.is_none() {
+    let (mut reader, single_service) = Box::pin(begin(handler, query)).await?;
+    let service_to_seal = if wants_seals { single_service } else { None };
+    let sends_seals = service_to_seal.is_some();
+    if !sends_seals {
+        // No seal has to follow the changes, so they can be sent without waking this task.
         let handler = handler.clone();
         reader.send_directly(Arc::new(move |rows| handler.send_now(rows)));
     }
     loop {
         let next_seal_due = async {
-            if sealed.is_some() {
+            if sends_seals {
                 Box::pin(sleep(SEAL_INTERVAL)).await
             } else {
                 pending().await
             }
         };
-        if let Some((service, caller)) = &sealed {
+        if let Some((service, caller)) = &service_to_seal {
             Box::pin(send_seal(handler, service, caller)).await;
         }
         tokio::select! {

@@ -78,12 +78,16 @@ pub(crate) struct Connections {
     queries: Arc<Semaphore>,
     /// Limits the number of threads that answer queries from other servers.
     query_threads: Arc<Semaphore>,
+    /// Dropping this guard tells the connections' thread to stop.
     stop: Option<DropGuard>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Connections {
     /// Serves the listener and connects to other servers, on a thread of its own.
+    ///
+    /// `id` is this server's Raft id. Messages from other servers go to `replica`, and connections
+    /// from client agents to `agents`. `disk` holds the snapshots, unless they are only in memory.
     ///
     /// # Errors
     /// Fails if the thread cannot be started.
@@ -122,19 +126,21 @@ impl Connections {
             agents,
             registry,
         ));
-        let receiver = peers.clone();
-        runtime.spawn(boxed(async move { receiver.inbox.process().await }));
-        let served = peers.clone();
+
+        let inbox_peers = peers.clone();
+        runtime.spawn(boxed(async move { inbox_peers.inbox.process().await }));
+
+        let thread_peers = peers.clone();
         let stop = CancellationToken::new();
-        let stopped = stop.clone();
+        let thread_stop = stop.clone();
         let thread = spawn_thread("rpc", move || {
             let work = async {
                 tokio::join!(
                     port.serve(&listener),
-                    pool::follow_pool(&served, members, knows_pool, &datacenter)
+                    pool::follow_pool(&thread_peers, members, knows_pool, &datacenter)
                 );
             };
-            runtime.block_on(stopped.run_until_cancelled(work));
+            runtime.block_on(thread_stop.run_until_cancelled(work));
             runtime.shutdown_timeout(STOP_TIME_MAX);
         })?;
         Ok(Connections {
@@ -162,15 +168,15 @@ impl Connections {
         answer: impl FnOnce() -> ServerMessage + Send + 'static,
     ) {
         let bytes = u32::try_from(bytes + MESSAGE_FIXED_BYTES).unwrap_or(u32::MAX);
-        let Ok(queued) = self.queries.clone().try_acquire_many_owned(bytes) else {
+        let Ok(memory_permit) = self.queries.clone().try_acquire_many_owned(bytes) else {
             return;
         };
         let peers = self.peers.clone();
         let threads = self.query_threads.clone();
         self.peers.runtime.spawn(boxed(async move {
-            let _permit = threads.acquire().await;
+            let _thread_permit = threads.acquire().await;
             let _ = spawn_blocking(move || peers.send(&[answer()])).await;
-            drop(queued);
+            drop(memory_permit);
         }));
     }
 
@@ -197,8 +203,8 @@ impl Connections {
         }));
     }
 
-    /// Keeps connections to these servers, and to the servers in the gossip pool. Closes all
-    /// others.
+    /// Keeps connections to these servers, given by Raft id and address, and to the servers in the
+    /// gossip pool. Closes all others.
     pub fn connect(&self, servers: &[(u64, String)]) {
         self.peers.keep_listed(servers);
     }
@@ -207,7 +213,7 @@ impl Connections {
 impl Drop for Connections {
     /// Stops the connections' thread and waits for it, so that the port is free afterwards.
     fn drop(&mut self) {
-        self.stop.take();
+        drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }

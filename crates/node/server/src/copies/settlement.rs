@@ -1,5 +1,12 @@
 //! Lists the rows in which this datacenter's copies differ from their sources, and settles those
 //! differences as an operator decides.
+//!
+//! A *copy* is a set of rows that this datacenter replicates from another one, its *source*. A
+//! `CopyScope` names such a set, for example the keys below a prefix. A *head* is what a datacenter
+//! reports about its log: its position, and the writes that it has seen.
+//!
+//! Keeping the copy's rows overwrites those of the source. So that is refused unless the heads show
+//! that no newer write would be undone.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -19,6 +26,17 @@ use super::reconcile::{self, ATTEMPTS_MAX};
 use super::{CallError, CurrentContext, follow, link, source_error, store, wait_briefly_while};
 use crate::Server;
 
+/// The heads that other datacenters have reported for one scope.
+struct ScopeHeads {
+    scope: CopyScope,
+    source: String,
+    source_head: SourceHead,
+    /// The heads of the datacenters other than the source, by name. An error counts only if the
+    /// scope turns out to have a selected conflict.
+    peer_heads: Result<Vec<(String, SourceHead)>, SettleError>,
+}
+
+/// Lists the differences in the rows that `is_wanted` accepts.
 pub(super) fn list(
     server: &Server,
     permissions: &Permissions,
@@ -47,7 +65,7 @@ pub(super) async fn settle(
         for (scope, stream) in current.view.copies().streams() {
             // Skip the sets of replicated rows that have no selected conflict. If no conflict is
             // selected at all, skip none, because replication may not have compared the rows yet.
-            if !chosen.is_empty() && !has_any(scope, &chosen) {
+            if !chosen.is_empty() && !has_chosen_row(scope, &chosen) {
                 continue;
             }
             let source = stream.settings.source.clone();
@@ -57,20 +75,19 @@ pub(super) async fn settle(
                 Ok(Vec::new())
             };
             let source_head = await_changes(server, scope, &source).await?;
-            heads.push((scope.clone(), source, source_head, peer_heads));
+            heads.push(ScopeHeads {
+                scope: scope.clone(),
+                source,
+                source_head,
+                peer_heads,
+            });
         }
 
         // The conflicts may have changed while replication caught up, so select them again.
         (current, chosen) = choose(server, permissions, settlement)?;
-        heads.retain(|(scope, ..)| is_for_all_rows && has_any(scope, &chosen));
-        for (scope, source, source_head, peer_heads) in heads {
-            settle::check_source(
-                current.context(),
-                (&scope, &chosen),
-                (&source, &source_head),
-            )?;
-            for (peer, head) in peer_heads? {
-                settle::check_peer(current.context(), (&scope, &chosen), (&peer, &head))?;
+        for scope_heads in heads {
+            if is_for_all_rows && has_chosen_row(&scope_heads.scope, &chosen) {
+                check_heads(&current, &chosen, scope_heads)?;
             }
         }
         settle::check_links(current.context(), &chosen)?;
@@ -84,16 +101,16 @@ pub(super) async fn settle(
         let source = &stream.settings.source;
         if settlement.keep == Side::Copy {
             let commands = settle::for_source(current.context(), scope, &chosen);
-            adopt(server, source, commands, caller).await?;
+            overwrite_source(server, source, commands, caller).await?;
         }
         settle_here(server, scope, source, &chosen, settlement.keep).await?;
     }
-    wait_briefly_while(|| {
+    let has_open_conflict = || {
         chosen
             .iter()
             .any(|id| server.view().copies().conflict(id).is_some())
-    })
-    .await;
+    };
+    wait_briefly_while(has_open_conflict).await;
 
     if settled.count > 0 {
         let rows = settled.count;
@@ -109,16 +126,33 @@ pub(super) async fn settle(
     Ok(settled)
 }
 
+/// Fails if the source or another datacenter has seen a write that may be newer than this
+/// datacenter's version of a row in `chosen`.
+fn check_heads(
+    current: &CurrentContext,
+    chosen: &BTreeSet<RowId>,
+    heads: ScopeHeads,
+) -> Result<(), SettleError> {
+    let rows = (&heads.scope, chosen);
+    settle::check_source(current.context(), rows, (&heads.source, &heads.source_head))?;
+    for (peer, head) in heads.peer_heads? {
+        settle::check_peer(current.context(), rows, (&peer, &head))?;
+    }
+    Ok(())
+}
+
+/// Returns the current state, and the conflicting rows in it that `settlement` selects.
 fn choose(
     server: &Server,
     permissions: &Permissions,
     settlement: &Settlement,
 ) -> Result<(CurrentContext, BTreeSet<RowId>), SettleError> {
     let current = CurrentContext::of(server);
-    settle::choose(current.context(), permissions, settlement).map(|chosen| (current, chosen))
+    let chosen = settle::choose(current.context(), permissions, settlement)?;
+    Ok((current, chosen))
 }
 
-fn has_any(scope: &CopyScope, chosen: &BTreeSet<RowId>) -> bool {
+fn has_chosen_row(scope: &CopyScope, chosen: &BTreeSet<RowId>) -> bool {
     chosen.iter().any(|id| scope.has(id))
 }
 
@@ -139,6 +173,7 @@ async fn await_changes(
     scope: &CopyScope,
     source: &str,
 ) -> Result<SourceHead, CallError> {
+    // The position in the source's log up to which this datacenter has replicated the scope.
     let cursor = || {
         server
             .view()
@@ -153,7 +188,8 @@ async fn await_changes(
         detail: CopyDetail::Position,
     };
     let token = CurrentContext::of(server).context().token();
-    let answer = follow::changes(server, source, query, &token, None).await;
+    let wait_index = None;
+    let answer = follow::changes(server, source, query, &token, wait_index).await;
     let advice = match scope {
         CopyScope::Keys(_) => "",
         _ => ". If it is lost, `tribune operator promote -force` keeps this copy's rows",
@@ -197,7 +233,8 @@ async fn heads_of_other_copies(
             after: None,
             detail: CopyDetail::Position,
         };
-        let request = follow::changes(server, &name, query, caller, None);
+        let wait_index = None;
+        let request = follow::changes(server, &name, query, caller, wait_index);
         match timeout(DIAL_LONGEST, request).await {
             Ok(Ok(answer)) => Ok(answer.map(|answer| (name, answer.head))),
             Ok(Err(ClusterError::Denied(Denial::Disabled))) => Ok(None),
@@ -211,7 +248,7 @@ async fn heads_of_other_copies(
 
 /// Overwrites rows in the datacenter `source` with this datacenter's versions of them, by sending
 /// it `commands` with the operator's token.
-async fn adopt(
+async fn overwrite_source(
     server: &Server,
     source: &str,
     commands: Vec<Command>,
@@ -251,6 +288,7 @@ async fn adopt(
     Ok(())
 }
 
+/// Stores the operator's decision in this datacenter. Retries if the rows change at the same time.
 async fn settle_here(
     server: &Server,
     scope: &CopyScope,

@@ -1,4 +1,9 @@
 //! Configures the built-in CA, replaces its root, and signs for services and other datacenters.
+//!
+//! The primary datacenter signs the certificates of services (*leaves*) with its root. A secondary
+//! signs them with a key of its own, for which the primary has issued an intermediate certificate.
+//! When a root is replaced (*rotated*), the old root *cross-signs* the new one, so that proxies
+//! which know only the old root accept the new leaves.
 
 use std::fmt::Display;
 use std::sync::PoisonError;
@@ -99,29 +104,30 @@ pub(super) fn configuration(server: &dyn MeshHost, view: &View) -> Result<MeshOu
         ("LeafCertTTL", lifetimes.leaf),
         ("RootCertTTL", lifetimes.root),
     ] {
+        // Whole hours are written as `72h` rather than `72h0m0s`.
         let text = GoDuration::from(ttl).to_string().replace("h0m0s", "h");
         defaults.insert(key.to_owned(), text.into());
     }
 
     // The configuration predates every root, so it is reported as created just before the first
     // one.
-    let created = view
+    let create_index = view
         .connect()
         .roots()
         .first()
         .map_or(1, |root| root.create_index.0.saturating_sub(1));
     let config = stored_config(view)?.unwrap_or(defaults);
-    let shown = json!({
+    let response = json!({
         "Provider": "consul",
         "Config": config,
         // Consul's built-in provider has no state, but returns the setting `test_state` as its
         // state.
         "State": config.get("test_state"),
         "ForceWithoutCrossSigning": false,
-        "CreateIndex": created,
+        "CreateIndex": create_index,
         "ModifyIndex": view.connect().index,
     });
-    Ok(MeshOutcome::CaConfig(Secret::new(shown.to_string())))
+    Ok(MeshOutcome::CaConfig(Secret::new(response.to_string())))
 }
 
 /// Stores a new CA configuration. If it contains a new private key or root certificate, the root is
@@ -131,22 +137,20 @@ pub(super) async fn configure(
     config: Secret<String>,
 ) -> Result<(), MeshError> {
     let view = newest_view(server).await?;
-    let configured_lifetimes = server.mesh().settings.lifetimes;
+    let file_lifetimes = server.mesh().settings.lifetimes;
     let failed = |error: &dyn Display| format!("error configuring provider: {error}");
     let fields = parse_config(Some(&config))?.unwrap_or_default();
     let old = settings(server, &view);
-    let new = CaSettings::parse(&fields, configured_lifetimes).map_err(|error| failed(&error))?;
-    new.check(configured_lifetimes)
-        .map_err(|error| failed(&error))?;
+    let new = CaSettings::parse(&fields, file_lifetimes).map_err(|error| failed(&error))?;
+    new.check(file_lifetimes).map_err(|error| failed(&error))?;
 
-    let is_same = new.private_key == old.private_key && new.root_cert == old.root_cert;
-    let root = if is_same || new.private_key.is_empty() {
-        None
+    let is_key_or_root_changed =
+        new.private_key != old.private_key || new.root_cert != old.root_cert;
+    let root = if is_key_or_root_changed && !new.private_key.is_empty() {
+        let active_root = rotation::active_root(&view)?;
+        Some(new.new_root(active_root).map_err(|error| failed(&error))?)
     } else {
-        Some(
-            new.new_root(rotation::active_root(&view)?)
-                .map_err(|error| failed(&error))?,
-        )
+        None
     };
     let ca = MeshCa {
         config: Some(config),
@@ -208,8 +212,9 @@ async fn change(
         ca.cross_signed = cross_sign(server, old, new).await?;
     }
 
-    let end_s = wall_ms() / 1000 + 2 * settings(server, view).lifetimes.leaf.as_secs();
-    ca.earlier_leaves_end_s = ca.earlier_leaves_end_s.max(end_s.cast_signed());
+    // Record a time by which all leaves that were signed under the old configuration have expired.
+    let leaves_end_s = wall_ms() / 1000 + 2 * settings(server, view).lifetimes.leaf.as_secs();
+    ca.earlier_leaves_end_s = ca.earlier_leaves_end_s.max(leaves_end_s.cast_signed());
     let is_rotation = root.is_some();
     store(server, view, ca, root).await?;
     if is_rotation {
@@ -223,6 +228,7 @@ async fn change(
 /// key.
 async fn check_primary_can_sign(server: &dyn MeshHost, view: &View) -> Result<(), MeshError> {
     let current = server.context();
+    // A secondary has joined the primary's mesh if it has its roots, or was once the primary.
     let has_joined = view.mesh_ca().primary.is_some() || current.context().was_primary();
     if current.context().is_primary() || !has_joined || !server.mesh().settings.is_enabled {
         return Ok(());
@@ -265,13 +271,12 @@ async fn cross_sign(
     // Some datacenters are not known to have the active root, which blocks the rotation. They may
     // have received it since the leader last asked, so ask them again and retry.
     ledger::survey(server, lagging.0).await?;
-    Ok(plan_rotation(
-        server,
-        &newest_view(server).await?,
-        &signature,
-    )?)
+    let view = newest_view(server).await?;
+    Ok(plan_rotation(server, &view, &signature)?)
 }
 
+/// Returns the chain of cross-signed certificates for a new root, given the old root's `signature`.
+/// Fails with the datacenters that are not known to have the active root yet.
 fn plan_rotation(
     server: &dyn MeshHost,
     view: &View,
@@ -284,6 +289,7 @@ fn plan_rotation(
     )
 }
 
+/// Writes the CA's state, and a new root if there is one. Fails if the CA has changed since `view`.
 pub(super) async fn store(
     server: &dyn MeshHost,
     view: &View,
@@ -324,13 +330,13 @@ pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshErro
 /// The time that one server needs to sign a certificate for every proxy, at the configured rate.
 pub(super) fn rotation_spread(server: &dyn MeshHost) -> Duration {
     let view = server.state();
-    signing_time(&settings(server, &view))
+    signing_interval(&settings(server, &view))
         * u32::try_from(view.mesh_endpoint_count()).unwrap_or(u32::MAX)
 }
 
 /// The interval between two signatures at the configured rate. A rate of 0 means no limit: its
 /// reciprocal is infinite, so the conversion fails and the interval is zero.
-fn signing_time(settings: &CaSettings) -> Duration {
+fn signing_interval(settings: &CaSettings) -> Duration {
     Duration::try_from_secs_f64(settings.leaves_per_s.recip())
         .unwrap_or_default()
         .min(10 * BURST)
@@ -339,19 +345,22 @@ fn signing_time(settings: &CaSettings) -> Duration {
 /// Applies the rate limit `CSRMaxPerSecond` to one request to sign a certificate. Returns false if
 /// the request would exceed the limit.
 pub(crate) fn may_sign_now(server: &dyn MeshHost) -> bool {
-    let interval = signing_time(&settings(server, &server.state()));
-    let mut until = server
+    let interval = signing_interval(&settings(server, &server.state()));
+    // The time at which the earlier requests would all be done, if each took `interval`. A request
+    // is allowed unless that time is more than `BURST` ahead.
+    let mut busy_until = server
         .mesh()
         .signing_until
         .lock()
         .unwrap_or_else(PoisonError::into_inner);
     let now = Instant::now();
-    let start = until.map_or(now, |until| until.max(now));
+    let start = busy_until.map_or(now, |until| until.max(now));
     let is_allowed = start <= now + BURST;
-    *until = Some(if is_allowed { start + interval } else { start });
+    *busy_until = Some(if is_allowed { start + interval } else { start });
     is_allowed
 }
 
+/// Signs a service's certificate. Returns `NotNow` if the rate limit is exceeded.
 pub(super) async fn sign_leaf(
     server: &dyn MeshHost,
     request: &LeafRequest,
@@ -371,6 +380,45 @@ pub(super) async fn sign_leaf(
     let view = signing_view(server).await?;
     let local_root = rotation::active_root(&view)?;
     let trust = view.trust();
+    check_host_names(&view, service, host_names)?;
+
+    // A secondary signs with the intermediate certificate that the primary has issued for its key.
+    let current = server.context();
+    let signing_certificate = match &view.mesh_ca().primary {
+        Some(trust) => trust.chain.first(),
+        None if current.context().is_primary() || current.context().was_primary() => {
+            Some(&local_root.root_cert)
+        }
+        None => None,
+    };
+    let Some((signing_certificate, root)) = signing_certificate.zip(trust.active()) else {
+        let last_error = server.mesh().last_root_error();
+        let reason = last_error
+            .as_ref()
+            .map_or("see the leader's log", |(_, reason)| reason);
+        return Err(
+            format!("the primary datacenter has not signed this one's CA yet: {reason}").into(),
+        );
+    };
+
+    let spec = leaf_spec(server, &view, &root.root_cert, request);
+
+    // Record that the root must be kept for as long as this certificate is valid.
+    ledger::hold_root(server, &view, LeafKind::Service).await;
+    let pem = signing::sign(
+        &signing::authority(local_root, signing_certificate)?,
+        &spec,
+        signing_request,
+    )?;
+    Ok(MeshOutcome::Signed {
+        pem,
+        trust,
+        index: view.index(),
+    })
+}
+
+/// Fails unless each name is a host of the ingress gateway `service`, or a wildcard for its hosts.
+fn check_host_names(view: &View, service: &str, host_names: &[String]) -> Result<(), MeshError> {
     let gateway = view.entries().find::<IngressGateway>(service);
     let listed = gateway
         .as_ref()
@@ -384,66 +432,49 @@ pub(super) async fn sign_leaf(
             );
         }
     }
+    Ok(())
+}
 
-    // A secondary signs with the intermediate certificate that the primary has issued for its key.
-    let current = server.context();
-    let certificate = match &view.mesh_ca().primary {
-        Some(trust) => trust.chain.first(),
-        None if current.context().is_primary() || current.context().was_primary() => {
-            Some(&local_root.root_cert)
-        }
-        None => None,
-    };
-    let Some((certificate, root)) = certificate.zip(trust.active()) else {
-        let last_error = server.mesh().last_root_error();
-        let reason = last_error
-            .as_ref()
-            .map_or("see the leader's log", |(_, reason)| reason);
-        return Err(
-            format!("the primary datacenter has not signed this one's CA yet: {reason}").into(),
-        );
-    };
-
+/// Describes the certificate for a service in the trust domain of the root `root_cert`.
+fn leaf_spec(
+    server: &dyn MeshHost,
+    view: &View,
+    root_cert: &str,
+    request: &LeafRequest,
+) -> LeafSpec {
     let identity = ServiceIdentity {
-        trust_domain: signing::trust_domain(&root.root_cert),
+        trust_domain: signing::trust_domain(root_cert),
         datacenter: server.mesh().settings.datacenter.clone(),
-        service: service.clone(),
+        service: request.service.clone(),
     };
-    let short_name = service.replace(|character: char| !character.is_ascii_alphanumeric(), "");
+    let short_name = request
+        .service
+        .replace(|character: char| !character.is_ascii_alphanumeric(), "");
     // Leave out of the certificate any host name with which the service could impersonate a server.
     // The requesting agent cannot be relied on for this: it knows only its own datacenter, and
     // older agents check no names.
     let domain = &server.mesh().settings.domain;
     let datacenters = server.datacenter_names();
     let is_server_name = |name: &str| gateway::is_name_of_server(name, domain, &datacenters);
-    let spec = LeafSpec {
+    LeafSpec {
+        // The precisions truncate both names, because a common name has at most 64 characters.
         common_name: format!(
             "{short_name:.36}.svc.default.{:.8}.consul",
             identity.trust_domain
         ),
-        dns_names: host_names
+        dns_names: request
+            .host_names
             .iter()
             .filter(|name| !is_server_name(name))
             .cloned()
             .collect(),
         uri: Some(identity.to_string()),
-        valid_for: settings(server, &view).lifetimes.leaf,
+        valid_for: settings(server, view).lifetimes.leaf,
         ..LeafSpec::default()
-    };
-
-    ledger::hold_root(server, &view, LeafKind::Service).await;
-    let pem = signing::sign(
-        &signing::authority(local_root, certificate)?,
-        &spec,
-        signing_request,
-    )?;
-    Ok(MeshOutcome::Signed {
-        pem,
-        trust,
-        index: view.index(),
-    })
+    }
 }
 
+/// Signs the intermediate certificate of a secondary datacenter with this datacenter's root.
 pub(super) async fn sign_intermediate(
     server: &dyn MeshHost,
     request: &[u8],
@@ -453,11 +484,9 @@ pub(super) async fn sign_intermediate(
         return Err("the new primary has no root yet: all its servers need this version".into());
     }
     let root = rotation::active_root(&view)?;
+    let random_32_bits = random_u64() >> 32;
     let spec = LeafSpec {
-        common_name: format!(
-            "{INTERMEDIATE_NAME_START}{:08x}.consul.ca",
-            random_u64() >> 32
-        ),
+        common_name: format!("{INTERMEDIATE_NAME_START}{random_32_bits:08x}.consul.ca"),
         uri: Some(format!(
             "spiffe://{}",
             signing::trust_domain(&root.root_cert)

@@ -1,5 +1,8 @@
-//! Builds backends. Backends that reach their instances in the same way share one family, with its
-//! settings and its connections.
+//! Builds backends. A backend is the set of instances to which a route sends its requests.
+//!
+//! Backends that reach their instances in the same way share one *family*, which holds their
+//! settings and their connection pools. `Families` finds a family by its `FamilyKey`. It holds only
+//! weak references, so a family is dropped with its last backend.
 
 use std::collections::HashMap;
 use std::io;
@@ -22,12 +25,19 @@ use tribune_routes::model::{BackendKey, HostHeader, InstanceProtocol, ProxyProto
 use crate::config::Config;
 use crate::tls::{lifetime_until_expiry, proxy_protocol};
 
+/// Creates backends, and remembers their families so that later backends can share them.
 pub(super) struct Families {
     config: Arc<Config>,
-    known: HashMap<FamilyKey, (Weak<Family>, Option<ServerNameSource>)>,
+    by_key: HashMap<FamilyKey, CachedFamily>,
     /// The TLS configurations for instances outside the mesh, by whether they verify certificates.
     /// They are cached and shared, because each one holds a copy of all trusted roots.
     instance_tls: HashMap<bool, Arc<ClientConfig>>,
+}
+
+struct CachedFamily {
+    family: Weak<Family>,
+    /// Supplies the server name for TLS handshakes. It is set only for a service in the mesh.
+    server_name: Option<ServerNameSource>,
 }
 
 /// Describes how a backend connects to its instances. Backends with equal keys share one `Family`,
@@ -68,8 +78,10 @@ struct Selected {
     filter: String,
 }
 
+/// The TLS settings for connections to instances.
 struct InstanceTrust {
     config: Arc<ClientConfig>,
+    /// Supplies the server name for TLS handshakes. It is set only for a service in the mesh.
     server_name: Option<ServerNameSource>,
 }
 
@@ -89,7 +101,7 @@ impl Families {
     pub fn new(config: Arc<Config>) -> Families {
         Families {
             config,
-            known: HashMap::new(),
+            by_key: HashMap::new(),
             instance_tls: HashMap::new(),
         }
     }
@@ -101,7 +113,7 @@ impl Families {
     /// Replaces the configuration, and returns the previous one.
     pub fn set_config(&mut self, config: Arc<Config>) -> Arc<Config> {
         if !config.reaches_instances_like(&self.config) {
-            self.known.clear();
+            self.by_key.clear();
             self.instance_tls.clear();
         }
         std::mem::replace(&mut self.config, config)
@@ -113,11 +125,16 @@ impl Families {
             is_tcp,
             ..FamilyKey::of(key, &self.config.balancer)
         };
-        let mut backend = logged(&key.service, self.member(&family_key, &key.service))?;
+        let mut backend = ok_or_log(
+            &key.service,
+            self.backend_in_family(&family_key, &key.service),
+        )?;
         backend.sends_address_as_host = key.host == HostHeader::Instance;
         Some(Arc::new(backend))
     }
 
+    /// Creates a backend for one server outside the catalog, such as an authentication server.
+    /// `verifies` says whether its certificate is checked. Logs the error on failure.
     pub fn server(&mut self, address: &str, has_tls: bool, verifies: bool) -> Option<Arc<Backend>> {
         let security = if has_tls {
             Security::Tls { verifies }
@@ -129,7 +146,7 @@ impl Families {
             is_external: true,
             ..FamilyKey::default()
         };
-        let backend = logged(address, self.member(&family_key, address))?;
+        let backend = ok_or_log(address, self.backend_in_family(&family_key, address))?;
         let id = address.to_owned();
         let address = address.to_owned();
         let server = Instance {
@@ -149,7 +166,7 @@ impl Families {
         if self.config.balancer.service != BY_HOST {
             return None;
         }
-        logged(BY_HOST, self.create_by_host())
+        ok_or_log(BY_HOST, self.create_by_host())
     }
 
     fn create_by_host(&self) -> Result<(Arc<Backend>, mpsc::Receiver<Instances>), BackendError> {
@@ -159,21 +176,22 @@ impl Families {
             ..
         } = &*self.config;
         let family_key = FamilyKey::of(&BackendKey::of(BY_HOST), balancer);
-        let trust = tls_of(&self.config, &family_key)?;
+        let trust = build_tls(&self.config, &family_key)?;
         let tls = trust.map(|trust| trust.config);
-        let (family, named) = Family::new(balancer.clone(), tls, own_place.clone())?;
+        let (family, selected_services) = Family::new(balancer.clone(), tls, own_place.clone())?;
         let mut backend = Backend::member(&family, BY_HOST);
         backend.lifetimes = self.lifetimes(&family_key);
-        Ok((Arc::new(backend), named))
+        Ok((Arc::new(backend), selected_services))
     }
 
-    fn member(&mut self, family_key: &FamilyKey, service: &str) -> Result<Backend, BackendError> {
-        let known = self
-            .known
-            .get(family_key)
-            .and_then(|(family, name)| Some((family.upgrade()?, name.clone())));
-        let (family, server_name) = match known {
-            Some(known) => known,
+    /// Creates a backend in the family with this key, and the family too if it does not exist.
+    fn backend_in_family(
+        &mut self,
+        family_key: &FamilyKey,
+        service: &str,
+    ) -> Result<Backend, BackendError> {
+        let (family, server_name) = match self.find_live(family_key) {
+            Some(existing) => existing,
             None => self.create(family_key)?,
         };
         let mut backend = Backend::member(&family, service);
@@ -182,6 +200,12 @@ impl Families {
         backend.lifetimes = self.lifetimes(family_key);
         backend.preamble = family_key.proxy_protocol.map(proxy_protocol::writer);
         Ok(backend)
+    }
+
+    /// Returns the family with this key, if some backend still uses it.
+    fn find_live(&self, family_key: &FamilyKey) -> Option<(Arc<Family>, Option<ServerNameSource>)> {
+        let cached = self.by_key.get(family_key)?;
+        Some((cached.family.upgrade()?, cached.server_name.clone()))
     }
 
     /// Returns the function that decides how long each connection to an instance may be used, based
@@ -200,20 +224,23 @@ impl Families {
         family_key: &FamilyKey,
     ) -> Result<(Arc<Family>, Option<ServerNameSource>), BackendError> {
         let trust = self.trust(family_key)?;
-        let (tls, server_name) = trust.map(|trust| (trust.config, trust.server_name)).unzip();
+        let (tls, server_name) = match trust {
+            Some(trust) => (Some(trust.config), trust.server_name),
+            None => (None, None),
+        };
         let settings = family_key.settings(&self.config.balancer);
         let (family, _) = Family::new(settings, tls, self.config.own_place.clone())?;
-        let server_name = server_name.flatten();
-        // Sweep dead entries out of `known` only occasionally. The map can be large, since it has
+        // Sweep dead entries out of `by_key` only occasionally. The map can be large, since it has
         // an entry for each mesh service that is called.
-        if self.known.len().is_power_of_two() {
-            self.known
-                .retain(|_, (family, _)| family.strong_count() > 0);
+        if self.by_key.len().is_power_of_two() {
+            self.by_key
+                .retain(|_, cached| cached.family.strong_count() > 0);
         }
-        self.known.insert(
-            family_key.clone(),
-            (Arc::downgrade(&family), server_name.clone()),
-        );
+        let cached = CachedFamily {
+            family: Arc::downgrade(&family),
+            server_name: server_name.clone(),
+        };
+        self.by_key.insert(family_key.clone(), cached);
         Ok((family, server_name))
     }
 
@@ -222,7 +249,7 @@ impl Families {
     fn trust(&mut self, family_key: &FamilyKey) -> Result<Option<InstanceTrust>, BackendError> {
         let verifies = match family_key.security {
             Security::Tls { verifies } if !family_key.is_external => verifies,
-            _ => return tls_of(&self.config, family_key),
+            _ => return build_tls(&self.config, family_key),
         };
         if let Some(config) = self.instance_tls.get(&verifies) {
             return Ok(Some(InstanceTrust {
@@ -230,7 +257,7 @@ impl Families {
                 server_name: None,
             }));
         }
-        let trust = tls_of(&self.config, family_key)?;
+        let trust = build_tls(&self.config, family_key)?;
         if let Some(trust) = &trust {
             self.instance_tls.insert(verifies, trust.config.clone());
         }
@@ -279,6 +306,7 @@ impl FamilyKey {
         }
     }
 
+    /// Derives the family's settings from those of the whole load balancer.
     fn settings(&self, balancer: &LoadBalancer) -> LoadBalancer {
         if self.is_external {
             return LoadBalancer {
@@ -324,7 +352,10 @@ fn tagged_name(key: &BackendKey) -> Option<String> {
 }
 
 /// Builds the TLS settings for connections to instances. Returns `None` if they do not use TLS.
-fn tls_of(config: &Config, family_key: &FamilyKey) -> Result<Option<InstanceTrust>, BackendError> {
+fn build_tls(
+    config: &Config,
+    family_key: &FamilyKey,
+) -> Result<Option<InstanceTrust>, BackendError> {
     let (mut tls, roots_error) = match family_key.security {
         Security::Plain => return Ok(None),
         Security::Mesh { ref service } => {
@@ -353,7 +384,7 @@ fn tls_of(config: &Config, family_key: &FamilyKey) -> Result<Option<InstanceTrus
     }
 }
 
-fn logged<T>(service: &str, built: Result<T, BackendError>) -> Option<T> {
+fn ok_or_log<T>(service: &str, built: Result<T, BackendError>) -> Option<T> {
     if let Err(error) = &built {
         tracing::error!(service, %error, "a load balancer cannot call a service; its routes fail");
     }

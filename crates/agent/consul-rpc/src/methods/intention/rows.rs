@@ -1,4 +1,5 @@
-//! An intention as agents send and read it.
+//! Converts intentions between the form in Consul's RPC protocol (`IntentionRow`) and the form in
+//! the HTTP API (`ApiIntention`).
 //!
 //! Source: the calls of Consul 1.8.7, and the intentions in the snapshots of 1.23.
 
@@ -45,43 +46,41 @@ impl IntentionRow {
     /// Converts an intention for the proxies of a Consul agent. An intention that requires a JWT
     /// becomes a denial, as it does in Tribune's own proxies.
     pub fn for_proxies(intention: &Intention) -> IntentionRow {
-        let mut shown = intention.shown();
+        let mut api = intention.shown();
         if intention.needs_jwt {
-            shown.action = Action::Deny.into();
-            shown.permissions.clear();
+            api.action = Action::Deny.into();
+            api.permissions.clear();
         }
-        shown.into()
+        api.into()
     }
 }
 
 impl From<ApiIntention> for IntentionRow {
-    fn from(shown: ApiIntention) -> IntentionRow {
-        let hash = shown
-            .hash
-            .0
-            .as_str()
-            .and_then(|text| decode_base64(text).ok());
+    fn from(api: ApiIntention) -> IntentionRow {
+        // The HTTP API has the hash in base64, and the RPC protocol has its bytes.
+        let hash_base64 = api.hash.0.as_str();
+        let hash = hash_base64.and_then(|text| decode_base64(text).ok());
         IntentionRow {
-            id: shown.id,
-            description: shown.description,
-            source_namespace: shown.source_namespace,
-            source_name: shown.source_name,
-            destination_namespace: shown.destination_namespace,
-            destination_name: shown.destination_name,
-            source_partition: shown.source_partition,
-            destination_partition: shown.destination_partition,
-            source_peer: shown.source_peer,
-            source_sameness_group: shown.source_sameness_group,
-            source_type: shown.source_type.to_string(),
-            action: shown.action.to_string(),
-            permissions: shown.permissions,
-            meta: shown.meta,
-            precedence: shown.precedence,
-            created_at: shown.created_at.parse().unwrap_or_default(),
-            updated_at: shown.updated_at.parse().unwrap_or_default(),
+            id: api.id,
+            description: api.description,
+            source_namespace: api.source_namespace,
+            source_name: api.source_name,
+            destination_namespace: api.destination_namespace,
+            destination_name: api.destination_name,
+            source_partition: api.source_partition,
+            destination_partition: api.destination_partition,
+            source_peer: api.source_peer,
+            source_sameness_group: api.source_sameness_group,
+            source_type: api.source_type.to_string(),
+            action: api.action.to_string(),
+            permissions: api.permissions,
+            meta: api.meta,
+            precedence: api.precedence,
+            created_at: api.created_at.parse().unwrap_or_default(),
+            updated_at: api.updated_at.parse().unwrap_or_default(),
             hash: hash.unwrap_or_default(),
-            create_index: shown.create_index,
-            modify_index: shown.modify_index,
+            create_index: api.create_index,
+            modify_index: api.modify_index,
         }
     }
 }

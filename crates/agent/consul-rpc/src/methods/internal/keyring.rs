@@ -16,8 +16,11 @@ use crate::route::RouteRequest;
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct KeyringCall {
     operation: Operation,
+    /// The gossip key to install, use or remove.
     key: Credential,
+    /// Through how many other members each agent also sends its response.
     relay_factor: u8,
+    /// True to ask only the agents of this datacenter.
     local_only: bool,
 }
 
@@ -52,11 +55,8 @@ pub(super) async fn run(context: Context, call: KeyringCall) -> Result<Reply, Rp
     let responses = if call.operation == Operation::List {
         request.send().await.json()?
     } else {
-        request
-            .json(&KeyringChange { key: call.key })?
-            .send()
-            .await
-            .check()?;
+        let request = request.json(&KeyringChange { key: call.key })?;
+        request.send().await.check()?;
         Vec::new()
     };
     Reply::of(&KeyringReply { responses })

@@ -1,5 +1,6 @@
-//! The pairs of services that the leader knows, each made of a caller (the source) and the service
-//! that it calls (the destination).
+//! Tracks which services call each other, for the leader's traffic statistics. A *pair* is made of
+//! a caller (the source) and the service that it calls (the destination). The proxies at both ends
+//! report pairs. Calls of pairs that exceed the limits are counted under the name `*`.
 //!
 //! Invariant: only a destination's proxy can say that a call was allowed. Pairs that only their
 //! source has reported are unconfirmed. They have their own limit, so they cannot displace a pair
@@ -62,12 +63,10 @@ impl Pair {
         self.datacenter.is_empty() && self.destination.eq_ignore_ascii_case(service)
     }
 
-    fn fits(&self) -> bool {
-        self.destination
-            .len()
-            .max(self.source.len())
-            .max(self.datacenter.len())
-            <= NAME_BYTES_MAX
+    fn has_short_names(&self) -> bool {
+        self.destination.len() <= NAME_BYTES_MAX
+            && self.source.len() <= NAME_BYTES_MAX
+            && self.datacenter.len() <= NAME_BYTES_MAX
     }
 
     /// Returns the placeholder for calls from `*` to `*`. Calls are counted under it when there is
@@ -91,17 +90,20 @@ pub(super) struct Pairs {
 
 type Sightings = SortedMap<Arc<Pair>, Sighting>;
 
+/// What the reports of proxies have said about one pair of services.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sighting {
-    last: Duration,
+    reported_at: Duration,
+    /// True if the called service's proxy has reported the pair.
     is_received: bool,
+    /// True if the called service's proxy has allowed at least one call.
     pub was_allowed: bool,
 }
 
 impl Sighting {
     /// True if a proxy of the called service has recently listed this caller in a report.
     pub fn is_reported(self, now: Duration) -> bool {
-        self.is_received && now < self.last + REMINDER_PAUSE_MAX
+        self.is_received && now < self.reported_at + REMINDER_PAUSE_MAX
     }
 }
 
@@ -110,12 +112,14 @@ impl Pairs {
     /// `destination` are added. This enforces both the overall limit and the limit on the callers
     /// of one service.
     pub fn room_for(&self, destination: &str) -> usize {
+        // Pairs are sorted by destination first, and no caller sorts before the empty name.
         let first = Pair::local(destination, "");
         let from_first = self.received.iter_from::<Pair>(Included(&first));
         let caller_count = from_first
             .take_while(|(pair, _)| pair.destination == destination)
             .count();
-        PAIRS_MAX.min(self.received.len() - caller_count + CALLERS_MAX)
+        let pairs_of_other_services = self.received.len() - caller_count;
+        PAIRS_MAX.min(pairs_of_other_services + CALLERS_MAX)
     }
 
     /// Records a (caller, called service) pair that the called service's proxy has reported.
@@ -132,6 +136,7 @@ impl Pairs {
     ) -> Arc<Pair> {
         if !self.can_receive(&pair, pairs_max) {
             pair.source = WILDCARD.to_owned();
+            // Pairs with `*` as the caller have some room beyond the ordinary limit.
             if !self.can_receive(&pair, PAIRS_MAX + CALLERS_MAX) {
                 pair = Pair::of_wildcards();
             }
@@ -143,7 +148,7 @@ impl Pairs {
     }
 
     fn can_receive(&self, pair: &Pair, pairs_max: usize) -> bool {
-        if !pair.fits() {
+        if !pair.has_short_names() {
             return false;
         }
         self.received.len() < pairs_max || self.received.contains_key(pair)
@@ -153,14 +158,14 @@ impl Pairs {
     /// key under which to count the calls. If there is no room for another pair, both names in that
     /// key are `*`.
     pub fn send(&mut self, now: Duration, pair: Pair) -> Arc<Pair> {
-        if let Some((known, _)) = self.received.get_key_value(&pair) {
-            return known.clone();
+        if let Some((confirmed, _)) = self.received.get_key_value(&pair) {
+            return confirmed.clone();
         }
         let destinations = self.unconfirmed.get(&pair.source);
         let is_known = destinations.is_some_and(|sightings| sightings.contains_key(&pair));
         let can_add = destinations.map_or(0, SortedMap::len) < DESTINATIONS_MAX
             && self.unconfirmed_count < UNCONFIRMED_PAIRS_MAX
-            && pair.fits();
+            && pair.has_short_names();
         let pair = if is_known || can_add {
             pair
         } else {
@@ -177,9 +182,9 @@ impl Pairs {
 
     pub fn forget_silent(&mut self, now: Duration) {
         self.received
-            .retain(|_, sighting| now < sighting.last + SILENCE_MAX);
+            .retain(|_, sighting| now < sighting.reported_at + SILENCE_MAX);
         self.unconfirmed.retain(|_, destinations| {
-            destinations.retain(|_, sighting| now < sighting.last + UNCONFIRMED_SILENCE_MAX);
+            destinations.retain(|_, sighting| now < sighting.reported_at + UNCONFIRMED_SILENCE_MAX);
             !destinations.is_empty()
         });
         self.unconfirmed_count = self.unconfirmed.values().map(SortedMap::len).sum();
@@ -211,7 +216,7 @@ fn record_sighting(
     let entry = sightings.entry(Arc::new(pair));
     let shared = entry.key().clone();
     let sighting = entry.or_default();
-    sighting.last = now;
+    sighting.reported_at = now;
     (shared, sighting)
 }
 

@@ -11,12 +11,17 @@ use super::pairs::Pair;
 /// Holds the call counts of the last `STEPS` intervals (steps) of `STEP_S` seconds each. The newest
 /// step is still being filled.
 #[derive(Debug, Default)]
-pub(super) struct Series<const STEP_S: u64, const STEPS: u64>(VecDeque<Step>);
+pub(super) struct Series<const STEP_S: u64, const STEPS: u64> {
+    /// Oldest first. An interval in which nothing was counted has no step.
+    steps: VecDeque<Step>,
+}
 
+/// The calls in one time interval.
 #[derive(Debug)]
 struct Step {
     start_s: u64,
     tallies: SortedMap<Arc<Pair>, Tally>,
+    /// The estimated memory of `tallies`.
     bytes: usize,
 }
 
@@ -28,10 +33,11 @@ impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
     /// Drops the time intervals that are too old. Also drops those that lie in the future because
     /// the clock was set back.
     pub fn advance(&mut self, now_s: u64) {
-        self.0
+        self.steps
             .retain(|step| (step.start_s..step.start_s + STEPS * STEP_S).contains(&now_s));
     }
 
+    /// Adds calls between the two services of `pair` to the time interval that contains `now_s`.
     pub fn add(
         &mut self,
         now_s: u64,
@@ -40,14 +46,14 @@ impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
         latencies: Option<&Latencies>,
     ) {
         let start_s = now_s - now_s % STEP_S;
-        if self.0.back().is_none_or(|last| last.start_s != start_s) {
-            self.0.push_back(Step {
+        if self.steps.back().is_none_or(|last| last.start_s != start_s) {
+            self.steps.push_back(Step {
                 start_s,
                 tallies: SortedMap::new(),
                 bytes: 0,
             });
         }
-        let Some(Step { tallies, bytes, .. }) = self.0.back_mut() else {
+        let Some(Step { tallies, bytes, .. }) = self.steps.back_mut() else {
             return;
         };
         let tally = tallies.entry(pair.clone()).or_insert_with(|| {
@@ -63,23 +69,23 @@ impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
     }
 
     pub fn bytes(&self) -> usize {
-        self.0.iter().map(|step| step.bytes).sum()
+        self.steps.iter().map(|step| step.bytes).sum()
     }
 
     /// Drops the counts of the oldest time interval and returns its end time. The newest interval
     /// is always kept.
     pub fn drop_oldest(&mut self) -> Option<u64> {
-        if self.0.len() <= 1 {
+        if self.steps.len() <= 1 {
             return None;
         }
-        let oldest = self.0.pop_front()?;
+        let oldest = self.steps.pop_front()?;
         Some(oldest.start_s + STEP_S)
     }
 
     /// Returns the start time and the call statistics of each time interval that has calls between
     /// the two services of `pair`, oldest first.
     pub fn steps(&self, pair: &Pair) -> impl Iterator<Item = (u64, &Tally)> {
-        self.0
+        self.steps
             .iter()
             .filter_map(|step| Some((step.start_s, step.tallies.get(pair)?)))
     }
@@ -93,6 +99,7 @@ impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
     }
 }
 
+/// The counts and the latencies of some calls.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     pub counts: Counts,
@@ -174,11 +181,11 @@ impl Counts {
     pub fn errors(self) -> u64 {
         let arrived = self.received.max(self.unanswered).max(self.error_responses);
         let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
-        let failed = self
+        let failed_after_arrival = self
             .error_responses
             .saturating_add(only_unanswered)
             .min(arrived);
-        failed
+        failed_after_arrival
             .max(self.failed_at_source())
             .saturating_add(self.unreached)
     }

@@ -1,4 +1,4 @@
-//! Opens a connection to an instance.
+//! Opens a connection to an instance of a service, for the load balancer.
 
 use std::io;
 use std::sync::Arc;
@@ -34,11 +34,12 @@ impl Dialer {
         address: &str,
         wants_http2: bool,
     ) -> Result<InstanceStream, ConnectError> {
-        let connects = async {
+        let attempt = async {
             // TCP keepalive detects a dead instance. HTTP/2 pings are not used, because gRPC
             // servers close a connection that sends many of them.
             let stream = TcpStream::connect(address).await?;
-            let mut socket = Socket::new(stream, self.limits.dead_peer_timeout, None);
+            let pause_limit = None;
+            let mut socket = Socket::new(stream, self.limits.dead_peer_timeout, pause_limit);
             if let Some(preamble) = &self.preamble {
                 socket.write_all(preamble).await?;
             }
@@ -47,11 +48,11 @@ impl Dialer {
                 Some(tls) => tls.connect(address, socket, wants_http2).await,
             }
         };
-        let time = self.connect_timeout;
-        match timeout(time, connects).await {
+        let time_max = self.connect_timeout;
+        match timeout(time_max, attempt).await {
             Ok(connected) => connected.map_err(|error| connect_error(&error, address)),
             Err(_) => Err(ConnectError::Unreachable(format!(
-                "no connection within {time:?}"
+                "no connection within {time_max:?}"
             ))),
         }
     }
@@ -64,6 +65,7 @@ fn connect_error(error: &io::Error, address: &str) -> ConnectError {
         Some(Errno::ADDRNOTAVAIL) if address.ends_with(":0") => {
             ConnectError::Unreachable(error.to_string())
         }
+        // No file descriptor or no local port is free.
         Some(Errno::MFILE | Errno::NFILE | Errno::ADDRNOTAVAIL) => {
             ConnectError::Exhausted(error.to_string())
         }

@@ -1,4 +1,5 @@
-//! The machine's processes, its id, its virtual machine and its mounts.
+//! Reads facts about a Linux machine from `/proc` and `/sys`: its uptime, number of processes,
+//! hardware id, virtualization and file systems.
 
 use std::path::Path;
 
@@ -36,7 +37,8 @@ pub fn hardware_id() -> Option<String> {
     if id.is_empty() { None } else { Some(id) }
 }
 
-/// The virtualization system and the machine's role in it, as far as files show them.
+/// Returns the virtualization system and the machine's role in it, such as `kvm` and `guest`. Both
+/// are empty if no file shows a sign of virtualization.
 pub fn virtualization() -> (String, String) {
     let cgroup = read("/proc/self/cgroup");
     let product = read("/sys/class/dmi/id/product_name") + &read("/sys/class/dmi/id/sys_vendor");
@@ -53,7 +55,7 @@ pub fn virtualization() -> (String, String) {
     ];
     match signs.iter().find(|(is_found, _)| *is_found) {
         Some((_, name)) => ((*name).to_owned(), "guest".to_owned()),
-        None => Default::default(),
+        None => (String::new(), String::new()),
     }
 }
 
@@ -73,6 +75,7 @@ pub(super) fn file_system(mounts: &str, path: &Path) -> String {
 /// Parses a line of `/proc/mounts` into the mount point and the type of the file system.
 fn parse_mount(line: &str) -> Option<(String, &str)> {
     let mut words = line.split(' ').skip(1);
+    // The first word was the device. A space in the mount point is written as `\040`.
     let mount_point = words.next()?.replace("\\040", " ");
     let kind = words.next()?;
     Some((mount_point, kind))

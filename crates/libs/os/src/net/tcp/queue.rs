@@ -11,15 +11,19 @@ use std::time::{Duration, Instant};
 
 use super::PeerState;
 
+/// Measures whether the peer of one connection takes its data. Clones share the measurements.
 #[derive(Clone)]
 pub struct Gauge(Arc<Mutex<Progress>>);
 
 impl Gauge {
+    /// Starts to measure. On macOS, this also makes the system drop the connection if
+    /// retransmissions get no answer for `dead_after`.
     pub fn new(fd: RawFd, dead_after: Duration) -> Gauge {
         system::limit_retransmissions(fd, dead_after);
         Gauge(Arc::new(Mutex::new(Progress::new(Instant::now()))))
     }
 
+    /// Records a write to the socket. Every write must be recorded, or it looks like progress.
     pub fn count_written(&self, bytes: usize) {
         self.progress().count_written(bytes, Instant::now());
     }
@@ -101,8 +105,14 @@ mod system {
         // SAFETY: the struct has only numbers, and the system writes at most `length` bytes of it.
         let info = unsafe {
             let mut info: tcp_connection_info = std::mem::zeroed();
-            let place = (&raw mut info).cast();
-            libc::getsockopt(fd, IPPROTO_TCP, TCP_CONNECTION_INFO, place, &raw mut length);
+            let value_pointer = (&raw mut info).cast();
+            libc::getsockopt(
+                fd,
+                IPPROTO_TCP,
+                TCP_CONNECTION_INFO,
+                value_pointer,
+                &raw mut length,
+            );
             info
         };
         if matches!(info.tcpi_state, TCPS_CLOSED | TCPS_TIME_WAIT) {
@@ -115,9 +125,9 @@ mod system {
     /// that only keeps its receive window closed is not affected.
     pub fn limit_retransmissions(fd: RawFd, time: Duration) {
         let seconds = c_int::from(u16::try_from(time.as_secs()).unwrap_or(u16::MAX).max(1));
-        let place = (&raw const seconds).cast();
+        let value_pointer = (&raw const seconds).cast();
         // SAFETY: the system reads the four bytes of `seconds`.
-        unsafe { libc::setsockopt(fd, IPPROTO_TCP, TCP_RXT_CONNDROPTIME, place, 4) };
+        unsafe { libc::setsockopt(fd, IPPROTO_TCP, TCP_RXT_CONNDROPTIME, value_pointer, 4) };
     }
 
     const TCPS_CLOSED: u8 = 0;

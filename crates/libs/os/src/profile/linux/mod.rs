@@ -21,12 +21,15 @@ use super::Name;
 pub fn waiting_places() -> io::Result<Vec<(Vec<Name>, u64)>> {
     let mut samples = Vec::new();
     for (name, waits_in) in each_thread("wchan")? {
+        // The file `wchan` holds `0` for a thread that is not waiting.
         let place = if matches!(waits_in.as_str(), "" | "0") {
             "running"
         } else {
             &waits_in
         };
-        samples.push((vec![place.into(), format!("thread {name}").into()], 1));
+        let stack = vec![place.into(), format!("thread {name}").into()];
+        let count = 1;
+        samples.push((stack, count));
     }
     Ok(samples)
 }
@@ -38,11 +41,10 @@ pub fn waiting_places() -> io::Result<Vec<(Vec<Name>, u64)>> {
 pub fn running_ns() -> io::Result<BTreeMap<String, u64>> {
     let mut times = BTreeMap::new();
     for (name, line) in each_thread("schedstat")? {
-        let ran = line
-            .split(' ')
-            .next()
-            .and_then(|ran| ran.parse::<u64>().ok());
-        *times.entry(name).or_default() += ran.unwrap_or_default();
+        // The first number in `schedstat` is the time that the thread has spent on a CPU.
+        let first_word = line.split(' ').next().unwrap_or_default();
+        let cpu_ns: u64 = first_word.parse().unwrap_or_default();
+        *times.entry(name).or_default() += cpu_ns;
     }
     Ok(times)
 }
