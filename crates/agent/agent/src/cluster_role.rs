@@ -1,5 +1,9 @@
 //! The agent's part in its cluster: a server with a replica of the data, or a client agent, which
-//! sends all requests to servers.
+//! sends all requests to servers. `Participant` starts either role, and hides the difference from
+//! the rest of the agent.
+//!
+//! A pool is a group of agents that watch each other by gossip. A keeper is a client agent that
+//! stores services for other agents to use while no server is reachable.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
@@ -89,8 +93,10 @@ impl Participant {
             let access = &settings.rpc.access;
             consul_agents = Some(access.admit_consul_agents());
             let pool = parts.membership.lan.clone();
-            let note = move |address| pool.refused.note_uncertified(address);
-            access.on_uncertified.get_or_init(|| Box::new(note));
+            let note_uncertified = move |address| pool.refused.note_uncertified(address);
+            access
+                .on_uncertified
+                .get_or_init(|| Box::new(note_uncertified));
         }
         let (server, mut control) = start_server(settings, dir).await?;
         server.set_authenticator(Logins::new(&config.node.datacenter));
@@ -101,21 +107,7 @@ impl Participant {
             tasks.spawn(agents.serve(server.clone(), shutdown.clone()));
         }
 
-        let cluster = server.watch_cluster();
-        let disk = server.watch_disk();
-        let pool = parts.membership.lan.clone();
-        if let Some(data_dir) = persistent_path(config) {
-            let announce = free_space::announce(pool.clone(), data_dir.to_owned());
-            spawn_until(&shutdown, &mut tasks, announce);
-        }
-        let offset = clock_offset::announce(pool.clone(), server.watch_clock_offset());
-        spawn_until(&shutdown, &mut tasks, offset);
-        let offer = consul_agents::run_on_server(pool.clone(), server.clone(), config.clone());
-        spawn_until(&shutdown, &mut tasks, offer);
-        let read = |tag: &ClusterTag| (*tag, None, 0);
-        let publish = own_cluster::publish(pool, config.clone(), cluster, disk, read);
-        tasks.spawn(boxed(publish));
-        tasks.spawn(parts.membership.wan.clone().describe(server.clone()));
+        spawn_announcers(config, parts, &server, &shutdown, &mut tasks);
 
         Ok(Participant::Server(Box::new(ServerPart {
             server,
@@ -265,11 +257,7 @@ impl ClientPart {
             );
         }
 
-        let remembered = own_cluster::remembered(config);
-        let earlier = remembered.and_then(|cluster| cluster.earlier);
-        let mut own_cluster = OwnCluster::new(remembered.map(|cluster| cluster.id), earlier);
-        own_cluster.size = remembered.map_or(0, |cluster| cluster.size);
-        let (list, servers) = watch::channel(own_cluster);
+        let (servers_sender, servers) = watch::channel(saved_cluster(config));
         let datacenter = &config.node.datacenter;
         let settings = ClientAgentConfig {
             datacenter: datacenter.clone(),
@@ -284,10 +272,10 @@ impl ClientPart {
                 is_keeper: config.role.is_keeper,
             },
         };
-        let (agent, run) = ClientAgent::start(settings, servers.clone());
+        let (agent, agent_task) = ClientAgent::start(settings, servers.clone());
 
         let mut tasks = JoinSet::new();
-        tasks.spawn(run);
+        tasks.spawn(agent_task);
         tasks.spawn(boxed(pool.clone().refresh(agent.foreign_servers())));
         let members = pool.watch();
         let tokens = access.tokens.subscribe();
@@ -309,14 +297,15 @@ impl ClientPart {
             tasks.spawn(auto_encrypt.run());
         }
 
+        // A client agent has no Raft log, so it always announces a good disk.
         let (_, disk) = watch::channel(DiskHealth::Good);
-        let read = |cluster: &OwnCluster| (cluster.tag(), cluster.earlier(), cluster.size);
+        let describe = |cluster: &OwnCluster| (cluster.tag(), cluster.earlier(), cluster.size);
         tasks.spawn(boxed(own_cluster::publish(
             pool.clone(),
             config.clone(),
             servers,
             disk,
-            read,
+            describe,
         )));
         let changes = PoolChanges {
             members: pool.watch(),
@@ -324,10 +313,49 @@ impl ClientPart {
             found: pool.found(),
             datacenter: datacenter.clone(),
         };
-        tasks.spawn(boxed(follow_pool(changes, list)));
+        tasks.spawn(boxed(follow_pool(changes, servers_sender)));
         tasks.spawn(boxed(consul_agents::warn_on_client(pool.clone())));
         Ok(ClientPart { agent, tasks })
     }
+}
+
+/// Starts the tasks that publish a server's state by gossip.
+fn spawn_announcers(
+    config: &RuntimeConfig,
+    parts: &AgentParts,
+    server: &Server,
+    shutdown: &CancellationToken,
+    tasks: &mut JoinSet<()>,
+) {
+    let cluster = server.watch_cluster();
+    let disk = server.watch_disk();
+    let pool = parts.membership.lan.clone();
+    if let Some(data_dir) = persistent_path(config) {
+        let announce_space = free_space::announce(pool.clone(), data_dir.to_owned());
+        spawn_until(shutdown, tasks, announce_space);
+    }
+    let announce_offset = clock_offset::announce(pool.clone(), server.watch_clock_offset());
+    spawn_until(shutdown, tasks, announce_offset);
+    let offer_to_consul =
+        consul_agents::run_on_server(pool.clone(), server.clone(), config.clone());
+    spawn_until(shutdown, tasks, offer_to_consul);
+
+    // Only a client agent remembers an earlier cluster, and the size of its present one.
+    let earlier_cluster = None;
+    let cluster_size = 0;
+    let describe = move |tag: &ClusterTag| (*tag, earlier_cluster, cluster_size);
+    let publish = own_cluster::publish(pool, config.clone(), cluster, disk, describe);
+    tasks.spawn(boxed(publish));
+    tasks.spawn(parts.membership.wan.clone().describe(server.clone()));
+}
+
+/// Returns what a client agent had saved about its cluster before this start.
+fn saved_cluster(config: &RuntimeConfig) -> OwnCluster {
+    let remembered = own_cluster::remembered(config);
+    let earlier = remembered.and_then(|cluster| cluster.earlier);
+    let mut saved = OwnCluster::new(remembered.map(|cluster| cluster.id), earlier);
+    saved.size = remembered.map_or(0, |cluster| cluster.size);
+    saved
 }
 
 async fn open_server_port(config: &RuntimeConfig) -> Result<TcpListener, Failure> {
@@ -337,6 +365,7 @@ async fn open_server_port(config: &RuntimeConfig) -> Result<TcpListener, Failure
     Ok(listener.map_err(cannot_listen(&address, "server"))?)
 }
 
+/// Collects the keys and TLS settings that secure connections to and from the server port.
 fn port_access(config: &RuntimeConfig, parts: &AgentParts) -> Arc<PortAccess> {
     let pool = &parts.membership.lan;
     let tls = &parts.security.tls;

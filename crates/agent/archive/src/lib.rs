@@ -1,5 +1,6 @@
 //! Backup archives, in Tribune's own format and in Consul's. Both formats use the same container,
 //! so that Consul's tools can save and verify our archives. Only the rows inside differ.
+//! The container holds the rows in `state.bin`, and their description in `meta.json`.
 //!
 //! Invariant: any input yields rows or an error, within bounded memory. The rows can be trusted
 //! only after the whole archive was read without an error, since its checksums are at the end.
@@ -63,7 +64,7 @@ pub fn begin<W: Write>(out: W, meta: Meta) -> io::Result<ArchiveWriter<W>> {
 /// # Errors
 /// If the archive cannot be read, or is incomplete or damaged.
 pub fn verify(mut input: impl Read) -> io::Result<Meta> {
-    container::read(&mut input, &mut |_| Ok(()))
+    container::read(&mut input, &mut |_undecoded_rows| Ok(()))
 }
 
 /// Reads an archive in either format, and passes each row that Tribune can store to `visit`.
@@ -76,11 +77,14 @@ pub fn read(
 ) -> io::Result<Contents> {
     let mut contents = Contents::default();
     let meta = container::read(input, &mut |state| {
-        let mut start = Vec::new();
-        state.take(MAGIC.len() as u64).read_to_end(&mut start)?;
-        contents.report.is_from_consul = start != MAGIC;
+        let mut first_bytes = Vec::new();
+        state
+            .take(MAGIC.len() as u64)
+            .read_to_end(&mut first_bytes)?;
+        contents.report.is_from_consul = first_bytes != MAGIC;
         if contents.report.is_from_consul {
-            consul::read::read(&mut start.chain(state), &mut contents, visit)
+            // Consul's format has no prefix, so the bytes just read belong to its rows.
+            consul::read::read(&mut first_bytes.chain(state), &mut contents, visit)
         } else {
             read_rows(state, &mut contents, visit)
         }
@@ -94,14 +98,19 @@ pub fn read(
     Ok(Contents { meta, ..contents })
 }
 
+/// Decodes rows in Tribune's format, counts them in `contents`, and passes each to `visit`.
 fn read_rows(
     state: &mut dyn BufRead,
     contents: &mut Contents,
     visit: &mut dyn FnMut(Row) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut decoder = RowDecoder::default();
-    while let part @ [_, ..] = state.fill_buf()? {
-        let visited = decoder.decode(part, |row| {
+    loop {
+        let part = state.fill_buf()?;
+        if part.is_empty() {
+            break;
+        }
+        let decoded = decoder.decode(part, |row| {
             contents.count_record(record_name(&row), row.bytes() as u64);
             // `Lineage` rows track how far replication between datacenters has progressed. They are
             // not user data, so the report of a restore does not count them.
@@ -110,7 +119,8 @@ fn read_rows(
             }
             visit(row)
         });
-        visited.map_err(invalid)??;
+        let visited = decoded.map_err(invalid)?;
+        visited?;
         let length = part.len();
         state.consume(length);
     }

@@ -1,5 +1,5 @@
-//! The errors of calls. An agent receives only the text of an error. From that text, it decides
-//! whether to retry the call, and which HTTP status to give its own client.
+//! The errors of the RPC calls from Consul's agents. An agent receives only the text of an error.
+//! From that text, it decides whether to retry the call, and which HTTP status to give its client.
 
 use hyper::StatusCode;
 use tribune_api::messages;

@@ -1,4 +1,6 @@
-//! `dns_config.prefer_zone`: keeps the instances that are nearest to the caller.
+//! `dns_config.prefer_zone`: keeps the instances that are nearest to the caller, which is the DNS
+//! client. A locality is a region and an availability zone. The caller's locality is that of the
+//! catalog node with the caller's address.
 //!
 //! Invariant: it never leaves an answer empty, and needs no server while there is no leader.
 
@@ -20,12 +22,19 @@ const AGE_S_MAX: u32 = 60;
 /// The size of the cache that maps DNS clients to their availability zones. It is enough for 16,000
 /// clients.
 const CALLERS_BYTES_MAX: usize = 4 << 20;
+/// The estimated size of one entry in the cache.
 const CALLER_BYTES: usize = 256;
 
 /// Maps the IP address of each recent DNS client to its region and availability zone, if known.
-/// Each entry also holds the time at which it was read from the catalog.
 #[derive(Default)]
-pub struct CallerZones(Mutex<Cache<IpAddr, (Option<Locality>, u32), CALLERS_BYTES_MAX>>);
+pub struct CallerZones(Mutex<Cache<IpAddr, CachedZone, CALLERS_BYTES_MAX>>);
+
+#[derive(Clone)]
+struct CachedZone {
+    locality: Option<Locality>,
+    /// When the locality was read from the catalog, in seconds of Unix time.
+    read_at_s: u32,
+}
 
 impl CallerZones {
     /// Returns the locality of the node at `address`, or the data that must be fetched first. If
@@ -35,26 +44,32 @@ impl CallerZones {
         let cached = cache().find(&address, |entry| Some(entry.clone()));
         let is_current = cached
             .as_ref()
-            .is_some_and(|(_, cached_s)| source.unix_s.abs_diff(*cached_s) < AGE_S_MAX);
-        let cached_zone = cached.and_then(|(zone, _)| zone);
+            .is_some_and(|entry| source.unix_s.abs_diff(entry.read_at_s) < AGE_S_MAX);
+        let cached_zone = cached.and_then(|entry| entry.locality);
         if is_current {
             return Ok(cached_zone);
         }
 
         let typed = query::node_at(address);
         let query = typed.query.into();
+        // `body` is `None` if the catalog cannot be read.
         let body = match source.fetched.rows(&Scope::Home, &query) {
-            Some(body) => body.clone(),
+            Some(fetched) => fetched.clone(),
             None if source.config.role.server => source.memory.answer(&query),
             None if source.is_stale => None,
             None => return Err(Need::Rows(Scope::Home, query.into())),
         };
         let zone = match body.as_ref().and_then(typed.rows) {
-            Some(Some((node, _))) => node.locality.as_deref().cloned(),
+            Some(Some((node, _services))) => node.locality.as_deref().cloned(),
+            // No node has this address.
             Some(None) => None,
             None => cached_zone,
         };
-        cache().insert(address, (zone.clone(), source.unix_s), CALLER_BYTES);
+        let entry = CachedZone {
+            locality: zone.clone(),
+            read_at_s: source.unix_s,
+        };
+        cache().insert(address, entry, CALLER_BYTES);
         Ok(zone)
     }
 }
@@ -102,17 +117,18 @@ pub fn keep_nearest(
         None => None,
     };
     let agent_node = &source.config.node;
-    let here = caller_locality.unwrap_or(Locality {
+    let origin = caller_locality.unwrap_or(Locality {
         region: agent_node.region.clone(),
         zone: agent_node.zone.clone(),
     });
     let distances: Vec<_> = live
         .iter()
-        .map(|instance| distance(&instance.node, &instance.service, &here))
+        .map(|instance| distance(&instance.node, &instance.service, &origin))
         .collect();
     let nearest = distances.iter().min();
-    let mut distances = distances.iter();
-    live.retain(|_| distances.next() == nearest);
+    // `retain` visits the instances in order, so each one is paired with its own distance.
+    let mut distances_in_order = distances.iter();
+    live.retain(|_| distances_in_order.next() == nearest);
     Ok(())
 }
 

@@ -194,40 +194,37 @@ impl From<ClusterError> for HttpError {
             lacks_leader: true,
             ..HttpError::internal(messages::NO_LEADER)
         };
-        let status = match error {
-            ClusterError::NoLeader => return no_leader.because(ErrorCause::NoLeader),
-            ClusterError::LeadershipLost => return no_leader.because(ErrorCause::LeadershipLost),
+        match error {
+            ClusterError::NoLeader => no_leader.because(ErrorCause::NoLeader),
+            ClusterError::LeadershipLost => no_leader.because(ErrorCause::LeadershipLost),
             ClusterError::Standby => {
-                return HttpError::internal(error.to_string()).because(ErrorCause::Standby);
+                HttpError::internal(error.to_string()).because(ErrorCause::Standby)
             }
             ClusterError::Overloaded | ClusterError::TooManyWait | ClusterError::RateLimited => {
-                StatusCode::TOO_MANY_REQUESTS
+                HttpError::new(StatusCode::TOO_MANY_REQUESTS, error.to_string())
             }
-            ClusterError::Denied(denial) => return denial.into(),
-            ClusterError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-            ClusterError::AnswerTooLong => {
-                return HttpError {
-                    unsupported: Some(Unsupported::AnswerLength),
-                    ..HttpError::bad(error.to_string())
-                };
+            ClusterError::Denied(denial) => denial.into(),
+            ClusterError::TooLarge { .. } => {
+                HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string())
             }
+            ClusterError::AnswerTooLong => HttpError {
+                unsupported: Some(Unsupported::AnswerLength),
+                ..HttpError::bad(error.to_string())
+            },
             ClusterError::Stopping => {
                 let stopping = HttpError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string());
-                return stopping.because(ErrorCause::Stopping);
+                stopping.because(ErrorCause::Stopping)
             }
             ClusterError::DiskFull | ClusterError::DiskSpent | ClusterError::Unsaved => {
-                StatusCode::INSUFFICIENT_STORAGE
+                HttpError::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
             }
             // Consul sends 500 for these errors, and clients recognise them by their message.
-            ClusterError::NoPathToDatacenter => StatusCode::INTERNAL_SERVER_ERROR,
-            ClusterError::UnknownRequest => {
-                return HttpError {
-                    unsupported: Some(Unsupported::Request),
-                    ..HttpError::internal(error.to_string())
-                };
-            }
-        };
-        HttpError::new(status, error.to_string())
+            ClusterError::NoPathToDatacenter => HttpError::internal(error.to_string()),
+            ClusterError::UnknownRequest => HttpError {
+                unsupported: Some(Unsupported::Request),
+                ..HttpError::internal(error.to_string())
+            },
+        }
     }
 }
 
@@ -273,10 +270,11 @@ impl From<HttpError> for Reply {
         if let Some(hint) = error.hint {
             reply = reply.with_text(HeaderName::from_static(REASON_HEADER), &hint);
         }
-        if matches!(
+        let is_temporary = matches!(
             error.status,
             StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE
-        ) {
+        );
+        if is_temporary {
             reply
                 .headers
                 .insert(RETRY_AFTER, HeaderValue::from_static("1"));
@@ -294,12 +292,12 @@ impl From<HttpError> for Reply {
 pub fn make_safe(reply: &mut Reply, token: &str) {
     /// A shorter token is not hidden, because it might also be an ordinary word of the message.
     const TOKEN_BYTES_MIN: usize = 12;
-    let Some(text) = str::from_utf8(&reply.body)
-        .ok()
-        .filter(|text| !text.is_empty())
-    else {
+    let Ok(text) = str::from_utf8(&reply.body) else {
         return;
     };
+    if text.is_empty() {
+        return;
+    }
     if token.len() >= TOKEN_BYTES_MIN && text.contains(token) {
         reply.body = text.replace(token, "hidden").into();
     }

@@ -1,4 +1,8 @@
 //! Reads request bodies, with limits on their size and on the time they take to arrive.
+//!
+//! Large bodies share one memory budget. A body reserves its whole expected size when it grows past
+//! `BODY_BYTES_FREE`, and may lose that reservation if its client is slow while others need room.
+//!
 //! Invariants: at most the limit plus one chunk is in memory, however the body is sent; after a
 //! body that was not read to its end, the connection is closed.
 
@@ -66,6 +70,7 @@ pub struct IncomingBody {
     state: Arc<Mutex<State>>,
     /// The memory that long bodies share.
     budget: Arc<MemoryBudget>,
+    /// The progress of the connection, which shows whether the client is too slow.
     transfer: Arc<Transfer>,
 }
 
@@ -77,7 +82,7 @@ struct State {
     awaits_continue: bool,
     /// Keeps a large body's memory reserved until the response, because the value that is decoded
     /// from it takes about as much.
-    _read: Bytes,
+    _reserved_body: Bytes,
 }
 
 impl RequestBody {
@@ -138,12 +143,12 @@ impl RequestBody {
                 }
                 RequestBody::Incoming(incoming) => incoming.read(bytes_max, check_length).await,
                 RequestBody::Parts(mut parts) => {
-                    let mut read = BytesMut::new();
+                    let mut received = BytesMut::new();
                     while let Some(part) = parts.recv().await {
-                        read.extend_from_slice(&part.map_err(|_| BodyError::EndedEarly)?);
-                        check_length(read.len())?;
+                        received.extend_from_slice(&part.map_err(|_| BodyError::EndedEarly)?);
+                        check_length(received.len())?;
                     }
-                    Ok(read.freeze())
+                    Ok(received.freeze())
                 }
             }
         }
@@ -162,7 +167,7 @@ impl IncomingBody {
             body,
             is_at_end: false,
             awaits_continue,
-            _read: Bytes::new(),
+            _reserved_body: Bytes::new(),
         };
         IncomingBody {
             state: Arc::new(Mutex::new(state)),
@@ -175,6 +180,8 @@ impl IncomingBody {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Waits for the next frame, which is a chunk of data or the trailers. Returns `None` at the
+    /// end of the body. The first call makes hyper send 100 Continue if the client waits for it.
     async fn frame(&self) -> Option<Result<Frame<Bytes>, hyper::Error>> {
         let next = poll_fn(|context| {
             let mut state = self.lock();
@@ -199,6 +206,7 @@ impl IncomingBody {
         }
     }
 
+    /// Reads the whole body. `check_length` returns its argument unless that exceeds `bytes_max`.
     async fn read(
         &self,
         bytes_max: usize,
@@ -206,12 +214,14 @@ impl IncomingBody {
     ) -> Result<Bytes, BodyError> {
         let announced = self.lock().body.size_hint().exact();
         let announced = announced.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
-        let expected_bytes = announced
-            .map_or(Ok(bytes_max), &check_length)?
-            .min(BODIES_BYTES_MAX);
+        let length_max = match announced {
+            Some(bytes) => check_length(bytes)?,
+            None => bytes_max,
+        };
+        let expected_bytes = length_max.min(BODIES_BYTES_MAX);
         let deadline = Instant::now() + BODY_TIME_MAX;
         let mut reservation = None;
-        let mut read = BytesMut::new();
+        let mut received = BytesMut::new();
         loop {
             // Most bodies arrive together with their headers, so try first without a timer.
             let next = match self.frame().now_or_never() {
@@ -224,13 +234,16 @@ impl IncomingBody {
                 continue;
             };
 
-            let bytes = check_length(read.len() + chunk.len())?;
-            if read.is_empty() && bytes <= BODY_BYTES_FREE && self.lock().body.is_end_stream() {
+            let total_bytes = check_length(received.len() + chunk.len())?;
+            if received.is_empty()
+                && total_bytes <= BODY_BYTES_FREE
+                && self.lock().body.is_end_stream()
+            {
                 // The chunk is copied so that hyper can reuse its buffer, which a queued write
                 // would otherwise keep alive.
                 return Ok(Bytes::copy_from_slice(&chunk));
             }
-            if bytes > BODY_BYTES_FREE && reservation.is_none() {
+            if total_bytes > BODY_BYTES_FREE && reservation.is_none() {
                 // Reserve memory for the whole body at once, so that a client never waits for more
                 // while it holds a part.
                 let mut reserved = self.budget.reservation(&self.transfer);
@@ -239,19 +252,19 @@ impl IncomingBody {
                 if !has_room {
                     return Err(BodyError::Busy);
                 }
-                read.reserve(expected_bytes.saturating_sub(read.len()));
+                received.reserve(expected_bytes.saturating_sub(received.len()));
                 reservation = Some(reserved);
             }
-            read.extend_from_slice(&chunk);
+            received.extend_from_slice(&chunk);
         }
 
         let Some(reservation) = reservation else {
-            return Ok(read.freeze());
+            return Ok(received.freeze());
         };
         reservation.client_is_done();
-        let read = held(read, reservation);
-        self.lock()._read = read.clone();
-        Ok(read)
+        let body = held(received, reservation);
+        self.lock()._reserved_body = body.clone();
+        Ok(body)
     }
 
     /// Deals with the unread rest of the body once the response is ready, and returns true if the
@@ -280,9 +293,9 @@ impl IncomingBody {
         }
 
         lingering.spawn(boxed(async move {
-            let rest = async { while let Some(Ok(_)) = self.frame().await {} };
+            let discard_rest = async { while let Some(Ok(_)) = self.frame().await {} };
             // A client that is still sending after this time is not reading the response anyway.
-            let _ = timeout(LINGER_TIME_MAX, rest).await;
+            let _ = timeout(LINGER_TIME_MAX, discard_rest).await;
         }));
         false
     }

@@ -18,6 +18,8 @@ use crate::{HangUp, Listener, Reply, Server, ServerLimits, Service};
 const CONNECTIONS_MAX: usize = 256;
 /// The limit on a request's headers. It is more than a browser sends, even with many cookies.
 const HEADER_BYTES_MAX: usize = 256 << 10;
+/// The number of connections per client that stands for no limit.
+const UNLIMITED: usize = 0;
 
 /// Serves pages until the future `end` completes, finishes the responses in progress, and returns
 /// the result of `end`.
@@ -27,12 +29,15 @@ pub async fn serve<T>(
     end: impl Future<Output = T>,
 ) -> T {
     let shutdown = CancellationToken::new();
-    let server = run(listener, Pages(Box::new(page)), shutdown.clone());
-    let end = async {
+    let pages = Pages {
+        reply_to: Box::new(page),
+    };
+    let server = run(listener, pages, shutdown.clone());
+    let end_then_shut_down = async {
         let _cancel_on_drop = shutdown.drop_guard();
         end.await
     };
-    let ((), result) = tokio::join!(server, end);
+    let ((), result) = tokio::join!(server, end_then_shut_down);
     result
 }
 
@@ -42,16 +47,20 @@ fn run(listener: TcpListener, pages: Pages, shutdown: CancellationToken) -> Task
         header_bytes_max: HEADER_BYTES_MAX,
         connections,
     };
-    boxed(Server::new(Arc::new(pages), limits, shutdown).run(Listener::Tcp(listener, None)))
+    let server = Server::new(Arc::new(pages), limits, shutdown);
+    let without_tls = None;
+    boxed(server.run(Listener::Tcp(listener, without_tls)))
 }
 
-struct Pages(Box<dyn Fn(&Uri) -> Reply + Send + Sync>);
+struct Pages {
+    reply_to: Box<dyn Fn(&Uri) -> Reply + Send + Sync>,
+}
 
 impl Service for Pages {
     const IDLE_TIME: Duration = Duration::from_secs(2);
 
     fn connections_per_client_max(&self) -> usize {
-        0
+        UNLIMITED
     }
 
     async fn serve(
@@ -59,7 +68,7 @@ impl Service for Pages {
         _: Arc<Transfer>,
         request: Request<Incoming>,
     ) -> Result<Response<ReplyBody>, HangUp> {
-        let reply = self.0(request.uri());
+        let reply = (self.reply_to)(request.uri());
         Ok(reply
             .with(CONNECTION, HeaderValue::from_static("close"))
             .into_response())

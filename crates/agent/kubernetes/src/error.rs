@@ -36,19 +36,17 @@ impl KubernetesError {
 
     /// True if the server has forgotten the resource version, so only a new list helps.
     pub(crate) fn is_expired(&self) -> bool {
-        matches!(self, Self::Refused { status: 410, .. })
+        const GONE: u16 = 410;
+        matches!(self, Self::Refused { status: GONE, .. })
     }
 
     /// True if the error points to a mistake in the options, the credentials or the permissions.
     pub(crate) fn is_misconfiguration(&self) -> bool {
-        matches!(
-            self,
-            Self::Config(_)
-                | Self::Refused {
-                    status: 400..=404,
-                    ..
-                }
-        )
+        match self {
+            Self::Config(_) => true,
+            Self::Refused { status, .. } => (400..=404).contains(status),
+            Self::Unreachable(_) => false,
+        }
     }
 }
 

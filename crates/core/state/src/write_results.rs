@@ -1,5 +1,6 @@
 //! Stores the results of writes that carry an `Origin`, so that a write which arrives twice is
-//! applied only once.
+//! applied only once. An `Origin` names the process that sent a write, and the write's sequence
+//! number within that process.
 //!
 //! A result is kept until the process that sent the write reports that it has answered its client.
 //! After that, or if the result was evicted to save memory, a duplicate is still recognised and is
@@ -38,14 +39,17 @@ const RANGES_MAX: usize = 64;
 /// The estimated memory overhead of a result, and of each row in it, on top of the encoded size.
 const ROW_BYTES: usize = 256;
 
-/// The results of recent writes, kept to answer retries. A write is identified by the id of the
-/// agent process that sent it, and by its sequence number within that process.
+/// The id of the process that sent a write, and the write's sequence number within that process.
+type WriteId = (u64, u64);
+
+/// The results of recent writes, kept to answer retries.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteResults {
     pub processes: HotTable<u64, Process>,
-    pub results: HotTable<(u64, u64), WriteResult>,
+    pub results: HotTable<WriteId, WriteResult>,
     /// The keys of `results`, ordered by the log position of their writes.
-    by_age: HotSet<(LogIndex, (u64, u64))>,
+    by_age: HotSet<(LogIndex, WriteId)>,
+    /// The estimated memory that `results` occupies.
     bytes: usize,
 }
 
@@ -65,6 +69,7 @@ pub(crate) struct Process {
 /// The result of one write.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) struct WriteResult {
+    /// The log position of the write.
     at: LogIndex,
     outcome: Arc<Outcome>,
 }
@@ -140,7 +145,7 @@ impl WriteResults {
     }
 
     /// Stores a result without enforcing the memory limit. The write must not have a result yet.
-    pub fn load(&mut self, id: (u64, u64), result: WriteResult) {
+    pub fn load(&mut self, id: WriteId, result: WriteResult) {
         self.bytes += result_bytes(&result.outcome);
         self.by_age.insert((result.at, id));
         self.results.insert(id, result);
@@ -155,20 +160,20 @@ impl WriteResults {
     /// sent, up to and including the write numbered `sequence`.
     fn remove_through(&mut self, process: u64, sequence: u64) {
         let results = self.results.range((process, 0)..=(process, sequence));
-        let answered: Vec<(u64, u64)> = results.map(|(id, _)| *id).collect();
-        for id in answered {
+        let ids: Vec<WriteId> = results.map(|(id, _)| *id).collect();
+        for id in ids {
             self.remove(id);
         }
     }
 
-    fn remove(&mut self, id: (u64, u64)) {
+    fn remove(&mut self, id: WriteId) {
         if let Some(result) = self.results.remove(&id) {
             self.by_age.remove(&(result.at, id));
             self.bytes -= result_bytes(&result.outcome);
         }
     }
 
-    fn mark_dropped(&mut self, (process, sequence): (u64, u64)) {
+    fn mark_dropped(&mut self, (process, sequence): WriteId) {
         if let Some(process) = self.processes.get_mut(&process) {
             process.mark_dropped(sequence);
         }
@@ -184,15 +189,17 @@ impl Process {
         sequence <= self.answered || self.dropped.iter().any(in_range)
     }
 
+    /// Remembers that the write with this number was applied, although its result is gone.
     fn mark_dropped(&mut self, sequence: u64) {
         let position = self.dropped.partition_point(|(first, _)| *first < sequence);
         self.dropped.insert(position, (sequence, sequence));
 
-        // Merge the ranges that now overlap or touch.
-        self.dropped.dedup_by(|next, range| {
-            let is_adjacent = next.0 <= range.1.saturating_add(1);
+        // Merge the ranges that now overlap or touch. `dedup_by` passes the later range first, and
+        // removes it if the closure returns true.
+        self.dropped.dedup_by(|(next_first, next_last), (_, last)| {
+            let is_adjacent = *next_first <= last.saturating_add(1);
             if is_adjacent {
-                range.1 = range.1.max(next.1);
+                *last = u64::max(*last, *next_last);
             }
             is_adjacent
         });

@@ -1,5 +1,7 @@
-//! The JSON types of the certificate authority's roots.
-//! Invariant: fields stand in the order Consul prints them.
+//! The JSON types for the root certificates of the service mesh, and the kinds of configuration
+//! entries.
+//!
+//! Invariant: the fields are in the order in which Consul prints them.
 
 use serde::{Deserialize, Serialize};
 

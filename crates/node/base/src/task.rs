@@ -1,4 +1,4 @@
-//! Type-erased tasks.
+//! Starts and joins tasks through boxes that hide their types, to keep the program small.
 //!
 //! Tokio compiles its whole machinery again for each type of task, and each crate that awaits an
 //! `async fn` compiles its body again. A box prevents both, so all but the hottest tasks have one.
@@ -49,10 +49,12 @@ fn spawn_boxed_thread(
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> {
-    let running = spawn_erased(Box::new(|| Box::new(work())));
+    let erased: BlockingWork = Box::new(|| Box::new(work()));
+    let running = spawn_erased(erased);
     async { running.await.map(downcast) }
 }
 
+/// The result of a task, with its type hidden. `downcast` recovers the type.
 type AnyResult = Box<dyn Any + Send>;
 type BlockingWork = Box<dyn FnOnce() -> AnyResult + Send>;
 
@@ -84,15 +86,14 @@ impl<T> Default for TaskSet<T> {
 
 impl<T: Send + 'static> TaskSet<T> {
     pub fn spawn(&mut self, work: Task<T>) {
-        spawn_into(
-            &mut self.tasks,
-            Box::pin(async { Box::new(work.await) as AnyResult }),
-        );
+        let erased: Task<AnyResult> = Box::pin(async { Box::new(work.await) as AnyResult });
+        spawn_into(&mut self.tasks, erased);
     }
 
     /// Starts work on a thread that may block. Once the work has begun, it cannot be aborted.
     pub fn spawn_blocking(&mut self, work: impl FnOnce() -> T + Send + 'static) {
-        spawn_blocking_into(&mut self.tasks, Box::new(|| Box::new(work())));
+        let erased: BlockingWork = Box::new(|| Box::new(work()));
+        spawn_blocking_into(&mut self.tasks, erased);
     }
 
     /// True if the results of all tasks have been taken.
@@ -103,12 +104,14 @@ impl<T: Send + 'static> TaskSet<T> {
     /// Waits for a task to finish, or returns `None` if the set is empty. Cancelling the wait loses
     /// no result.
     pub async fn join_next(&mut self) -> Option<Result<T, JoinError>> {
-        Some(self.tasks.join_next().await?.map(downcast))
+        let result = self.tasks.join_next().await?;
+        Some(result.map(downcast))
     }
 
     /// Takes the result of a finished task, if there is one, without waiting.
     pub fn try_join_next(&mut self) -> Option<Result<T, JoinError>> {
-        Some(self.tasks.try_join_next()?.map(downcast))
+        let result = self.tasks.try_join_next()?;
+        Some(result.map(downcast))
     }
 
     /// Aborts all tasks. They stay in the set until their results are taken.
@@ -136,17 +139,19 @@ fn spawn_blocking_into(tasks: &mut JoinSet<AnyResult>, work: BlockingWork) {
 pub fn join_all<'a, T: Send + 'a>(
     futures: impl IntoIterator<Item = impl Future<Output = T> + Send + 'a>,
 ) -> BoxFuture<'a, Vec<T>> {
+    // A slot runs its future and then stores the output. As a future, a slot yields only `()`, so
+    // `run_all` need not be generic over `T`.
     let mut slots = Vec::new();
     for future in futures {
         let future: BoxFuture<'a, T> = Box::pin(future);
         slots.push(MaybeDone::Future(future));
     }
     Box::pin(async move {
-        let mut runs: Vec<BoxFuture<'_, ()>> = Vec::new();
+        let mut slot_futures: Vec<BoxFuture<'_, ()>> = Vec::new();
         for slot in &mut slots {
-            runs.push(Box::pin(slot));
+            slot_futures.push(Box::pin(slot));
         }
-        run_all(runs).await;
+        run_all(slot_futures).await;
         let mut outputs = Vec::with_capacity(slots.len());
         for slot in slots {
             if let MaybeDone::Done(output) = slot {
@@ -157,8 +162,9 @@ pub fn join_all<'a, T: Send + 'a>(
     })
 }
 
-fn run_all<'a>(runs: Vec<BoxFuture<'a, ()>>) -> BoxFuture<'a, ()> {
-    let mut running: FuturesUnordered<_> = runs.into_iter().collect();
+/// Runs futures concurrently until all have ended.
+fn run_all<'a>(futures: Vec<BoxFuture<'a, ()>>) -> BoxFuture<'a, ()> {
+    let mut running: FuturesUnordered<_> = futures.into_iter().collect();
     Box::pin(async move { while running.next().await.is_some() {} })
 }
 

@@ -36,17 +36,17 @@ pub(super) fn changes(published: &LocalRows, changes: &[Change]) {
         return;
     }
     // `changes` may contain a service or check more than once, so keep only its last change.
-    let last: SortedMap<_, _> = changes
+    let last_changes: SortedMap<_, _> = changes
         .iter()
-        .map(|change| (sort_key(change), change))
+        .map(|change| (subject(change), change))
         .collect();
-    let lines: Vec<_> = last
+    let lines: Vec<_> = last_changes
         .into_values()
         .filter_map(|change| line(published, change))
         .collect();
-    let mut counts = SortedMap::new();
+    let mut counts_by_text = SortedMap::new();
     for line in &lines {
-        *counts.entry(line.text).or_insert(0) += 1;
+        *counts_by_text.entry(line.text).or_insert(0) += 1;
     }
 
     for Line {
@@ -58,20 +58,32 @@ pub(super) fn changes(published: &LocalRows, changes: &[Change]) {
         changed,
     } in lines
     {
-        if counts.get(text).is_some_and(|count| *count <= LINES_MAX) {
+        if counts_by_text
+            .get(text)
+            .is_some_and(|count| *count <= LINES_MAX)
+        {
             info!(service, check, name, reason, changed, "{text}");
         }
     }
-    for (text, count) in counts.into_iter().filter(|(_, count)| *count > LINES_MAX) {
+    for (text, count) in counts_by_text
+        .into_iter()
+        .filter(|(_, count)| *count > LINES_MAX)
+    {
         info!(count, "{text}");
     }
 }
 
-/// Identifies the subject of a change. Services sort before checks.
-fn sort_key(change: &Change) -> (bool, &str) {
+/// The service or check that a change is about, by its id. Services sort before checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject<'a> {
+    Service(&'a str),
+    Check(&'a str),
+}
+
+fn subject(change: &Change) -> Subject<'_> {
     match change {
-        Change::Service(id, _) => (false, id.as_str()),
-        Change::Check(id, _) => (true, id.as_str()),
+        Change::Service(id, _) => Subject::Service(id.as_str()),
+        Change::Check(id, _) => Subject::Check(id.as_str()),
     }
 }
 
@@ -81,8 +93,11 @@ struct Line<'a> {
     text: &'static str,
     service: Option<&'a str>,
     check: Option<&'a str>,
+    /// The name of a newly registered service.
     name: Option<&'a str>,
+    /// The operator's reason for enabling maintenance mode.
     reason: Option<&'a str>,
+    /// The fields that differ from the service's previous registration.
     changed: Option<String>,
 }
 
@@ -133,6 +148,7 @@ fn line<'a>(published: &'a LocalRows, change: &'a Change) -> Option<Line<'a>> {
     Some(line)
 }
 
+/// Logs an event that the agent reports about its services and checks.
 pub(super) fn note(note: Note) {
     match note {
         Note::CheckChanged {
@@ -157,7 +173,7 @@ pub(super) fn note(note: Note) {
             warn!(%check, points, "check changes too often: it keeps its worse status for now");
         }
         Note::Released { check } => info!(%check, "check is stable again: its real status applies"),
-        Note::CheckReplaced { check, from, by } => replaced(&check, &from, &by),
+        Note::CheckReplaced { check, from, by } => warn_replaced(&check, &from, &by),
         Note::CheckRedefined { check, changed } => {
             info!(%check, changed = changed.join(", "), "check registration changed");
         }
@@ -234,7 +250,7 @@ pub(super) fn note(note: Note) {
     }
 }
 
-fn replaced(check: &impl std::fmt::Display, from: &ServiceId, by: &ServiceId) {
+fn warn_replaced(check: &impl std::fmt::Display, from: &ServiceId, by: &ServiceId) {
     warn!(
         %check, %from, %by,
         "a check ID was registered again: the check of `from` no longer runs, use another ID for \

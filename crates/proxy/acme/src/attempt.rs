@@ -1,5 +1,9 @@
 //! One attempt to get a certificate, from the lock on its name to the write of the outcome.
 //!
+//! The load balancers coordinate through the KV store. Each host name has a record of its attempts,
+//! and a key that the ordering balancer locks with its session. The ledger is one shared record of
+//! how much of the CA's rate limits all balancers have used.
+//!
 //! Invariants: every write depends on the lock, so a balancer that has lost it changes nothing.
 //! An order is stored with its private key before the CA validates or signs anything, so that
 //! another balancer can complete it.
@@ -33,9 +37,12 @@ const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(180);
 /// balancer that was killed is waited for only until its session expires, which happens within this
 /// time.
 const ANSWERS_TIME_MAX: Duration = Duration::from_secs(25);
+/// The value of a name's lock while its order has no challenge to answer.
+const NO_CHALLENGE: &[u8] = b"null";
 
 /// Makes one attempt to get a certificate for `name`. If the order itself fails, the failure is
-/// stored in the name's record, and this function still returns `Ok`.
+/// stored in the name's record, and this function still returns `Ok`. `early` is set if the attempt
+/// comes before the back-off from an earlier failure has ended.
 pub(crate) async fn run(
     shared: &Shared,
     name: &str,
@@ -54,6 +61,7 @@ pub(crate) async fn run(
         value: &record,
         index,
     };
+    // If the store has lost a certificate that this balancer still has, no order is needed.
     let is_restored = loader::write_back(shared, name, current).await?;
     if is_restored {
         return Ok(());
@@ -69,11 +77,11 @@ pub(crate) async fn run(
     if let Some(challenge) = early.and_then(|early| early.challenge) {
         record.challenge = Some(challenge);
     }
-    let begin = [
+    let save_and_lock = [
         txn::cas(keys.name(name), to_json(&record), index),
-        lock(&keys.order(name), b"null".to_vec(), session),
+        lock(&keys.order(name), NO_CHALLENGE.to_vec(), session),
     ];
-    shared.cluster.commit(&begin).await?;
+    shared.cluster.commit(&save_and_lock).await?;
     shared.store.visits.forget(name);
 
     let transport = Transport::new(shared.config.trusted.clone());
@@ -103,6 +111,7 @@ pub(crate) async fn run(
     }
 }
 
+/// An attempt that holds the lock on the host name `name`.
 struct Attempt<'a> {
     shared: &'a Shared,
     name: &'a str,
@@ -117,6 +126,7 @@ struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
+    /// Takes an order through all its stages at the CA, and returns the certificate.
     async fn obtain(&mut self) -> Result<(CertificateSecret, IssuedCertificate), AcmeError> {
         let opened = ca::account::open(self.shared, &self.transport, self.session).await;
         let Versioned {
@@ -127,23 +137,24 @@ impl Attempt<'_> {
             other => other,
         })?;
         self.account_index = index;
-        let (mut order, key) = match self.resume(&account).await? {
+        let (mut order, key) = match self.resume_order(&account).await? {
             Some(resumed) => resumed,
-            None => self.place(&account).await?,
+            None => self.place_order(&account).await?,
         };
 
         let kinds = self.record.order_challenges(&self.shared.config.challenges);
         if let Some(challenge) = order::challenge(&mut order, &self.transport, &kinds).await? {
             self.record.challenge = Some(challenge.kind);
-            self.share(&challenge).await?;
+            self.publish_challenge(&challenge).await?;
             order::request_validation(&mut order, &self.transport, challenge.kind).await?;
         }
         if order::wait(&mut order, &self.transport).await? == OrderStatus::Ready {
             order::finalize(&mut order, &self.transport, self.name, &key).await?;
         }
 
-        let used = self.record.challenge.unwrap_or(ChallengeKind::Http01);
-        let chain = order::certificate(&mut order, &self.transport, used).await;
+        let challenge_kind = self.record.challenge.unwrap_or(ChallengeKind::Http01);
+        let chain = order::certificate(&mut order, &self.transport, challenge_kind).await;
+        // Note the order's status before an error in `chain` ends this function.
         self.is_order_invalid = order.state().status == OrderStatus::Invalid;
         let secret = CertificateSecret {
             chain: chain?,
@@ -157,10 +168,10 @@ impl Attempt<'_> {
 
     /// Returns the stored order of an earlier attempt with its private key. Returns `None` if there
     /// is no usable stored order, or if the CA no longer knows it.
-    async fn resume(&self, account: &Account) -> Result<Option<(Order, KeyPair)>, AcmeError> {
-        let key = self.shared.config.keys.open_order(self.name);
+    async fn resume_order(&self, account: &Account) -> Result<Option<(Order, KeyPair)>, AcmeError> {
+        let stored_at = self.shared.config.keys.open_order(self.name);
         let secret: OrderSecret =
-            match read_secret(&self.shared.cluster, &key, Consistency::Newest).await {
+            match read_secret(&self.shared.cluster, &stored_at, Consistency::Newest).await {
                 Ok(Some(found)) => found.value,
                 Ok(None) | Err(AcmeError::Damaged(_)) => return Ok(None),
                 Err(error) => return Err(error),
@@ -175,7 +186,8 @@ impl Attempt<'_> {
         Ok(Some((order, key)))
     }
 
-    async fn place(&self, account: &Account) -> Result<(Order, KeyPair), AcmeError> {
+    /// Places a new order with a new private key, and stores both.
+    async fn place_order(&self, account: &Account) -> Result<(Order, KeyPair), AcmeError> {
         let key = KeyPair::generate().map_err(|error| AcmeError::Outage(error.to_string()))?;
         let kind = self.record.order_kind().with_early_retry(self.early);
         self.shared
@@ -200,7 +212,7 @@ impl Attempt<'_> {
     }
 
     /// Publishes the challenge, and waits until every running balancer is ready to answer it.
-    async fn share(&self, challenge: &OpenChallenge) -> Result<(), AcmeError> {
+    async fn publish_challenge(&self, challenge: &OpenChallenge) -> Result<(), AcmeError> {
         let key = self.shared.config.keys.order(self.name);
         self.commit(vec![lock(&key, to_json(challenge), self.session)])
             .await?;
@@ -225,6 +237,7 @@ impl Attempt<'_> {
         Ok(())
     }
 
+    /// Stores the certificate, deletes the stored order, and releases the lock.
     async fn succeed(
         mut self,
         secret: &CertificateSecret,
@@ -246,10 +259,10 @@ impl Attempt<'_> {
         Ok(())
     }
 
+    /// Records the failure and the time of the next attempt, and releases the lock.
     async fn fail(mut self, error: &AcmeError) -> Result<(), AcmeError> {
-        let last = self.transport.last_response();
-        let mut ops = Vec::new();
-        let retry_after_ms = last.retry_after_ms.unwrap_or_default();
+        let last_response = self.transport.last_response();
+        let retry_after_ms = last_response.retry_after_ms.unwrap_or_default();
         let ports = &self.shared.config.ports;
         let context = AttemptContext {
             ports,
@@ -260,7 +273,9 @@ impl Attempt<'_> {
         let next_attempt = GoTime::from_unix_ms(self.record.retry_ms);
         tracing::warn!(name = self.name, %error, %next_attempt, "cannot get a certificate");
 
-        if last.status == StatusCode::SERVICE_UNAVAILABLE && retry_after_ms > 0 {
+        let ca_asks_for_pause =
+            last_response.status == StatusCode::SERVICE_UNAVAILABLE && retry_after_ms > 0;
+        if ca_asks_for_pause {
             let pause = |ledger: &mut Ledger| {
                 ledger.pause(retry_after_ms, wall_ms());
                 Ok(())
@@ -274,6 +289,7 @@ impl Attempt<'_> {
         if is_refused && self.record.order_kind() != OrderKind::Renewal {
             self.shared.uncount_name(self.name).await?;
         }
+        let mut ops = Vec::new();
         if self.is_order_invalid {
             let open_order = self.shared.config.keys.open_order(self.name);
             self.shared.require_no_history(&open_order).await?;
@@ -293,10 +309,8 @@ impl Attempt<'_> {
 
     /// Commits `ops` only if this balancer's session still holds the lock on the name.
     async fn commit(&self, mut ops: Vec<TxnOp>) -> Result<(), AcmeError> {
-        ops.insert(
-            0,
-            txn::check_session(self.shared.config.keys.order(self.name), self.session),
-        );
+        let lock_key = self.shared.config.keys.order(self.name);
+        ops.insert(0, txn::check_session(lock_key, self.session));
         self.shared.cluster.commit(&ops).await
     }
 }

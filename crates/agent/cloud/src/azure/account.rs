@@ -1,6 +1,9 @@
 //! How to log in to Azure, and in which subscription to search.
 //!
-//! A login that is incomplete or unsupported is skipped with a warning.
+//! The logins are tried in this order: a client secret, a workload identity (a token in a file), a
+//! certificate, and the managed identity that Azure gives to the machine. A login that is
+//! incomplete or unsupported is skipped with a warning.
+//!
 //! Source: azure-identity 1.27.
 
 use std::path::Path;
@@ -17,6 +20,7 @@ use crate::log::{SearchLog, Unsupported};
 use crate::settings::{base_url, read_file};
 
 const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
+/// The environment variables that are ignored with a warning, grouped by the advice to give.
 const UNSUPPORTED: [Unsupported; 4] = [
     Unsupported {
         variables: &[
@@ -62,12 +66,15 @@ const UNSUPPORTED: [Unsupported; 4] = [
         advice: "set endpoint and AZURE_AUTHORITY_HOST",
     },
 ];
+/// `ARM_USE_MSI` asks for the managed identity, but is ignored if another login is usable.
 const USE_MSI: Unsupported = Unsupported {
     variables: &["ARM_USE_MSI"],
     advice: "to use the managed identity, remove the client secret, token file or certificate",
 };
 
+/// The sources of the settings for a login.
 pub(super) struct Account<'a> {
+    /// The `retry_join` entry, whose values override those of the environment.
     pub join: &'a CloudJoin,
     pub environment: &'a Environment,
     /// The URL of the login service.
@@ -88,6 +95,7 @@ impl Account<'_> {
         call
     }
 
+    /// Builds the token request from an application's first usable credential, if there is one.
     fn application_login(&self, log: &mut SearchLog) -> Option<Call> {
         let secret = self
             .join
@@ -120,6 +128,7 @@ impl Account<'_> {
         None
     }
 
+    /// Returns the id of the configured subscription, or else of this machine's.
     pub async fn subscription(&self) -> Result<String, CloudError> {
         if let Some(id) = self
             .join
@@ -139,18 +148,19 @@ impl Account<'_> {
         Ok(application.login("client_assertion", &token))
     }
 
+    /// Builds the token request from the certificate file that `variable` names, if it is set.
     fn certificate_login(&self, variable: &str) -> Result<Option<Call>, SettingsError> {
         let Some(path) = self.environment.path(variable) else {
             return Ok(None);
         };
         let application = self.application()?;
-        let chain = self
+        let sends_chain = self
             .environment
-            .value("AZURE_CLIENT_SEND_CERTIFICATE_CHAIN");
+            .value("AZURE_CLIENT_SEND_CERTIFICATE_CHAIN")
+            .is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"));
         let login = CertificateLogin {
             path,
-            sends_chain: chain
-                .is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true")),
+            sends_chain,
             client_id: &application.client_id,
             token_url: &application.token_url,
         };
@@ -219,6 +229,7 @@ impl Account<'_> {
             .first(&[&format!("ARM_{name}"), &format!("AZURE_{name}")])
     }
 
+    /// Builds a request to the machine's metadata service. `action` describes it in errors.
     fn metadata(&self, action: &'static str, path: &str) -> Call {
         let host = self.environment.value("AZURE_POD_IDENTITY_AUTHORITY_HOST");
         let host = base_url(host.unwrap_or("http://169.254.169.254"));

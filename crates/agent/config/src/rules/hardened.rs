@@ -25,17 +25,17 @@ pub fn require(settings: &mut Settings, findings: &mut Findings) {
         // Find the key through which the operator may have set this value. For `verify_outgoing`,
         // that can also be the key in `tls.defaults`, so turning it off there is an error too.
         // `tls.defaults.verify_incoming` is not considered, because it may be meant for HTTPS.
-        let deciding = if key == "tls.internal_rpc.verify_outgoing" {
+        let operator_key = if key == "tls.internal_rpc.verify_outgoing" {
             rpc_key(settings, "verify_outgoing")
         } else {
             key.to_owned()
         };
-        if !settings.is_set(&deciding) {
+        if !settings.is_set(&operator_key) {
             settings.set_from(key, value, origin.clone());
-        } else if settings.get::<Json>(&deciding) != value {
+        } else if settings.get::<Json>(&operator_key) != value {
             findings.rule(format!(
                 "{}: with hardened it must be {value}",
-                settings.origin(&deciding)
+                settings.origin(&operator_key)
             ));
         }
     }
@@ -61,22 +61,15 @@ pub(super) fn complete(config: &mut RuntimeConfig, findings: &mut Findings) {
     if config.security.acl_down_policy == "allow" {
         findings.rule("with hardened, acl.down_policy cannot be \"allow\"");
     }
-    for address in config
-        .network
-        .grpc
-        .extract_if(.., |address| is_public(address))
-    {
+    let grpc_addresses = &mut config.network.grpc;
+    for address in grpc_addresses.extract_if(.., |address| is_public(address)) {
         findings.warn(format!(
             "with hardened, gRPC without TLS does not listen on {address}: set addresses.grpc to \
              127.0.0.1, or use ports.grpc_tls"
         ));
     }
-    if let Some(address) = config
-        .network
-        .http
-        .iter()
-        .find(|address| is_public(address))
-    {
+    let http_addresses = &config.network.http;
+    if let Some(address) = http_addresses.iter().find(|address| is_public(address)) {
         findings.rule(format!(
             "with hardened, HTTP without TLS cannot listen on {address}: set addresses.http to \
              127.0.0.1, and use ports.https"
@@ -84,6 +77,7 @@ pub(super) fn complete(config: &mut RuntimeConfig, findings: &mut Findings) {
     }
 }
 
+/// True if other hosts may be able to reach the address.
 fn is_public(address: &ListenAddress) -> bool {
     matches!(address, ListenAddress::Tcp(address) if !address.ip().is_loopback())
 }
@@ -94,11 +88,12 @@ pub fn open_parts(config: &RuntimeConfig, has_gossip_key: bool) -> Vec<&'static 
     let security = &config.security;
     let rpc = &config.rpc_tls;
     let join = &config.join;
-    let denies = security.acl_enabled && security.acl_default_policy == "deny";
+    let denies_by_default = security.acl_enabled && security.acl_default_policy == "deny";
     let is_encrypted = has_gossip_key && join.verifies_incoming && join.verifies_outgoing;
-    let parts = [
+    // Each pair says whether a kind of insecure access is allowed, and describes it.
+    let insecure_access = [
         (
-            !denies || security.acl_down_policy == "allow",
+            !denies_by_default || security.acl_down_policy == "allow",
             "requests without a token",
         ),
         (
@@ -125,7 +120,7 @@ pub fn open_parts(config: &RuntimeConfig, has_gossip_key: bool) -> Vec<&'static 
             "checks of link-local addresses and redirects to other hosts",
         ),
     ];
-    parts
+    insecure_access
         .into_iter()
         .filter(|(is_open, _)| *is_open)
         .map(|(_, text)| text)

@@ -1,5 +1,6 @@
 //! Checks the `telemetry` block: the addresses of collectors, and the rules that select metrics.
 
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use crate::error::Findings;
@@ -34,16 +35,17 @@ impl CollectorAddress {
 
         let (host, port) = match text.rsplit_once(':') {
             // In an IPv6 address without brackets, the last colon does not introduce a port.
-            Some((host, port)) if !is_ipv6(text) => {
-                (host, Some(port.parse().ok().filter(|port| *port != 0)?))
+            Some((host, port_text)) if !is_ipv6(text) => {
+                let port = port_text.parse::<NonZeroU16>().ok()?;
+                (host, Some(port.get()))
             }
             _ => (text, None),
         };
-        let inner = host
+        let in_brackets = host
             .strip_prefix('[')
             .and_then(|rest| rest.strip_suffix(']'));
-        let host = match inner {
-            Some(inner) if is_ipv6(inner) => inner,
+        let host = match in_brackets {
+            Some(address) if is_ipv6(address) => address,
             None if host.is_empty() && port.is_some() => "localhost",
             None if is_host_name(host) || is_ipv6(host) => host,
             _ => return None,
@@ -90,7 +92,8 @@ pub fn collectors(
                     "{origin}: no metrics can be sent to {address:?}. Specify a host and a port, \
                      such as 127.0.0.1:{COLLECTOR_PORT}"
                 );
-                if host.is_local {
+                let is_loaded_by_agent = host.is_local;
+                if is_loaded_by_agent {
                     findings.warn(reason)
                 } else {
                     findings.rule(reason)

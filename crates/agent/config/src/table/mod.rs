@@ -63,8 +63,9 @@ pub fn find(key: &str) -> Option<&'static Row> {
 /// Whether the name is a block that contains other keys, as `ports` contains `ports.http`.
 pub fn is_block(key: &str) -> bool {
     let prefix = format!("{key}.");
+    // The keys are sorted, so if any key has this prefix, the first one from there on has it.
     let first = BY_KEY.iter_from(Bound::Included(prefix.as_str())).next();
-    first.is_some_and(|(next, _)| next.starts_with(&prefix))
+    first.is_some_and(|(first_key, _)| first_key.starts_with(&prefix))
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
-//! A serde deserializer with the rules of Go's decoder.
+//! A serde deserializer for MessagePack, with the rules of Go's decoder.
+//!
+//! Each value begins with a head, which gives its type and its length or its number. As in Go, nil
+//! is read as the zero value of the expected type, such as 0 or an empty list.
 //!
 //! A field that is nil keeps its default, and an unknown one is skipped without being decoded.
 //! Where a string is expected, bytes that are not UTF-8 become U+FFFD. `#[serde(flatten)]` hides
@@ -23,6 +26,7 @@ pub(super) const ITEMS_BYTES_MAX: usize = 16 << 20;
 #[derive(Debug)]
 pub(super) struct Decoder<'de> {
     input: &'de [u8],
+    /// The number of lists and maps around the next value.
     depth: usize,
     /// The bytes of memory that the items of all lists and maps decoded so far occupy.
     pub items_bytes: usize,
@@ -54,7 +58,8 @@ impl<'de> Decoder<'de> {
 
     #[inline]
     fn skip(&mut self) -> Result<(), CodecError> {
-        (_, self.input) = split_value(self.input)?;
+        let (_skipped, rest) = split_value(self.input)?;
+        self.input = rest;
         Ok(())
     }
 
@@ -111,9 +116,11 @@ impl<'de> Decoder<'de> {
     /// Reads the head of the next value, which gives its type and length. Returns `zero` for nil.
     #[inline]
     fn head_or(&mut self, zero: Head) -> Result<Head, CodecError> {
-        read_head(&mut self.input).map(|head| if head == Head::Nil { zero } else { head })
+        let head = read_head(&mut self.input)?;
+        Ok(if head == Head::Nil { zero } else { head })
     }
 
+    /// Passes a boolean or a number to `visitor`. Nil is read as `zero`.
     fn scalar<V: Visitor<'de>>(&mut self, zero: Head, visitor: V) -> Result<V::Value, CodecError> {
         match self.head_or(zero)?.with_whole_float_as_integer() {
             Head::Nil => visitor.visit_unit(),
@@ -133,7 +140,7 @@ impl<'de> Decoder<'de> {
         self.depth += 1;
         Ok(Items {
             decoder: self,
-            left: length,
+            remaining: length,
         })
     }
 
@@ -166,6 +173,7 @@ impl<'de> Decoder<'de> {
         value
     }
 
+    /// Charges the memory of one item to the limit `ITEMS_BYTES_MAX`.
     fn count_item(&mut self, bytes: usize) -> Result<(), CodecError> {
         self.items_bytes += bytes;
         if self.items_bytes > ITEMS_BYTES_MAX {
@@ -176,6 +184,7 @@ impl<'de> Decoder<'de> {
     }
 }
 
+/// Implements each of the listed methods of `Deserializer` by decoding a number.
 macro_rules! numbers {
     ($($method:ident)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
@@ -202,6 +211,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
             Head::Map(_) => self.deserialize_map(visitor),
             Head::Bytes(_) => {
                 let bytes = self.string(&visitor)?;
+                // `Base64` expects encoded text, as in JSON, but MessagePack has the raw bytes.
                 if is_same_type::<V::Value, Base64>() {
                     return visitor.visit_str(&encode_base64(bytes));
                 }
@@ -321,24 +331,25 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 /// The items of a list, or the pairs of a map.
 struct Items<'a, 'de> {
     decoder: &'a mut Decoder<'de>,
-    left: usize,
+    remaining: usize,
 }
 
 impl Items<'_, '_> {
     /// Moves to the next item. Returns false if there are no more items.
     #[inline]
     fn advance(&mut self) -> bool {
-        let has_next = self.left > 0;
-        self.left = self.left.saturating_sub(1);
+        let has_next = self.remaining > 0;
+        self.remaining = self.remaining.saturating_sub(1);
         has_next
     }
 
+    /// Ends the list or map. Fails if some of its items were not read.
     fn leave(self) -> Result<(), CodecError> {
         self.decoder.depth -= 1;
-        match self.left {
+        match self.remaining {
             0 => Ok(()),
-            left => Err(CodecError::Invalid(format!(
-                "a list has {left} items too many"
+            remaining => Err(CodecError::Invalid(format!(
+                "a list has {remaining} items too many"
             ))),
         }
     }
@@ -398,19 +409,19 @@ impl Fields<'_, '_> {
     fn advance(&mut self) -> Result<Option<&'static str>, CodecError> {
         while self.pairs.advance() {
             let decoder = &mut *self.pairs.decoder;
-            let sent = decoder.field_name()?;
+            let sent_name = decoder.field_name()?;
             if decoder.consume_default() {
                 continue;
             }
-            let known = if self.is_variables {
-                (sent == b"Name").then_some("name")
+            let known_name = if self.is_variables {
+                (sent_name == b"Name").then_some("name")
             } else {
                 self.names
                     .iter()
-                    .find(|name| name.as_bytes() == sent)
+                    .find(|name| name.as_bytes() == sent_name)
                     .copied()
             };
-            match known {
+            match known_name {
                 None => decoder.skip()?,
                 Some(name) => return Ok(Some(name)),
             }

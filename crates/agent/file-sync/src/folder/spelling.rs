@@ -4,6 +4,9 @@
 //! staging directory, and checks under which other names they can be found. It assumes the same
 //! rules for the whole tree. A preview may not write, so it finds only clashes of ASCII letters.
 //!
+//! A spelling is one of several names that the file system treats as the same, such as `DB` and
+//! `db`. A path is an alias if it finds a file that is stored under another spelling.
+//!
 //! Invariant: a key never changes or deletes a file that belongs to another spelling.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -34,7 +37,7 @@ impl Names for Tree {
         Ok(self
             .entries(directory)?
             .iter()
-            .map(|entry| split(entry).1.to_owned())
+            .map(|entry| last_segment(entry).to_owned())
             .collect())
     }
 
@@ -100,6 +103,7 @@ pub(super) struct Spellings<'a, N> {
     /// The directory for the test files that reveal how the file system compares names. The caller
     /// removes it.
     scratch: &'a str,
+    /// The number of test directories in `scratch`. Each is named after its number.
     experiments: usize,
     /// The cached listing of each directory, or `None` if the directory could not be listed.
     listings: HashMap<String, Option<BTreeSet<String>>>,
@@ -141,6 +145,7 @@ impl<'a, N: Names> Spellings<'a, N> {
             }
         }
 
+        // A wanted key may exist under another spelling only if that spelling is being deleted.
         let mut occupied = Vec::new();
         for key in wanted {
             match self.find(key)? {
@@ -170,34 +175,45 @@ impl<'a, N: Names> Spellings<'a, N> {
         for key in wanted {
             for path in paths(key) {
                 directories
-                    .entry(split(path).0)
+                    .entry(directory_of(path))
                     .or_default()
                     .entry(path)
                     .or_insert(key);
             }
         }
-        directories.retain(|_, keys| may_clash(keys.keys().map(|path| split(path).1)));
+        directories.retain(|_, keys| may_clash(keys.keys().map(|path| last_segment(path))));
         if directories.is_empty() || !self.ignores_spelling()? {
             return Ok(());
         }
         for keys in directories.values() {
-            let together = self.new_experiment();
-            for (path, key) in keys {
-                let part = split(path).1;
-                if looks_reserved(part) {
-                    return Err(clash(key, path, Occupant::Reserved));
-                }
-                if !self.names.exists(&join(&together, part)) {
-                    self.names.touch(&join(&together, part))?;
-                    continue;
-                }
-                let alone = self.create_alone(part)?;
-                let mut others = keys.iter().filter(|(other, _)| *other != path);
-                if let Some((other, other_key)) =
-                    others.find(|(other, _)| self.names.exists(&join(&alone, split(other).1)))
+            self.check_directory(keys)?;
+        }
+        Ok(())
+    }
+
+    /// Refuses two names in one directory that the file system cannot tell apart. `keys` maps each
+    /// path in the directory to a key that needs it.
+    ///
+    /// The names are created one by one in a test directory. One that already exists there clashes
+    /// with an earlier one.
+    fn check_directory(&mut self, keys: &SortedMap<&str, &str>) -> Result<(), SpellingError> {
+        let with_all_names = self.new_experiment();
+        for (path, key) in keys {
+            let part = last_segment(path);
+            if looks_reserved(part) {
+                return Err(clash(key, path, Occupant::Reserved));
+            }
+            if !self.names.exists(&join(&with_all_names, part)) {
+                self.names.touch(&join(&with_all_names, part))?;
+                continue;
+            }
+            // To learn which name it clashes with, look up the others where only this one exists.
+            let alone = self.create_alone(part)?;
+            for (other_path, other_key) in keys {
+                if other_path != path && self.names.exists(&join(&alone, last_segment(other_path)))
                 {
                     let other = Occupant::Key {
-                        path: (*other).into(),
+                        path: (*other_path).into(),
                         key: (*other_key).into(),
                     };
                     return Err(clash(key, path, other));
@@ -212,7 +228,9 @@ impl<'a, N: Names> Spellings<'a, N> {
     /// each key.
     fn ignores_spelling(&mut self) -> io::Result<bool> {
         let alone = self.create_alone("a\u{e9}")?;
-        Ok(["A\u{e9}", "ae\u{301}"]
+        let other_case = "A\u{e9}";
+        let decomposed_accent = "ae\u{301}";
+        Ok([other_case, decomposed_accent]
             .iter()
             .any(|other| self.names.exists(&join(&alone, other))))
     }
@@ -223,7 +241,7 @@ impl<'a, N: Names> Spellings<'a, N> {
     fn find<'n>(&mut self, name: &'n str) -> io::Result<(&'n str, Found)> {
         let mut listed = String::new();
         for path in paths(name) {
-            match self.find_last(&join(&listed, split(path).1))? {
+            match self.find_last(&join(&listed, last_segment(path)))? {
                 Found::SameSpelling(stored) => listed = stored,
                 other @ Found::OtherSpelling(_) => return Ok((path, other)),
             }
@@ -231,6 +249,7 @@ impl<'a, N: Names> Spellings<'a, N> {
         Ok((name, Found::SameSpelling(listed)))
     }
 
+    /// Looks up the last segment of `path`, whose directory must be spelled as it is on disk.
     fn find_last(&mut self, path: &str) -> io::Result<Found> {
         if !self.is_alias(path) {
             return Ok(Found::SameSpelling(path.to_owned()));
@@ -243,12 +262,14 @@ impl<'a, N: Names> Spellings<'a, N> {
         let Some(entries) = self.listing(directory) else {
             return Ok(Found::SameSpelling(path.to_owned()));
         };
+        // A macOS companion file `._NAME` must not be taken for `NAME`, nor the other way round.
         let is_candidate = |entry: &&String| {
             entry.starts_with(COMPANION_PREFIX) == part.starts_with(COMPANION_PREFIX)
         };
         if let Some(entry) = stored.intersection(entries).find(is_candidate) {
             return Ok(Found::SameSpelling(join(directory, entry)));
         }
+        // Try first the entries that differ only in case, because they are the most likely.
         let likely = entries
             .iter()
             .filter(|entry| entry.eq_ignore_ascii_case(part));
@@ -304,6 +325,7 @@ impl<'a, N: Names> Spellings<'a, N> {
         Ok(directory)
     }
 
+    /// Returns the path for a new, empty test directory.
     fn new_experiment(&mut self) -> String {
         self.experiments += 1;
         format!("{}/{}", self.scratch, self.experiments)
@@ -318,23 +340,25 @@ pub(super) fn check_case<'n>(
     kept: impl Iterator<Item = &'n str>,
     ignores_case: impl Fn(&str) -> bool,
 ) -> Result<(), SpellingError> {
-    let folded = |path: &'n str| (split(path).0, split(path).1.to_ascii_lowercase());
+    let lower_case = |path: &'n str| (directory_of(path), last_segment(path).to_ascii_lowercase());
     // Maps each path, with its last segment in lower case, to the first actual path seen for it and
     // the KV key that it came from. The key is `None` for an existing file from `kept`.
-    let mut first: HashMap<_, _> = kept
+    let mut first_seen: HashMap<_, _> = kept
         .flat_map(paths)
-        .map(|path| (folded(path), (path, None)))
+        .map(|path| (lower_case(path), (path, None)))
         .collect();
-    let mut tried = BTreeSet::new();
+    let mut tested_directories = BTreeSet::new();
     for key in wanted {
         for path in paths(key) {
-            let (other, other_key) = *first.entry(folded(path)).or_insert((path, Some(key)));
-            let directory = split(path).0;
+            let (other, other_key) = *first_seen
+                .entry(lower_case(path))
+                .or_insert((path, Some(key)));
+            let directory = directory_of(path);
             if other == path {
                 continue;
             }
-            let is_first_try = tried.insert(directory);
-            if is_first_try && ignores_case(directory) {
+            let is_untested = tested_directories.insert(directory);
+            if is_untested && ignores_case(directory) {
                 let other = match other_key {
                     Some(key) => Occupant::Key {
                         path: other.into(),
@@ -360,10 +384,10 @@ pub(super) fn ignores_case(directory: &Path) -> bool {
         return false;
     };
     let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
-    let mut on_disk = nearest
+    let mut on_same_disk = nearest
         .ancestors()
         .take_while(|path| device(path) == device(&nearest));
-    on_disk
+    on_same_disk
         .find_map(|path| finds_other_case(&Tree::existing(path).ok()?))
         .unwrap_or(false)
 }
@@ -439,6 +463,16 @@ fn clash(key: &str, path: &str, other: Occupant) -> SpellingError {
 /// Returns the directories above a name, outermost first, and then the name itself.
 pub(super) fn paths(name: &str) -> impl Iterator<Item = &str> {
     parents(name).chain([name])
+}
+
+fn directory_of(path: &str) -> &str {
+    let (directory, _) = split(path);
+    directory
+}
+
+fn last_segment(path: &str) -> &str {
+    let (_, segment) = split(path);
+    segment
 }
 
 fn join(directory: &str, part: &str) -> String {

@@ -1,5 +1,9 @@
 //! `/v1/kv-push/`: writes many keys at one index, either for all nodes at once or as a staged
 //! rollout.
+//!
+//! Such a write is called a push. A staged rollout is a push that reaches the nodes in steps, with
+//! a look at their health checks after each step. A follower is a node that syncs keys to local
+//! files or programs. A held key is one that a session has locked, and a push skips it.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -52,6 +56,7 @@ const ALL_CRITICAL: &str = "already have a critical check, so a step would prove
 struct Push {
     prefix: Key,
     edits: Vec<Edit>,
+    /// The steps of a staged rollout, or `None` if all nodes get the new values at once.
     plan: Option<Arc<RolloutPlan>>,
     cas: Option<Index>,
     write: Write,
@@ -63,7 +68,9 @@ impl Push {
         let write = options::write_of_keys(&call, &api.config)?;
         let steps = Steps::parse(&call)?;
         let cas = number(&call, "cas")?.map(Index);
-        if steps.is_some() && prefix.0.last().is_some_and(|last| *last != b'/') {
+        let is_staged = steps.is_some();
+        let lacks_final_slash = prefix.0.last().is_some_and(|last| *last != b'/');
+        if is_staged && lacks_final_slash {
             return Err(HttpError::bad(
                 "the prefix of a staged rollout must end with a slash",
             ));
@@ -120,21 +127,25 @@ async fn effective_edits(
     prefix: &Key,
     edits: Vec<Edit>,
 ) -> Result<Vec<Edit>, HttpError> {
-    let rows = api
+    let stored_rows = api
         .cluster
         .read(query::kv_list(prefix.clone()), common::read_before(write))
         .await?;
-    let held = held::rows(api, prefix, common::read_before(write)).await;
-    let mut edits =
-        check_edits(prefix, edits, |key| find(&rows, &key.0)).map_err(common::refused)?;
-    edits.retain(|edit| find(&held, edit.row.key()).is_none());
+    let locked_rows = held::rows(api, prefix, common::read_before(write)).await;
+    let mut edits = check_edits(prefix, edits, |key| find_row(&stored_rows, &key.0))
+        .map_err(common::refused)?;
+    edits.retain(|edit| find_row(&locked_rows, edit.row.key()).is_none());
     Ok(edits)
 }
 
-fn find<'a>(sorted: &'a [Arc<KvRow>], key: &[u8]) -> Option<&'a Arc<KvRow>> {
-    sorted.get(sorted.binary_search_by(|row| row.key().cmp(key)).ok()?)
+fn find_row<'a>(sorted_rows: &'a [Arc<KvRow>], key: &[u8]) -> Option<&'a Arc<KvRow>> {
+    let position = sorted_rows
+        .binary_search_by(|row| row.key().cmp(key))
+        .ok()?;
+    sorted_rows.get(position)
 }
 
+/// Writes many keys at one index, or starts their staged rollout.
 pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
     let notes = call.notes.clone();
@@ -145,6 +156,7 @@ pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         cas,
         write,
     } = Push::parse(&api, call).await?;
+    // A large push takes several commands. Only the last changes keys, so its result is kept.
     let mut written = Written::default();
     for command in push::commands(random_u64(), prefix.clone(), edits.clone(), plan) {
         written = common::propose(&api, Command::Push(command.with_cas(cas)), &write).await?;
@@ -152,14 +164,14 @@ pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
     // If some keys were not written, find out which of them were skipped because of a lock.
     let wrote_all = written.keys == edits.len() as u64;
-    let rows = if wrote_all {
+    let locked_rows = if wrote_all {
         Vec::new()
     } else {
         held::rows(&api, &prefix, common::read_before(&write)).await
     };
     let mut skipped = Vec::new();
     for edit in &edits {
-        let Some(row) = find(&rows, edit.row.key()) else {
+        let Some(row) = find_row(&locked_rows, edit.row.key()) else {
             continue;
         };
         let is_same = row.value() == edit.row.value() && row.flags() == edit.row.flags();
@@ -180,9 +192,9 @@ fn validate_edits(api: &Api, sent: Vec<KeyEdit>) -> Result<Vec<Edit>, HttpError>
     let bytes: usize = sent.iter().map(|edit| edit.value.0.len()).sum();
     if sent.len() > PUSH_KEYS_MAX || bytes > PUSH_BYTES_MAX {
         let limits = format!("{PUSH_KEYS_MAX} keys and {PUSH_BYTES_MAX} bytes");
-        let have = format!("{} keys and {bytes} bytes", sent.len());
+        let actual = format!("{} keys and {bytes} bytes", sent.len());
         return Err(too_large(format!(
-            "the push has {have}: the limits are {limits}"
+            "the push has {actual}: the limits are {limits}"
         )));
     }
     sent.into_iter()
@@ -230,13 +242,14 @@ fn validate_edit(api: &Api, edit: KeyEdit) -> Result<Edit, HttpError> {
     }
 
     let value = if delete { &[][..] } else { &value.0 };
+    let not_written_yet = Index(0);
     let row = KvRow::new(
         Tenancy::default(),
         name,
         value,
         flags,
         Lock::default(),
-        Index(0),
+        not_written_yet,
     );
     Ok(Edit {
         row: Arc::new(row),
@@ -282,19 +295,10 @@ impl Steps {
         }
         let filter = to.map(|text| Filter::new(text, &NODE)).transpose();
         let filter = filter.map_err(|error| HttpError::bad(format!("to: {error}")))?;
-        let percents = percent
-            .unwrap_or("100")
-            .split(',')
-            .map(|text| text.trim().parse().ok());
-        let is_valid = |all: &Vec<usize>| {
-            all.is_sorted_by(|one, next| one < next)
-                && all.len() <= STEPS_MAX
-                && all.iter().all(|percent| (1..=100).contains(percent))
-        };
         let message =
             "percent must be a list of at most 20 increasing numbers up to 100, such as 10,50,100";
-        let percents = percents.collect::<Option<_>>().filter(is_valid);
-        let mut percents = percents.ok_or(HttpError::bad(message))?;
+        let mut percents =
+            parse_percents(percent.unwrap_or("100")).ok_or(HttpError::bad(message))?;
         // Every rollout ends with an implicit step that reaches all nodes. Unless `to` selects a
         // subset of the nodes, a step of 100 percent would duplicate that one.
         if filter.is_none() {
@@ -323,19 +327,16 @@ impl Steps {
         edits: &[Edit],
     ) -> Result<RolloutPlan, HttpError> {
         let read = common::read_before(write);
-        let changed = effective_edits(api, write, prefix, edits.to_vec()).await?;
-        let mut changed: Vec<&[u8]> = changed.iter().map(|edit| edit.row.key()).collect();
-        changed.order();
-        let contains_change = |prefix: &Key| {
-            let first = changed.get(changed.partition_point(|key| *key < prefix.as_bytes()));
-            first.is_some_and(|key| key.starts_with(&prefix.0))
-        };
+        let changes = effective_edits(api, write, prefix, edits.to_vec()).await?;
+        let mut changed_keys: Vec<&[u8]> = changes.iter().map(|edit| edit.row.key()).collect();
+        changed_keys.order();
+        let contains_change = |synced_prefix: &Key| has_key_under(&changed_keys, synced_prefix);
 
         let query = Query::Catalog(CatalogQuery {
             filter: self.filter,
             ..Catalog::Nodes.into()
         });
-        let matching = TypedQuery {
+        let nodes_query = TypedQuery {
             query,
             rows: query::nodes().rows,
         };
@@ -343,8 +344,9 @@ impl Steps {
             read: read.clone(),
             ..Options::default()
         };
-        let matching = api.read(matching, &options).await?;
-        let matching: HashSet<NodeName> = matching.iter().map(|row| row.node.folded()).collect();
+        let matching_rows = api.read(nodes_query, &options).await?;
+        let matching_names: HashSet<NodeName> =
+            matching_rows.iter().map(|row| row.node.folded()).collect();
         let followers = api
             .cluster
             .read(query::followers(prefix.clone()), read)
@@ -355,18 +357,18 @@ impl Steps {
             return Err(HttpError::new(StatusCode::FORBIDDEN, message));
         }
 
-        let nodes = followers.iter().filter(|follower| {
+        let selected = followers.iter().filter(|follower| {
             !follower.is_down
                 && follower.prefixes.keys().any(contains_change)
-                && matching.contains(&follower.node.folded())
+                && matching_names.contains(&follower.node.folded())
         });
         let (critical, healthy): (Vec<_>, Vec<_>) =
-            nodes.partition(|follower| follower.is_critical);
+            selected.partition(|follower| follower.is_critical);
         let nodes: Vec<_> = healthy
             .iter()
             .map(|follower| follower.node.folded())
             .collect();
-        if nodes.is_empty() && !changed.is_empty() {
+        if nodes.is_empty() && !changed_keys.is_empty() {
             let message = match critical.first() {
                 Some(first) => {
                     format!("{} and all other selected nodes {ALL_CRITICAL}", first.node)
@@ -376,28 +378,47 @@ impl Steps {
             return Err(HttpError::bad(message));
         }
 
-        let mut steps = Vec::new();
-        let mut assigned = 0;
-        for percent in &self.percents {
-            let count = (nodes.len() * percent).div_ceil(100);
-            if count > assigned {
-                steps.push(
-                    nodes
-                        .iter()
-                        .take(count)
-                        .skip(assigned)
-                        .cloned()
-                        .collect_set(),
-                );
-            }
-            assigned = count;
-        }
         Ok(RolloutPlan {
-            steps,
+            steps: split_into_steps(&nodes, &self.percents),
             hold_ms: self.hold_ms,
             timeout_ms: self.timeout_ms,
         })
     }
+}
+
+/// Parses a list such as `10,50,100`. Returns `None` unless it has at most `STEPS_MAX` increasing
+/// numbers from 1 to 100.
+fn parse_percents(list: &str) -> Option<Vec<usize>> {
+    let mut percents: Vec<usize> = Vec::new();
+    for text in list.split(',') {
+        percents.push(text.trim().parse().ok()?);
+    }
+    let is_valid = percents.is_sorted_by(|one, next| one < next)
+        && percents.len() <= STEPS_MAX
+        && percents.iter().all(|percent| (1..=100).contains(percent));
+    is_valid.then_some(percents)
+}
+
+/// True if one of `sorted_keys` begins with `prefix`.
+fn has_key_under(sorted_keys: &[&[u8]], prefix: &Key) -> bool {
+    let position = sorted_keys.partition_point(|key| *key < prefix.as_bytes());
+    let candidate = sorted_keys.get(position);
+    candidate.is_some_and(|key| key.starts_with(&prefix.0))
+}
+
+/// Returns the nodes that each step adds, so that the steps so far cover the next of `percents`. A
+/// step that would add no node is left out.
+fn split_into_steps(nodes: &[NodeName], percents: &[usize]) -> Vec<BTreeSet<NodeName>> {
+    let mut steps = Vec::new();
+    let mut start = 0;
+    for percent in percents {
+        let end = (nodes.len() * percent).div_ceil(100);
+        if end > start {
+            steps.push(nodes.iter().take(end).skip(start).cloned().collect_set());
+        }
+        start = end;
+    }
+    steps
 }
 
 /// Lists the staged rollouts (KV writes that reach the nodes in steps) whose prefix overlaps the
@@ -407,13 +428,14 @@ pub async fn rollouts(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let found = api
         .read(query::rollouts(common::target(&call).key), &options)
         .await?;
-    let shown: Vec<_> = found.iter().map(|rollout| shown(rollout)).collect();
+    let rollouts: Vec<_> = found.iter().map(|rollout| to_wire(rollout)).collect();
     Ok(api
         .meta(found.shared(), &options)
-        .put(Reply::json(&shown, api.layout(&call.params))))
+        .put(Reply::json(&rollouts, api.layout(&call.params))))
 }
 
-fn shown(rollout: &Rollout) -> wire::Rollout {
+/// Converts a stored rollout to its JSON form.
+fn to_wire(rollout: &Rollout) -> wire::Rollout {
     let names = |nodes: &BTreeSet<NodeName>| nodes.iter().map(ToString::to_string).collect();
     wire::Rollout {
         id: rollout.id.0,
@@ -427,9 +449,7 @@ fn shown(rollout: &Rollout) -> wire::Rollout {
         written: rollout.written().unwrap_or_default().0,
         state: match &rollout.end {
             None => RolloutState::Running,
-            Some(End {
-                is_undone: true, ..
-            }) => RolloutState::Undone,
+            Some(End { is_undone, .. }) if *is_undone => RolloutState::Undone,
             Some(End { error, .. }) if error.is_empty() => RolloutState::Done,
             Some(_) => RolloutState::Failed,
         },
@@ -445,7 +465,7 @@ fn shown(rollout: &Rollout) -> wire::Rollout {
 pub async fn stop(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::allowed_target(&api, &call)?.key;
     let id = number(&call, "id")?.map(Index);
-    let keys = ChangedKeys::before(&api, &call.notes, &call.caller, &prefix).await;
+    let audited_keys = ChangedKeys::before(&api, &call.notes, &call.caller, &prefix).await;
     let stop = PushCommand::Stop {
         prefix,
         id,
@@ -453,6 +473,6 @@ pub async fn stop(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     let write = options::write_of_keys(&call, &api.config)?;
     let written = common::propose(&api, Command::Push(stop), &write).await?;
-    keys.name(&api).await;
+    audited_keys.name(&api).await;
     Ok(Reply::json(&written, api.layout(&call.params)))
 }

@@ -1,5 +1,6 @@
 //! `demo`: runs an in-memory agent with sample services, traffic and keys. Everything stops when
-//! the command exits. Consul has no such command.
+//! the command exits. Consul has no such command. The `Fleet` is the set of small web servers that
+//! play the instances of the sample services.
 //!
 //! Invariant: the demo writes only to its own agent, and prints its welcome only after that agent
 //! has started.
@@ -48,18 +49,18 @@ only errors unless you set -log-level.
     ..Command::LOCAL
 };
 
-fn run(console: &mut Console, words: &[String]) -> Result<(), Failure> {
+fn run(console: &mut Console, user_flags: &[String]) -> Result<(), Failure> {
     let cannot_start = |error| Failure::text(format!("The demo cannot start: {error}"));
     let fleet = Fleet::open().map_err(cannot_start)?;
     // The demo syncs its KV keys to files in a temporary directory. A container may have no
     // writable directory, and the demo then runs without those files.
-    let files = tempfile::Builder::new()
+    let sync_folder = tempfile::Builder::new()
         .prefix("tribune-demo-")
         .tempdir()
         .ok();
     // The user's flags come last, so that they override the demo's.
-    let mut flags = agent_flags(&fleet, files.as_ref().map(|files| files.path()));
-    flags.extend_from_slice(words);
+    let mut flags = agent_flags(&fleet, sync_folder.as_ref().map(|folder| folder.path()));
+    flags.extend_from_slice(user_flags);
     let args = parse_agent_args(&flags).map_err(|error| Failure::with_usage(error.to_string()))?;
     let config = load(&args, &Machine)
         .map_err(|errors| Failure::multiline(errors.to_string()))?
@@ -112,6 +113,7 @@ fn is_in_use(http: &str) -> bool {
 
 /// The demo's agent, which runs on its own thread. If it fails, it prints the reason itself.
 struct Agent {
+    /// Completes once the agent has started, and fails if it never does.
     ready: oneshot::Receiver<()>,
     ended: oneshot::Receiver<ExitCode>,
 }
@@ -141,8 +143,8 @@ async fn serve(
     fleet
         .serve(&mut tasks)
         .map_err(|error| Failure::text(format!("cannot start a sample service: {error}")))?;
-    let failed = |error| Failure::text(format!("the agent at {http}: {error}"));
-    let client = Client::new(Config::new(http)).map_err(failed)?;
+    let request_failed = |error| Failure::text(format!("the agent at {http}: {error}"));
+    let client = Client::new(Config::new(http)).map_err(request_failed)?;
     let demo = async {
         if ready.await.is_ok() {
             content::write(&client, fleet).await?;
@@ -151,14 +153,15 @@ async fn serve(
         }
         Ok(())
     };
-    let code = tokio::select! {
+    // An error in the demo ends the command at once. Otherwise it ends when the agent does.
+    let exit_code = tokio::select! {
         result = demo => {
-            result.map_err(failed)?;
+            result.map_err(request_failed)?;
             ended.await
         }
-        code = &mut ended => code,
+        exit_code = &mut ended => exit_code,
     };
-    if code == Ok(ExitCode::SUCCESS) {
+    if exit_code == Ok(ExitCode::SUCCESS) {
         Ok(())
     } else {
         Err(Failure::code(1))

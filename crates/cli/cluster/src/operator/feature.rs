@@ -6,6 +6,9 @@ use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 use tribune_client::api::operator::feature::FeatureGate;
 
+/// The value of `-cas` with which a write succeeds whatever the policy index is.
+const ANY_INDEX: u64 = 0;
+
 pub const COMMAND: Command = Command {
     name: "operator feature",
     synopsis: "Shows and sets the feature gates",
@@ -78,7 +81,7 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if found.is_empty() {
         console.error("There are no feature gates until all servers support them: try again later");
     }
-    show(console, as_json, found.as_slice(), text);
+    show(console, as_json, found.as_slice(), gates_table);
     Ok(())
 }
 
@@ -92,7 +95,7 @@ fn get(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         client.operator().feature(name),
         "Error reading the feature gate",
     )?;
-    show(console, as_json, [found].as_slice(), text);
+    show(console, as_json, [found].as_slice(), gates_table);
     Ok(())
 }
 
@@ -113,7 +116,7 @@ fn set(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let cas = match flags.text_or("cas", "") {
         // A script passes `null` if the JSON from which it took the index had none.
-        "" | "null" => 0,
+        "" | "null" => ANY_INDEX,
         text => text.parse().map_err(|_| {
             Failure::with_usage(format!("invalid value {text:?} for flag -cas: parse error"))
         })?,
@@ -126,12 +129,12 @@ fn set(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "Feature gate was not updated because policy index {cas} did not match"
         )));
     }
-    show(console, as_json, [changed.feature].as_slice(), text);
+    show(console, as_json, [changed.feature].as_slice(), gates_table);
     Ok(())
 }
 
-fn text(gates: &[FeatureGate]) -> String {
-    let head = [
+fn gates_table(gates: &[FeatureGate]) -> String {
+    let headings = [
         "Name",
         "Stage",
         "Desired",
@@ -145,7 +148,7 @@ fn text(gates: &[FeatureGate]) -> String {
     ];
     let mut rows = Vec::new();
     if !gates.is_empty() {
-        rows.push(head.map(str::to_owned).to_vec());
+        rows.push(headings.map(str::to_owned).to_vec());
     }
     rows.extend(gates.iter().map(row));
     table(&rows)

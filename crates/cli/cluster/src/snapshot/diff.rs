@@ -55,8 +55,7 @@ pub(super) fn compare(
         }
     };
     super::read(file, |row| add(Side::File, row))?;
-    super::read(LiveArchive::open(console, flags)?, |row| {
-        add(Side::Cluster, row)
-    })?;
+    let cluster_snapshot = LiveArchive::open(console, flags)?;
+    super::read(cluster_snapshot, |row| add(Side::Cluster, row))?;
     Ok(comparison.differences())
 }

@@ -1,4 +1,8 @@
-//! Decides the next step of a move from what is true now and what the journal says. It is pure.
+//! Decides the next step of a migration from Consul to Tribune, without any I/O. The inputs are the
+//! observed state of both clusters (`Facts`) and what earlier steps have recorded (`Progress`).
+//!
+//! The steps are: stop the servers that Consul's quorum does not need, freeze Consul, save its
+//! snapshot, restore that in Tribune, stop Consul's leader, and let Tribune serve.
 //!
 //! Consul is frozen by stopping every server but its leader, which then cannot commit anything.
 //! Each commit needs the leader's log, so its snapshot has every acknowledged write as long as its
@@ -18,10 +22,12 @@ use crate::servers::Liveness;
 /// before a server was seen to be stopped.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
+    /// True if Tribune accepts writes.
     pub is_serving: bool,
     pub has_tribune_leader: bool,
     /// The index of the last snapshot that Tribune has restored.
     pub restored_index: Option<u64>,
+    /// Consul's servers, by their names.
     pub servers: SortedMap<String, Liveness>,
     /// Stopped servers that agents may still call.
     pub lingering: Vec<String>,
@@ -86,17 +92,21 @@ pub(super) enum Step {
     StopSpare(String),
     /// Tells the agents about stopped servers.
     Announce(Vec<String>),
+    /// Records on disk which server leads Consul, before it loses its quorum.
     RecordLead(Lead),
     /// Stops all of Consul's followers that are still running. Consul loses its quorum, so writes
     /// fail from this step on.
     StopFollowers(Vec<String>),
+    /// Takes a snapshot from Consul's leader, and saves it on disk.
     Save(Saved),
     /// Discards the saved snapshot, because it may lack writes.
     Discard,
+    /// Restores the saved snapshot in Tribune.
     Restore,
     /// Records on disk that Consul's saved snapshot has every acknowledged write, and then stops
     /// Consul's leader.
     StopLeader(String),
+    /// Makes Tribune accept writes.
     Serve,
     Done,
     Wait(Wait),
@@ -223,7 +233,7 @@ fn has_served(report: &ModeReport, stage: Stage, mode_index: u64) -> bool {
 
 /// Chooses the next step. No Consul server is stopped while Tribune has no leader.
 pub(super) fn next(facts: &Facts, progress: &Progress) -> Step {
-    match next_with_leader(facts, progress) {
+    match next_if_tribune_has_leader(facts, progress) {
         Step::StopSpare(_) | Step::StopFollowers(_) | Step::StopLeader(_)
             if !facts.has_tribune_leader =>
         {
@@ -233,7 +243,7 @@ pub(super) fn next(facts: &Facts, progress: &Progress) -> Step {
     }
 }
 
-fn next_with_leader(facts: &Facts, progress: &Progress) -> Step {
+fn next_if_tribune_has_leader(facts: &Facts, progress: &Progress) -> Step {
     let running = facts.with(Liveness::Running);
     if facts.is_serving {
         return if running.is_empty() {
@@ -247,8 +257,8 @@ fn next_with_leader(facts: &Facts, progress: &Progress) -> Step {
     {
         return Step::Discard;
     }
-    if let Some(name) = facts.with(Liveness::Unknown).pop() {
-        return Step::Wait(Wait::Silent(name));
+    if let Some(silent_server) = facts.with(Liveness::Unknown).pop() {
+        return Step::Wait(Wait::Silent(silent_server));
     }
     if running.is_empty() {
         return after_consul(facts, progress);
@@ -273,14 +283,15 @@ fn next_with_leader(facts: &Facts, progress: &Progress) -> Step {
     if followers.is_empty() {
         return while_frozen(facts, raft, progress);
     }
-    before_gap(facts, raft, progress, followers)
+    before_freeze(facts, raft, progress, followers)
 }
 
 /// Whether Consul may have accepted writes that the saved snapshot lacks.
 fn is_stale(saved: &Saved, progress: &Progress, facts: &Facts) -> bool {
     let leader = progress.lead.as_ref().map(|lead| &lead.server);
     let running = facts.with(Liveness::Running);
-    if running.iter().any(|name| Some(name) != leader) {
+    let has_running_follower = running.iter().any(|name| Some(name) != leader);
+    if has_running_follower {
         return true;
     }
     let Some(raft) = &facts.raft else {
@@ -292,39 +303,38 @@ fn is_stale(saved: &Saved, progress: &Progress, facts: &Facts) -> bool {
 }
 
 /// Chooses the next step while some of Consul's followers are still running.
-fn before_gap(
+fn before_freeze(
     facts: &Facts,
     raft: &RaftState,
     progress: &Progress,
     followers: Vec<String>,
 ) -> Step {
-    let votes = 1 + followers
-        .iter()
-        .filter(|name| raft.voters.contains(name))
-        .count();
+    let voting_followers = followers.iter().filter(|name| raft.voters.contains(name));
+    // The leader votes too.
+    let votes = voting_followers.count() + 1;
     let quorum = raft.voters.len() / 2 + 1;
+    // If the recorded leader has already lost its quorum, the freeze only needs to be completed.
     if votes < quorum && progress.is_last_leader(raft) {
         return Step::StopFollowers(followers);
     }
     if votes < quorum || !raft.is_leader {
         return Step::Wait(Wait::NoLeader);
     }
-    if let Some(name) = followers
+    let has_spare_vote = votes > quorum;
+    let spare = followers
         .iter()
-        .find(|name| votes > quorum || !raft.voters.contains(name))
-    {
+        .find(|name| has_spare_vote || !raft.voters.contains(name));
+    if let Some(name) = spare {
         return Step::StopSpare(name.clone());
     }
     if !facts.lingering.is_empty() {
         return Step::Announce(facts.lingering.clone());
     }
     if !progress.is_last_leader(raft) {
-        let term = raft.term;
-        let commit_index = raft.commit_index;
         return Step::RecordLead(Lead {
             server: raft.server.clone(),
-            term,
-            commit_index,
+            term: raft.term,
+            commit_index: raft.commit_index,
         });
     }
     Step::StopFollowers(followers)
@@ -369,7 +379,10 @@ impl Facts {
     }
 
     fn has_restored(&self, saved: &Saved) -> bool {
-        saved.is_restored && self.restored_index >= Some(saved.last_log_index)
+        saved.is_restored
+            && self
+                .restored_index
+                .is_some_and(|index| index >= saved.last_log_index)
     }
 }
 

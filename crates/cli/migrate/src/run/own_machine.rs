@@ -1,9 +1,10 @@
 //! Connects to the new servers as a client agent on this machine would.
 //!
-//! An agent calls servers from its bind address, but nothing makes it do so before the switch. For
-//! an agent on its own machine, this command can use that address itself.
+//! An agent calls servers from its bind address, but nothing makes it do so before the migration
+//! switches it to the new servers. If the agent runs on the same machine as this command, the
+//! command can test the connections from that address itself.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use tokio::net::TcpSocket;
@@ -15,6 +16,8 @@ use crate::servers::Servers;
 
 /// The timeout for connecting to a server, which leaves time to resend two lost packets.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+/// Binding this port lets the kernel choose a free one.
+const ANY_PORT: u16 = 0;
 
 /// Returns the server ports that cannot be reached from `source`, the address from which the agent
 /// connects to servers. Returns `None` if the agent runs on another machine.
@@ -31,7 +34,7 @@ pub(super) async fn blocked_ports(
     let attempts = servers.values().map(async |server| {
         let connected = timeout(CONNECT_TIME_MAX, connect(source, *server)).await;
         let is_open = matches!(connected, Ok(Ok(())));
-        (!is_open).then_some(*server)
+        if is_open { None } else { Some(*server) }
     });
     Some(join_some(attempts).await)
 }
@@ -41,11 +44,11 @@ pub(super) async fn blocked_ports(
 /// the kernel picks the destination as the source address only if that address is local.
 fn is_local_address(address: SocketAddr) -> bool {
     let wildcard = if address.is_ipv4() {
-        IpAddr::from([0; 4])
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED)
     } else {
-        IpAddr::from([0_u8; 16])
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED)
     };
-    let source = UdpSocket::bind((wildcard, 0)).and_then(|socket| {
+    let source = UdpSocket::bind((wildcard, ANY_PORT)).and_then(|socket| {
         socket.connect(address)?;
         socket.local_addr()
     });
@@ -54,11 +57,11 @@ fn is_local_address(address: SocketAddr) -> bool {
 
 async fn connect(source: IpAddr, server: SocketAddr) -> std::io::Result<()> {
     let socket = if source.is_ipv4() {
-        TcpSocket::new_v4()
+        TcpSocket::new_v4()?
     } else {
-        TcpSocket::new_v6()
-    }?;
-    socket.bind(SocketAddr::new(source, 0))?;
+        TcpSocket::new_v6()?
+    };
+    socket.bind(SocketAddr::new(source, ANY_PORT))?;
     socket.connect(server).await.map(drop)
 }
 

@@ -41,14 +41,22 @@ impl Pair {
             PrivateKeyDer::Pkcs1(key) => RsaKeyPair::from_der(key.secret_pkcs1_der())
                 .ok()
                 .map(Pair::Rsa),
-            PrivateKeyDer::Sec1(key) => [alg_id::ECDSA_P256, alg_id::ECDSA_P384]
-                .iter()
-                .find_map(|curve| Pair::from_pkcs8(&pkcs8(key.secret_sec1_der(), curve)?)),
+            PrivateKeyDer::Sec1(key) => Pair::from_sec1(key.secret_sec1_der()),
             PrivateKeyDer::Pkcs8(key) => Pair::from_pkcs8(key.secret_pkcs8_der()),
             _ => None,
         }
     }
 
+    /// Reads an elliptic curve key by trying each supported curve.
+    fn from_sec1(key: &[u8]) -> Option<Pair> {
+        let curves = [alg_id::ECDSA_P256, alg_id::ECDSA_P384];
+        curves.iter().find_map(|curve| {
+            let wrapped = wrap_in_pkcs8(key, curve)?;
+            Pair::from_pkcs8(&wrapped)
+        })
+    }
+
+    /// Reads a key by trying each supported type.
     fn from_pkcs8(key: &[u8]) -> Option<Pair> {
         let random = SystemRandom::new();
         if let Ok(pair) = RsaKeyPair::from_pkcs8(key) {
@@ -69,12 +77,10 @@ impl Pair {
 /// Wraps a SEC1 key, as `openssl ecparam -genkey` writes it, in the PKCS #8 form that ring reads.
 ///
 /// Source: RFC 5208, section 5.
-fn pkcs8(sec1: &[u8], curve: &AlgorithmIdentifier) -> Option<Vec<u8>> {
+fn wrap_in_pkcs8(sec1: &[u8], curve: &AlgorithmIdentifier) -> Option<Vec<u8>> {
     let algorithm = element(SEQUENCE, &[curve.as_ref()])?;
-    element(
-        SEQUENCE,
-        &[VERSION, &algorithm, &element(OCTET_STRING, &[sec1])?],
-    )
+    let private_key = element(OCTET_STRING, &[sec1])?;
+    element(SEQUENCE, &[VERSION, &algorithm, &private_key])
 }
 
 /// The version field of a PKCS #8 key, which is the DER encoding of the integer 0.

@@ -1,4 +1,5 @@
-//! Checks the entries of ingress and terminating gateways.
+//! Validates the configuration entries of ingress and terminating gateways. `require!` returns an
+//! error with its message unless its condition holds.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +51,7 @@ fn ingress_services(services: &[IngressService], is_http: bool) -> Result<(), In
         "Multiple services per listener are only supported for L7 protocols, 'http', 'grpc' and \
          'http2'"
     );
-    let mut seen = BTreeSet::new();
+    let mut seen_hosts = BTreeSet::new();
     for IngressService {
         name,
         hosts,
@@ -74,7 +75,7 @@ fn ingress_services(services: &[IngressService], is_http: bool) -> Result<(), In
         for host in hosts.iter() {
             require!(is_host_pattern(host), "Host {host:?} is not a host name");
             require!(
-                seen.insert(host.to_lowercase()),
+                seen_hosts.insert(host.to_lowercase()),
                 "Host {host:?} is listed more than once"
             );
         }
@@ -84,6 +85,7 @@ fn ingress_services(services: &[IngressService], is_http: bool) -> Result<(), In
     Ok(())
 }
 
+/// True for `*`, and for a host name that may begin with `*.` and may have a port.
 fn is_host_pattern(host: &str) -> bool {
     if host == WILDCARD {
         return true;
@@ -94,7 +96,7 @@ fn is_host_pattern(host: &str) -> bool {
 }
 
 pub(super) fn terminating(entry: &TerminatingGateway) -> Result<(), InvalidEntry> {
-    let mut seen = BTreeSet::new();
+    let mut seen_names = BTreeSet::new();
     for LinkedService {
         name,
         ca_file,
@@ -105,13 +107,13 @@ pub(super) fn terminating(entry: &TerminatingGateway) -> Result<(), InvalidEntry
     {
         require!(!name.is_empty(), "Service name cannot be blank");
         require!(
-            seen.insert(name.as_str()),
+            seen_names.insert(name.as_str()),
             "Service {name:?} was specified more than once within a namespace"
         );
-        let has_identity = cert_file.is_set() || key_file.is_set();
+        let has_client_certificate = cert_file.is_set() || key_file.is_set();
         let has_all_files = ca_file.is_set() && cert_file.is_set() && key_file.is_set();
         require!(
-            !has_identity || has_all_files,
+            !has_client_certificate || has_all_files,
             "Service {name:?} must have a CertFile, CAFile, and KeyFile specified for TLS \
              origination"
         );

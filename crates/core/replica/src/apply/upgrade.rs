@@ -35,8 +35,11 @@ pub(crate) fn upgrade(snapshot: Option<DataFormat>, entries: &mut [LogEntry]) ->
     // A freshly installed server may have stopped before it wrote its first `PutServer` command,
     // which marks the start of format 2. Its entries would be mistaken for format 1. So if there is
     // no snapshot and all of them decode as format 2, leave them alone.
-    let is_old = |entry: &&mut LogEntry| decode_entry(&entry.data).is_err();
-    if snapshot.is_none() && !commands.iter().any(is_old) {
+    let is_fresh_install = snapshot.is_none()
+        && commands
+            .iter()
+            .all(|entry| decode_entry(&entry.data).is_ok());
+    if is_fresh_install {
         return Ok(());
     }
     for entry in commands {

@@ -14,6 +14,11 @@ use crate::disk_health::DiskHealth;
 use crate::effect::{Effect, Notice};
 use crate::no_leader::{MissingVoters, NoLeaderCause};
 
+/// The id that Raft reports as the leader's while it knows no leader.
+const NO_LEADER: u64 = 0;
+/// The value of `bootstrap_expect` on a server that does not set it.
+const NO_EXPECTATION: u32 = 0;
+
 /// Emits effects for two facts, each only if it has changed: the gossip tag that names this
 /// server's cluster, and the reason that clients are given for the lack of a leader.
 pub(super) fn publish(
@@ -26,7 +31,7 @@ pub(super) fn publish(
     if let Some(tag) = replica.membership.published.changed_cluster(tag) {
         effects.push(Effect::Cluster(tag));
     }
-    let cause = if replica.log.consensus.leader() == 0 {
+    let cause = if replica.log.consensus.leader() == NO_LEADER {
         Some(find_cause(replica, members, obstacle))
     } else {
         None
@@ -43,6 +48,7 @@ pub(super) fn publish(
     }
 }
 
+/// Finds the cause. `obstacle` is what keeps this server from forming a new cluster, if anything.
 fn find_cause(
     replica: &ReplicaState,
     members: &Members,
@@ -55,11 +61,20 @@ fn find_cause(
         return NoLeaderCause::Refused(refusal.clone());
     }
     if !members.is_empty() {
-        return missing(replica, members).map_or(NoLeaderCause::Electing, NoLeaderCause::Missing);
+        return match missing_voters(replica, members) {
+            Some(missing) => NoLeaderCause::Missing(missing),
+            None => NoLeaderCause::Electing,
+        };
     }
     if let Some(obstacle) = obstacle {
         return NoLeaderCause::Obstacle(obstacle);
     }
+    bootstrap_cause(replica)
+}
+
+/// Finds out why no cluster has formed yet, by comparing `bootstrap_expect` with the servers that
+/// have introduced themselves. A server does that with a message called a hello.
+fn bootstrap_cause(replica: &ReplicaState) -> NoLeaderCause {
     let Some(own_hello) = replica.membership.hello() else {
         return NoLeaderCause::Electing;
     };
@@ -68,22 +83,26 @@ fn find_cause(
         .membership
         .introduced()
         .filter(|other| !other.is_member);
-    if expected == 0 && others.clone().all(|other| other.bootstrap_expect == 0) {
+    if expected == NO_EXPECTATION
+        && others
+            .clone()
+            .all(|other| other.bootstrap_expect == NO_EXPECTATION)
+    {
         return NoLeaderCause::NoExpectation;
     }
-    let different: Vec<_> = others
+    let disagreeing: Vec<_> = others
         .clone()
         .filter(|other| other.bootstrap_expect != expected)
         .map(|other| (other.server.name.clone(), other.bootstrap_expect))
         .collect();
-    if !different.is_empty() {
+    if !disagreeing.is_empty() {
         return NoLeaderCause::Expectations {
             own: expected,
-            others: different,
+            others: disagreeing,
         };
     }
-    let found = others.map(|other| &other.server).chain([&own_hello.server]);
-    let mut found: Vec<String> = found.map(|server| server.name.to_string()).collect();
+    let servers = others.map(|other| &other.server).chain([&own_hello.server]);
+    let mut found: Vec<String> = servers.map(|server| server.name.to_string()).collect();
     found.order();
     if found.len() >= usize::try_from(expected).unwrap_or(usize::MAX) {
         return NoLeaderCause::Electing;
@@ -110,7 +129,7 @@ fn has_returned_empty(replica: &ReplicaState, members: &Members, row: &ServerRow
 
 /// Lists the voters that cannot take part in an election, if the remaining ones are not a majority.
 /// While the voters change, a majority of the old voters is needed too.
-fn missing(replica: &ReplicaState, members: &Members) -> Option<MissingVoters> {
+fn missing_voters(replica: &ReplicaState, members: &Members) -> Option<MissingVoters> {
     let view = replica.log.view();
     let now = replica.clock.now();
     let is_missing =

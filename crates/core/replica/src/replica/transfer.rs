@@ -4,6 +4,9 @@
 //!
 //! A leader with a bad disk still answers reads and renews sessions, but an election needs the
 //! disks of a majority. So it hands over only if its successor and a majority are doing better.
+//!
+//! A server's delay is the number of ticks that it takes to store a log entry. The lease is the
+//! time during which the leader may answer reads without asking the other servers.
 
 use std::time::Duration;
 
@@ -32,6 +35,8 @@ const DELAY_TICKS_MAX: u32 = 20;
 /// A value for the `ticks_max` of `quick_successor` that accepts every server, however slow its
 /// disk.
 const ANY_DELAY: u32 = u32::MAX;
+/// A value for the `to` of `successor` that accepts every server.
+const ANY_SERVER: Option<u64> = None;
 /// The minimum time between the test entries with which a leader on an almost full disk measures
 /// the speed of the voters' disks. Each test entry uses up some of the remaining space.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
@@ -56,12 +61,12 @@ pub(super) fn request(
     if successor(replica, to).is_none() {
         return Some(SignalOutcome::NotFound);
     }
-    let until = replica.clock.now() + time_max(replica);
+    let expires_at = replica.clock.now() + time_max(replica);
     replica
         .leadership
         .transfer
         .requested
-        .get_or_insert((to, until));
+        .get_or_insert((to, expires_at));
     None
 }
 
@@ -87,12 +92,13 @@ fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u6
     let better_ticks = own_ticks.div_ceil(BETTER_FACTOR);
     let has_space = |id| has_disk_space(replica, id);
     match reason {
-        HandOver::StalledDisk => quick_successor(replica, better_ticks, |_| true),
+        HandOver::StalledDisk => quick_successor(replica, better_ticks, |_any_server| true),
         // The leader's disk is short of space but not slow. So the successor needs free space and a
         // reasonably fast disk, but need not be faster than the leader.
         HandOver::FullDisk if !replica.disk_space().is_blocked() => {
             quick_successor(replica, DELAY_TICKS_MAX, has_space)
         }
+        // The leader's log accepts nothing, so the successor must also be faster.
         _ => quick_successor(replica, better_ticks, has_space),
     }
 }
@@ -120,11 +126,11 @@ fn quick_successor(
 /// Returns the voter with the longest log among those that `is_allowed` accepts. Voters with a
 /// healthy disk are preferred.
 fn best_of(replica: &ReplicaState, is_allowed: impl Fn(u64) -> bool) -> Option<u64> {
-    let is_best = |id| is_allowed(id) && has_good_disk(replica, id);
+    let is_preferred = |id| is_allowed(id) && has_good_disk(replica, id);
     replica
         .log
         .consensus
-        .best_successor(is_best)
+        .best_successor(is_preferred)
         .or_else(|| replica.log.consensus.best_successor(&is_allowed))
 }
 
@@ -135,27 +141,28 @@ pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
     let expects_takeover = replica.role.is_leader
         && space != DiskSpace::Ample
         && hand_over_reason(replica, now, space).is_some()
-        && successor(replica, None).is_some();
-    let mut until = Duration::ZERO;
+        && successor(replica, ANY_SERVER).is_some();
+    let mut queue_until = Duration::ZERO;
     if expects_takeover {
         let transfer = &mut replica.leadership.transfer;
         if transfer.takeover_term != replica.role.term {
             transfer.takeover_term = replica.role.term;
             transfer.takeover_until = now + TAKEOVER_MAX;
         }
-        until = transfer.takeover_until;
+        queue_until = transfer.takeover_until;
     }
     replica
         .leadership
         .tasks
         .writes
-        .set_disk_space(space, now, until);
+        .set_disk_space(space, now, queue_until);
 
     // Clients whose writes are already in the log keep waiting at first, because space may be freed
     // soon. They get an error only if the cluster has a single server. In a larger cluster, the
     // other servers could still commit the writes.
-    let is_late = space == DiskSpace::Unwritable || replica.log.consensus.has_stalled_disk();
-    if space.is_blocked() && is_late && !replica.log.consensus.has_peers() {
+    let has_waited_in_vain =
+        space == DiskSpace::Unwritable || replica.log.consensus.has_stalled_disk();
+    if space.is_blocked() && has_waited_in_vain && !replica.log.consensus.has_peers() {
         replica.leadership.tasks.writes.release_logged();
     }
 }
@@ -164,7 +171,10 @@ pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
 /// of a leader.
 pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
     let transfer = &mut replica.leadership.transfer;
-    if transfer.requested.is_some_and(|(_, until)| until <= now) {
+    if transfer
+        .requested
+        .is_some_and(|(_, expires_at)| expires_at <= now)
+    {
         transfer.requested = None;
     }
     transfer.delays.tick(&replica.log.consensus);
@@ -176,8 +186,9 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
     let reason = hand_over_reason(replica, now, space);
     let has_begun = replica.leadership.transfer.term == replica.role.term;
     let to = match reason {
-        Some((HandOver::Requested | HandOver::Leaves, to)) => successor(replica, to),
-        Some((disk_problem, _)) => successor_for_bad_disk(replica, disk_problem),
+        Some(HandOver::Requested) => successor(replica, requested_successor(replica)),
+        Some(HandOver::Leaves) => successor(replica, ANY_SERVER),
+        Some(disk_problem) => successor_for_bad_disk(replica, disk_problem),
         // A transfer began in this term, but its cause (such as a full disk) has gone away. Finish
         // it anyway: this leader may not renew its read lease for the rest of the term, because the
         // chosen successor could take over at any time.
@@ -186,22 +197,23 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
         }
         None => None,
     };
-    if to.is_none() && matches!(reason, Some((HandOver::FullDisk, _))) {
+    if to.is_none() && matches!(reason, Some(HandOver::FullDisk)) {
         refresh_delays(replica, now);
     }
     let Some(to) = to else { return };
 
-    if !has_begun && let Some((reason, _)) = reason {
+    if !has_begun && let Some(reason) = reason {
         replica.leadership.transfer.term = replica.role.term;
         replica.leadership.succession.own_reason = Some(reason);
         effects.push(Effect::Notice(Notice::HandsOver(reason)));
     }
     // Revoke the lease one tick before handing over, because the successor does not wait for the
     // lease to expire.
-    if replica.leadership.lease.until() == Duration::ZERO {
-        replica.log.consensus.hand_over(to);
-    } else {
+    let has_lease = replica.leadership.lease.until() != Duration::ZERO;
+    if has_lease {
         replica.leadership.lease.revoke();
+    } else {
+        replica.log.consensus.hand_over(to);
     }
 }
 
@@ -229,19 +241,20 @@ fn refresh_delays(replica: &mut ReplicaState, now: Duration) {
     }
 }
 
-/// Returns the reason, if any, why this leader should hand over, and the successor that an operator
-/// has asked for.
-fn hand_over_reason(
-    replica: &ReplicaState,
-    now: Duration,
-    space: DiskSpace,
-) -> Option<(HandOver, Option<u64>)> {
-    if let Some((to, _)) = replica.leadership.transfer.requested {
-        return Some((HandOver::Requested, to));
+/// Returns the server to which an operator has asked to transfer the leadership, if one was named.
+fn requested_successor(replica: &ReplicaState) -> Option<u64> {
+    let (to, _expires_at) = replica.leadership.transfer.requested?;
+    to
+}
+
+/// Returns the reason, if any, why this leader should hand over.
+fn hand_over_reason(replica: &ReplicaState, now: Duration, space: DiskSpace) -> Option<HandOver> {
+    if replica.leadership.transfer.requested.is_some() {
+        return Some(HandOver::Requested);
     }
     let has_left = replica.log.view().left_server(replica.config.id).is_some();
     if replica.membership.is_leaving || has_left {
-        return Some((HandOver::Leaves, None));
+        return Some(HandOver::Leaves);
     }
     // A new leader keeps leading for a while despite a bad disk. Otherwise the leadership would go
     // round in circles when all disks are bad.
@@ -254,5 +267,5 @@ fn hand_over_reason(
         DiskSpace::Low | DiskSpace::Exhausted => HandOver::FullDisk,
         DiskSpace::Ample => return None,
     };
-    Some((reason, None))
+    Some(reason)
 }

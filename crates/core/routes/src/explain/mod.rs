@@ -1,5 +1,7 @@
 //! Describes the routing table to people: lists all routes, and explains what would happen to one
-//! request.
+//! request. To explain a request, a `Walk` takes it through the steps of its route and notes the
+//! effect of each, until the request reaches its `End`.
+//!
 //! Invariant: the output contains no secret, and comes from the same lookup, rewrites and redirects
 //! that the proxy uses.
 
@@ -21,6 +23,11 @@ use crate::model::{
     forwarded_addresses,
 };
 use crate::table::{Entry, Found, LookupError, Table};
+
+const BAD_REQUEST: u16 = 400;
+const FORBIDDEN: u16 = 403;
+const NOT_FOUND: u16 = 404;
+const SERVICE_UNAVAILABLE: u16 = 503;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -73,6 +80,7 @@ pub struct StepRow {
 /// The state of a simulated request while it passes through the steps of a route.
 struct Walk<'a> {
     request: Request<'a>,
+    /// True if the user has given a client address to simulate.
     knows_client: bool,
     /// The request's path after the rewrites that have been applied so far.
     path: String,
@@ -110,39 +118,18 @@ pub fn explain(
         client: request.client,
     };
     let https_redirect = table.https_redirect(&request);
-    let all_need_certificate = table.settings().tls.requires_client_certificate;
 
     let (entry, end) = if let Some(entry) = table.lookup_tcp(connection) {
-        (Some(entry), walk.through(&entry.route))
+        (Some(&**entry), walk.through(&entry.route))
     } else if listener.is_tcp {
-        let end = End::new(Outcome::NoRoute, None, "no route matches the connection");
+        let end = End::without_status(Outcome::NoRoute, "no route matches the connection");
         (None, end)
     } else if let Some(end) = https_redirect.and_then(|redirect| walk.redirect(&redirect)) {
         (None, end)
     } else {
-        match table.lookup(&request) {
-            Ok(Found { entry, path, .. }) => {
-                let needs_certificate =
-                    all_need_certificate || entry.route.tls.needs_client_certificate;
-                if needs_certificate && !request.is_tls {
-                    (Some(entry), walk.without_certificate(&entry.route))
-                } else {
-                    if let Some(path) = path {
-                        walk.normalize(path);
-                    }
-                    (Some(entry), walk.through(&entry.route))
-                }
-            }
-            Err(error @ LookupError::NoRoute) => {
-                (None, End::new(Outcome::NoRoute, Some(404), error))
-            }
-            Err(error @ LookupError::Ambiguous) => {
-                (None, End::new(Outcome::Refused, Some(400), error))
-            }
-        }
+        walk.through_http_routes(table)
     };
 
-    let entry = entry.map(|entry| &**entry);
     let has_path = entry.is_some_and(|entry| has_one_path(&entry.route));
     let is_tcp_route = entry.is_some_and(|entry| entry.route.transport.is_tcp());
     Ok(Explanation {
@@ -160,6 +147,31 @@ pub fn explain(
 }
 
 impl Walk<'_> {
+    /// Looks up the HTTP route for the request, and takes the request through it. Returns the
+    /// route's entry in the table, if one matches, and the result.
+    fn through_http_routes<'t>(&mut self, table: &'t Table) -> (Option<&'t Entry>, End) {
+        let Found { entry, path, .. } = match table.lookup(&self.request) {
+            Ok(found) => found,
+            Err(error @ LookupError::NoRoute) => {
+                return (None, End::with_status(Outcome::NoRoute, NOT_FOUND, error));
+            }
+            Err(error @ LookupError::Ambiguous) => {
+                return (None, End::with_status(Outcome::Refused, BAD_REQUEST, error));
+            }
+        };
+        let entry: &Entry = entry;
+        let needs_certificate = table.settings().tls.requires_client_certificate
+            || entry.route.tls.needs_client_certificate;
+        if needs_certificate && !self.request.is_tls {
+            return (Some(entry), self.without_certificate(&entry.route));
+        }
+        if let Some(normalized_path) = path {
+            self.normalize(normalized_path);
+        }
+        (Some(entry), self.through(&entry.route))
+    }
+
+    /// Takes the request through the steps of `route`, and then through its action.
     fn through(&mut self, route: &Route) -> End {
         if route.tls.needs_client_certificate && !route.is_closed() {
             self.note(
@@ -185,25 +197,27 @@ impl Walk<'_> {
                         }
                     }
                 }
-                End::new(Outcome::Forward, None, action)
+                End::without_status(Outcome::Forward, action)
             }
             Action::ForwardByHost(_) => match host::named_service(self.request.host) {
-                Some(service) => End::new(Outcome::Forward, None, format!("forward to {service}")),
-                None => End::new(
+                Some(service) => {
+                    End::without_status(Outcome::Forward, format!("forward to {service}"))
+                }
+                None => End::with_status(
                     Outcome::NoRoute,
-                    Some(404),
+                    NOT_FOUND,
                     "the host does not name a service",
                 ),
             },
             Action::Redirect(redirect) => self.redirect(redirect).unwrap_or_else(|| {
-                End::new(
+                End::with_status(
                     Outcome::Respond,
-                    Some(404),
+                    NOT_FOUND,
                     "the route's redirect does not apply",
                 )
             }),
-            Action::Respond { status, .. } => End::new(Outcome::Respond, Some(*status), action),
-            Action::Closed(_) => End::new(Outcome::Closed, Some(503), action),
+            Action::Respond { status, .. } => End::with_status(Outcome::Respond, *status, action),
+            Action::Closed(_) => End::with_status(Outcome::Closed, SERVICE_UNAVAILABLE, action),
         }
     }
 
@@ -218,7 +232,7 @@ impl Walk<'_> {
             }
         }
         let summary = "the request needs a client certificate, and so it needs HTTPS";
-        End::new(Outcome::Refused, Some(403), summary)
+        End::with_status(Outcome::Refused, FORBIDDEN, summary)
     }
 
     /// Applies one step of the route. Returns `None` if the request continues after that step.
@@ -230,7 +244,7 @@ impl Walk<'_> {
         if route.tests_every_hop() && self.request.headers.any("x-forwarded-for", &refuses_hop) {
             self.note(step, "an address in X-Forwarded-For is refused");
             let summary = "the route refuses an address in X-Forwarded-For";
-            return Some(End::new(Outcome::Refused, Some(403), summary));
+            return Some(End::with_status(Outcome::Refused, FORBIDDEN, summary));
         }
         let effect = match step {
             Step::Redirect(redirect) => return self.redirect(redirect),
@@ -241,7 +255,7 @@ impl Walk<'_> {
             _ if step.refuses_client(self.request.client) => {
                 self.note(step, "this client is refused");
                 let summary = format!("the route refuses the client {}", self.request.client);
-                return Some(End::new(Outcome::Refused, Some(403), summary));
+                return Some(End::with_status(Outcome::Refused, FORBIDDEN, summary));
             }
             Step::Allow(_) | Step::Deny(_) => "this client may pass",
             Step::RateLimit(_) | Step::InFlightLimit(_) => "a request over the limit gets 429",
@@ -254,27 +268,30 @@ impl Walk<'_> {
         None
     }
 
+    /// Applies a redirect. Returns `None` if it does not apply, so that the request continues.
     fn redirect(&mut self, redirect: &Redirect) -> Option<End> {
-        let Some(found) = redirect.apply(&Request {
+        let request = Request {
             path: &self.path,
             ..self.request
-        }) else {
+        };
+        let Some(found) = redirect.apply(&request) else {
             self.note(redirect, "does not apply");
             return None;
         };
         if let Some(reason) = found.refusal() {
             self.note(redirect, reason);
-            return Some(End::new(Outcome::Refused, Some(found.status), reason));
+            return Some(End::with_status(Outcome::Refused, found.status, reason));
         }
         let summary = format!("redirect to {}", found.location);
         self.note(redirect, format!("{} to {}", found.status, found.location));
-        let end = End::new(Outcome::Redirect, Some(found.status), summary);
+        let end = End::with_status(Outcome::Redirect, found.status, summary);
         Some(End {
             location: Some(found.location),
             ..end
         })
     }
 
+    /// Applies a rewrite to the path. Returns `None` unless the rewrite refuses the request.
     fn rewrite(&mut self, rewrite: &Rewrite) -> Option<End> {
         match rewrite.apply(&self.path) {
             Ok(None) => self.note(rewrite, "does not apply"),
@@ -284,7 +301,7 @@ impl Walk<'_> {
             }
             Err(error) => {
                 self.note(rewrite, error);
-                return Some(End::new(Outcome::Refused, Some(400), error));
+                return Some(End::with_status(Outcome::Refused, BAD_REQUEST, error));
             }
         }
         None
@@ -295,6 +312,7 @@ impl Walk<'_> {
         self.path = path;
     }
 
+    /// Adds a row to the explanation's list of steps.
     fn note(&mut self, step: impl ToString, effect: impl ToString) {
         self.steps.push(StepRow {
             step: step.to_string(),
@@ -304,12 +322,21 @@ impl Walk<'_> {
 }
 
 impl End {
-    fn new(outcome: Outcome, status: Option<u16>, summary: impl ToString) -> End {
+    /// An end at which the balancer sends no HTTP response of its own.
+    fn without_status(outcome: Outcome, summary: impl ToString) -> End {
         End {
             outcome,
             summary: summary.to_string(),
-            status,
+            status: None,
             location: None,
+        }
+    }
+
+    /// An end at which the balancer itself responds with `status`.
+    fn with_status(outcome: Outcome, status: u16, summary: impl ToString) -> End {
+        End {
+            status: Some(status),
+            ..End::without_status(outcome, summary)
         }
     }
 }

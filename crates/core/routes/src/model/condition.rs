@@ -23,10 +23,12 @@ pub enum Condition {
         name: String,
         value: ValueMatch,
     },
+    /// Matches the value of a query parameter.
     Query {
         name: String,
         value: ValueMatch,
     },
+    /// Matches if the client's address is in one of these networks.
     Client(Vec<IpNet>),
     /// Matches if all parts match. An empty list matches every request.
     All(Vec<Condition>),
@@ -219,7 +221,9 @@ impl ValueMatch {
 
 impl fmt::Display for Condition {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let list = |parts: &[Condition], word| joined(parts.iter().map(Self::in_parentheses), word);
+        let list = |parts: &[Condition], separator| {
+            joined(parts.iter().map(Self::in_parentheses), separator)
+        };
         match self {
             Condition::Host(pattern) => write!(out, "host is {pattern}"),
             Condition::HostRegex(pattern) => write!(out, "host matches {pattern}"),
@@ -245,21 +249,27 @@ fn decoded(text: &str) -> Cow<'_, [u8]> {
     if !text.contains(['%', '+']) {
         return text.as_bytes().into();
     }
-    let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
     let mut bytes = Vec::new();
     let mut rest = text.as_bytes();
-    while let [byte, after @ ..] = rest {
-        if let [b'%', high, low, after @ ..] = rest
-            && let Some((high, low)) = digit(high).zip(digit(low))
+    while let [byte, after_byte @ ..] = rest {
+        if let [b'%', high, low, after_escape @ ..] = rest
+            && let Some(escaped) = hex_byte(*high, *low)
         {
-            bytes.push(high << 4 | low);
-            rest = after;
+            bytes.push(escaped);
+            rest = after_escape;
         } else {
             bytes.push(if *byte == b'+' { b' ' } else { *byte });
-            rest = after;
+            rest = after_byte;
         }
     }
     bytes.into()
+}
+
+/// Returns the byte that two hexadecimal digits stand for.
+fn hex_byte(high: u8, low: u8) -> Option<u8> {
+    let high = char::from(high).to_digit(16)?;
+    let low = char::from(low).to_digit(16)?;
+    u8::try_from(high * 16 + low).ok()
 }
 
 /// Listings hide the value of a header or query parameter whose name contains one of these words.

@@ -1,4 +1,8 @@
 //! The query with which a datacenter fetches rows from its source, and the source's answer.
+//!
+//! The source is the datacenter that is replicated. An epoch is a stretch of one cluster's log, and
+//! each election, restore or recovery begins a new one. An `EpochIndex` identifies a write by its
+//! epoch and index. An era consists of the epochs between two restores or recoveries.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -40,7 +44,9 @@ pub enum CopyDetail {
 /// The metadata that a datacenter sends with each reply to a datacenter that replicates from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SourceHead {
+    /// The point in the answering datacenter's log at which the reply was read.
     pub position: EpochIndex,
+    /// The last index that the answering datacenter has seen in each epoch.
     pub lineage: Lineage,
     /// One id for the creation of the answering cluster, and one for each later restore or
     /// recovery. Each is the id of the stretch of the log (the epoch) that began with that event.
@@ -54,6 +60,7 @@ pub struct SourceHead {
 }
 
 impl SourceHead {
+    /// True if the answering cluster has ever been restored or recovered.
     pub fn is_restored(&self) -> bool {
         self.epochs.len() > 1
     }
@@ -86,12 +93,14 @@ pub struct SourceChanges {
     pub deleted: Vec<(RowId, EpochIndex)>,
     /// The intentions that were deleted recently. The list is empty unless `is_complete` is true.
     pub deleted_intentions: Vec<(IntentionId, EpochIndex)>,
+    /// The keys and prefixes whose old values were recently purged, each with the purging write.
     pub purges: Vec<(KeyOrPrefix, EpochIndex)>,
     /// The KV prefixes for which the answering datacenter is set not to keep old values of keys.
     pub history_off: Vec<Key>,
 }
 
 impl CopyQuery {
+    /// Returns the data whose changes wake this query while it blocks.
     pub(crate) fn topics(&self) -> Vec<Topic> {
         match &self.scope {
             CopyScope::Keys(prefix) => {

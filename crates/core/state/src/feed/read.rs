@@ -1,6 +1,11 @@
-//! Answers a read of the feed: with the changes after its position, or else with a snapshot.
+//! Answers a read of the feed, the ordered stream of changes to rows. A subscriber names the data
+//! that it follows (its topics), and the position up to which it has received changes. It gets the
+//! later changes from the journal, which stores the recent ones. If that is impossible, it is reset
+//! with a snapshot of all its rows.
 //!
-//! Invariant: the index of an answer is above that of the reader only if the reader should wake.
+//! Invariant: the index of an answer is above that of the subscriber only if the subscriber should
+//! wake. An answer without changes has the index `turned` of the journal: the index at which all
+//! subscribers were last woken, so that idle ones do not fall behind the journal.
 
 use std::sync::Arc;
 
@@ -25,7 +30,8 @@ pub(crate) fn answer(
     permissions: &Permissions,
 ) -> Option<(Index, Batch)> {
     let cluster_id = view.system().cluster_id;
-    let [cluster, _] = halves(cluster_id.as_fields().0);
+    let (first_id_bits, ..) = cluster_id.as_fields();
+    let [cluster, _] = halves(first_id_bits);
     let scope = Scope {
         cluster,
         permissions: permissions.fingerprint(),
@@ -51,45 +57,59 @@ pub(crate) fn answer(
     let Some(after) = query.after else {
         return read.snapshot(ResetCause::Start, batch);
     };
-    let is_ahead = after.index > end.index;
     let waking_index = Index(after.index.0.saturating_add(1));
-    let may_be_same_cluster = |known: Scope| known.cluster == scope.cluster || cluster_id.is_nil();
-    let cause = match after.scope {
-        // The subscriber has seen a higher index than this server has, but this server may only be
-        // lagging. So the subscriber keeps its data and its index, instead of being reset to this
-        // server's older state.
-        Some(known) if is_ahead && may_be_same_cluster(known) => {
-            return Some((
-                waking_index,
-                Batch {
-                    end: after,
-                    ..batch
-                },
-            ));
-        }
-        Some(known) if known.cluster != scope.cluster => ResetCause::UnknownPosition,
-        Some(known) if known.permissions != scope.permissions => ResetCause::Permissions,
-        Some(_) if !has_passed_through(view, after) => ResetCause::TooOld,
-        None if after.index > view.index() => ResetCause::UnknownPosition,
-        _ if view.journal().reaches(after, end.index) => {
+
+    // The subscriber has seen a higher index than this server has, but this server may only be
+    // lagging. So the subscriber keeps its data and its index, instead of being reset to this
+    // server's older state.
+    let may_be_same_cluster = after
+        .scope
+        .is_some_and(|old_scope| old_scope.cluster == scope.cluster || cluster_id.is_nil());
+    if after.index > end.index && may_be_same_cluster {
+        let unchanged = Batch {
+            end: after,
+            ..batch
+        };
+        return Some((waking_index, unchanged));
+    }
+
+    let cause = match reason_to_reset(view, after, scope) {
+        Some(cause) => cause,
+        None if view.journal().reaches(after, end.index) => {
             return Some(read.changes(after, batch));
         }
         // The server does not remember changes as far back as the subscriber's index. But none of
         // the subscribed data has changed since then, so there is no need to resend all rows.
-        _ if read.are_topics_unchanged(after.whole_index()) => {
+        None if read.are_topics_unchanged(after.whole_index()) => {
             let topic_index = read.view_topic().map(|topic| read.index(topic));
-            return Some((
-                view.journal().turned,
-                Batch {
-                    topic_index,
-                    ..batch
-                },
-            ));
+            let unchanged = Batch {
+                topic_index,
+                ..batch
+            };
+            return Some((view.journal().turned, unchanged));
         }
-        _ => ResetCause::TooOld,
+        None => ResetCause::TooOld,
     };
     let (index, batch) = read.snapshot(cause, batch)?;
     Some((index.max(waking_index), batch))
+}
+
+/// Returns why the rows that a subscriber has at the position `after` cannot be trusted, or `None`
+/// if they can. `scope` identifies this cluster and the subscriber's present permissions.
+fn reason_to_reset(view: &View, after: Position, scope: Scope) -> Option<ResetCause> {
+    let Some(old_scope) = after.scope else {
+        // The position comes from an ordinary query, so only its index can be checked.
+        return (after.index > view.index()).then_some(ResetCause::UnknownPosition);
+    };
+    if old_scope.cluster != scope.cluster {
+        Some(ResetCause::UnknownPosition)
+    } else if old_scope.permissions != scope.permissions {
+        Some(ResetCause::Permissions)
+    } else if !has_passed_through(view, after) {
+        Some(ResetCause::TooOld)
+    } else {
+        None
+    }
 }
 
 /// Returns the newest index that can be given to a subscriber to continue from. That excludes a new
@@ -103,7 +123,11 @@ fn settled_index(view: &View) -> Index {
         .age_clock
         .as_ref()
         .is_some_and(AgeClock::is_interrupted);
-    Index(view.index().0.saturating_sub(u64::from(is_last_empty)))
+    if is_last_empty {
+        Index(view.index().0.saturating_sub(1))
+    } else {
+        view.index()
+    }
 }
 
 /// True if no write that a subscriber at `position` has seen was lost since.
@@ -121,7 +145,8 @@ fn has_passed_through(view: &View, position: Position) -> bool {
 /// versions of Tribune send in place of this hash.
 fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     let cluster_id = view.system().cluster_id;
-    let [_, first_hash] = halves(cluster_id.as_fields().0);
+    let (first_id_bits, ..) = cluster_id.as_fields();
+    let [_, first_hash] = halves(first_id_bits);
     let (_, first_epoch) = cluster_id.as_u64_pair();
     // Until the cluster records where elections and restores fall in its log, the whole log counts
     // as one stretch, whose id is `first_epoch`.
@@ -133,29 +158,32 @@ fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     view.copies()
         .epochs_since(since)
         .chain(implied_epoch)
-        .map(move |epoch| {
-            let difference = (epoch ^ first_epoch).to_be_bytes();
-            let (words, _) = difference.as_chunks::<2>();
-            words
-                .iter()
-                .fold(first_hash, |hash, word| hash ^ u16::from_be_bytes(*word))
-        })
+        .map(move |epoch| first_hash ^ xor_of_words(epoch ^ first_epoch))
+}
+
+/// Reduces a number to 16 bits by combining its four 16-bit words. Zero stays zero.
+fn xor_of_words(number: u64) -> u16 {
+    let bytes = number.to_be_bytes();
+    let (words, _) = bytes.as_chunks::<2>();
+    words
+        .iter()
+        .fold(0, |hash, word| hash ^ u16::from_be_bytes(*word))
 }
 
 /// Returns the data that the server must watch while `query` blocks. A change to any of it wakes
 /// the subscriber.
 pub(crate) fn topics(view: &View, query: &FeedQuery) -> Vec<Topic> {
-    let mut all: Vec<_> = query
+    let mut watched: Vec<_> = query
         .topics
         .iter()
         .flat_map(|topic| view.topics(&topic.query()))
         .collect();
     if !query.topics.is_empty() {
-        all.push(Topic::FeedJournal);
+        watched.push(Topic::FeedJournal);
     }
-    all.order();
-    all.dedup();
-    all
+    watched.order();
+    watched.dedup();
+    watched
 }
 
 /// A subscriber's request for row changes, with the state that answers it and the subscriber's ACL
@@ -205,14 +233,13 @@ impl FeedRead<'_> {
                 });
             }
         }
-        Some((
-            batch.end.index,
-            Batch {
-                snapshot: Some((cause, rows)),
-                topic_index,
-                ..batch
-            },
-        ))
+        let index = batch.end.index;
+        let filled = Batch {
+            snapshot: Some((cause, rows)),
+            topic_index,
+            ..batch
+        };
+        Some((index, filled))
     }
 
     /// Fills `batch` with the recent changes to the subscribed rows that come after `after`.
@@ -244,6 +271,7 @@ impl FeedRead<'_> {
             if old_row.is_none() && new_row.is_none() {
                 continue;
             }
+            // A client agent's cache needs the old row only if the change removes it.
             if is_for_view && new_row.is_some() {
                 old_row = None;
             }
@@ -256,6 +284,7 @@ impl FeedRead<'_> {
                 changes.push(visible);
             }
         }
+        // The journal lists the newest change first.
         changes.reverse();
 
         let topic_index = match self.view_topic() {
@@ -271,17 +300,15 @@ impl FeedRead<'_> {
         if let Some(topic_index) = topic_index {
             index = index.max(topic_index.index);
         }
-        (
-            index,
-            Batch {
-                changes,
-                topic_index,
-                ..batch
-            },
-        )
+        let filled = Batch {
+            changes,
+            topic_index,
+            ..batch
+        };
+        (index, filled)
     }
 
-    /// True if `row` belongs to one of the reader's topics.
+    /// True if `row` belongs to one of the subscriber's topics.
     fn follows(&self, row: &Row) -> bool {
         self.query.topics.iter().any(|topic| topic.has(row))
     }
@@ -333,8 +360,10 @@ impl FeedRead<'_> {
         }
     }
 
+    /// Returns the index that a blocking query for `topic` would report.
     fn index(&self, topic: &FeedTopic) -> TopicIndex {
         let query = topic.query();
+        // A client agent's cache must learn whether ACLs hide rows, which takes the full answer.
         match self.view.indexes(&query) {
             Some(indexes) if *self.permissions == Permissions::All || !self.query.is_for_view => {
                 TopicIndex {
@@ -353,6 +382,7 @@ impl FeedRead<'_> {
     }
 }
 
+/// Converts the answer to a query into rows of the feed. Returns `None` if it holds no such rows.
 pub(super) fn rows_of(body: Body) -> Option<Vec<Row>> {
     Some(match body {
         Body::Kv(KvBody::Rows(rows)) => rows.into_iter().map(Row::Key).collect(),

@@ -1,4 +1,5 @@
-//! The rows of the history, and its limits.
+//! The types of the KV history, which keeps the old values of keys: a change to a key, the limits
+//! on how many changes are kept, and the records that snapshots store.
 
 use std::sync::Arc;
 
@@ -33,6 +34,7 @@ impl KeyOrPrefix {
         }
     }
 
+    /// True if `key` is this key, or begins with this prefix.
     pub fn has(&self, key: &[u8]) -> bool {
         if self.is_prefix {
             key.starts_with(&self.key.0)
@@ -57,6 +59,7 @@ impl KeyOrPrefix {
         }
     }
 
+    /// Iterates over the existing keys that the target covers.
     pub(crate) fn rows<'a>(&self, kv: &'a KvTables) -> impl Iterator<Item = &'a Arc<KvRow>> {
         kv.under(&self.key).take_while(|row| self.has(row.key()))
     }
@@ -70,6 +73,7 @@ pub struct Change {
     /// dropped that change.
     pub previous: Index,
     pub wall_ms: u64,
+    /// Who made the change, and why.
     pub by: Arc<Authorship>,
     pub before: PreviousState,
     /// True if this change came within a second of the key's previous change.
@@ -86,16 +90,18 @@ impl Change {
         Index(self.index.0.saturating_sub(1))
     }
 
+    /// True if this change stores the key's old value.
     pub(super) fn has_value(&self) -> bool {
         matches!(self.before, PreviousState::Row(_))
     }
 
+    /// Estimates the memory that this change occupies.
     pub(super) fn bytes(&self) -> u64 {
-        let row = match &self.before {
+        let row_bytes = match &self.before {
             PreviousState::Row(row) => ROW_BYTES + (row.key().len() + row.value().len()) as u64,
             PreviousState::Absent | PreviousState::Purged => 0,
         };
-        CHANGE_BYTES + self.by.reason.len() as u64 + row
+        CHANGE_BYTES + self.by.reason.len() as u64 + row_bytes
     }
 }
 

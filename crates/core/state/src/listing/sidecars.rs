@@ -9,22 +9,28 @@ use crate::ids::{NodeName, ServiceId, ServiceName};
 
 /// A set of sidecars, each with an attached value, indexed by the instance that it serves. A
 /// sidecar without a `DestinationServiceID` serves all instances of its service on its node.
-pub struct Sidecars<T>(SortedMap<(NodeName, ServiceName, ServiceId), Vec<T>>);
+pub struct Sidecars<T> {
+    by_destination: SortedMap<Destination, Vec<T>>,
+}
+
+/// The instances that a sidecar serves. The names are in lower case, and an empty id stands for all
+/// instances of the service on the node.
+type Destination = (NodeName, ServiceName, ServiceId);
 
 impl<T> Sidecars<T> {
     /// Indexes the given rows, and ignores those that are not sidecars.
     pub fn new<'a>(rows: impl IntoIterator<Item = (&'a ServiceRow, T)>) -> Self {
-        let mut all = SortedMap::<_, Vec<T>>::new();
+        let mut by_destination = SortedMap::<_, Vec<T>>::new();
         for (row, value) in rows.into_iter().filter(|(row, _)| is_sidecar(row)) {
             let id = row
                 .other
                 .read::<SidecarFields>()
                 .proxy
                 .destination_service_id;
-            let served = (row.node.folded(), row.proxy_destination.folded(), id.into());
-            all.entry(served).or_default().push(value);
+            let destination = (row.node.folded(), row.proxy_destination.folded(), id.into());
+            by_destination.entry(destination).or_default().push(value);
         }
-        Sidecars(all)
+        Sidecars { by_destination }
     }
 
     /// Where several sidecars serve the same instances, keeps only the one for which `key` is
@@ -32,7 +38,7 @@ impl<T> Sidecars<T> {
     /// id, and `of` would return all of them for every instance of their service.
     #[must_use]
     pub fn keep_lowest_by<K: Ord>(mut self, key: impl Fn(&T) -> K) -> Self {
-        for values in self.0.values_mut() {
+        for values in self.by_destination.values_mut() {
             let lowest = values.drain(..).min_by_key(&key);
             *values = lowest.into_iter().collect();
         }
@@ -40,14 +46,14 @@ impl<T> Sidecars<T> {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_destination.is_empty()
     }
 
     /// Finds the sidecars that serve `instance`, and returns the `T` that was passed to `new` with
     /// each.
     pub fn of(&self, instance: &ServiceRow) -> impl Iterator<Item = &T> + use<'_, T> {
         let lookup = |id| {
-            self.0
+            self.by_destination
                 .get(&(instance.node.folded(), instance.service.folded(), id))
         };
         let for_this_instance = lookup(instance.id.clone());

@@ -1,4 +1,5 @@
-//! A persistent queue: a [`Table`] whose keys count the items in the order of their arrival.
+//! A queue whose clones share their memory. It is a [`Table`] whose keys number the items in the
+//! order of their arrival.
 
 use std::fmt;
 

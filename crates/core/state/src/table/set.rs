@@ -1,4 +1,4 @@
-//! A persistent set: a [`Table`] without values.
+//! An ordered set whose clones share their memory. It is a [`Table`] without values.
 
 use std::fmt;
 
@@ -37,7 +37,10 @@ impl<A: Stored + Ord, B: Stored + Ord + Default> Set<(A, B)> {
     pub fn seconds_of(&self, first: A) -> impl Iterator<Item = &B> {
         let start = (first, B::default());
         let pairs = self.0.starting_at(&start);
-        pairs.map_while(move |((key, second), _)| (*key == start.0).then_some(second))
+        pairs.map_while(move |((found_first, second), _)| {
+            let (wanted_first, _) = &start;
+            (found_first == wanted_first).then_some(second)
+        })
     }
 }
 

@@ -18,6 +18,7 @@ const TEMPORARY_NAME: &str = "tmp-snap-download";
 /// [`SnapshotDownload::finish`] or [`SnapshotDownload::cancel`].
 #[derive(Debug)]
 pub struct SnapshotDownload {
+    /// The index and the term of the last log entry that the snapshot covers.
     index: u64,
     term: u64,
     file_bytes: u64,
@@ -64,7 +65,8 @@ impl SnapshotDownload {
     ) -> Result<(), SnapshotError> {
         let expected = self.offset;
         let len = bytes.len() as u64;
-        if offset != expected || len == 0 || len > self.file_bytes - expected {
+        let missing_bytes = self.file_bytes - expected;
+        if offset != expected || len == 0 || len > missing_bytes {
             return Err(SnapshotError::WrongPart {
                 offset,
                 bytes: bytes.len(),
@@ -73,7 +75,8 @@ impl SnapshotDownload {
         }
         if offset == 0 {
             remove_if_there(disk, TEMPORARY_NAME)?;
-            disk.create(TEMPORARY_NAME, 0)?;
+            let reserved_bytes = 0;
+            disk.create(TEMPORARY_NAME, reserved_bytes)?;
         }
         disk.write(TEMPORARY_NAME, offset, bytes)?;
         self.offset += len;
@@ -91,15 +94,13 @@ impl SnapshotDownload {
         self,
         disk: &mut dyn Disk,
     ) -> Result<(SnapshotMeta, SnapshotReader), SnapshotError> {
-        let file = file_name(self.index, self.term);
-        let published =
-            verify(disk, &file).and_then(|()| Ok(publish(disk, TEMPORARY_NAME, &file)?));
-        if let Err(error) = published {
+        let final_name = file_name(self.index, self.term);
+        if let Err(error) = verify_and_publish(disk, &final_name) {
             // The next download or start removes the file if this call cannot.
             let _ = self.cancel(disk);
             return Err(error);
         }
-        open(disk, &file)
+        open(disk, &final_name)
     }
 
     /// Abandons the download, and removes its temporary file.
@@ -111,11 +112,14 @@ impl SnapshotDownload {
     }
 }
 
-/// Syncs the temporary file and verifies that it is the complete snapshot with this final name.
-fn verify(disk: &mut dyn Disk, file: &str) -> Result<(), SnapshotError> {
+/// Syncs the temporary file, verifies that it is the complete snapshot that `final_name` stands
+/// for, and gives it that name.
+fn verify_and_publish(disk: &mut dyn Disk, final_name: &str) -> Result<(), SnapshotError> {
     disk.sync(TEMPORARY_NAME)?;
     let mut reader = SnapshotReader::new(disk, TEMPORARY_NAME)?;
-    reader.read_head(disk, file)?;
+    reader.read_head(disk, final_name)?;
+    // Reading a chunk checks it, so the chunks themselves are not needed.
     while reader.next_chunk(disk)?.is_some() {}
+    publish(disk, TEMPORARY_NAME, final_name)?;
     Ok(())
 }

@@ -1,5 +1,10 @@
-//! The listeners of a proxy. Routes and HTTP intentions are resources of their own, because Envoy
-//! drains the connections of a listener that changes.
+//! Builds Envoy's listeners from a plan, which is the configuration that the agent has computed for
+//! one proxy. Routes and HTTP intentions are resources of their own, because Envoy drains the
+//! connections of a listener that changes.
+//!
+//! A site is one service behind a listener, and gets a filter chain. The snapshot collects all
+//! resources for the proxy. A resource's fallback is sent if Envoy rejects the resource itself.
+//! `message!` builds a protobuf message from some of its fields, and `packed` wraps it in an `Any`.
 
 use std::time::Duration;
 
@@ -20,6 +25,7 @@ use crate::messages::{
 use crate::snapshot::{INBOUND, Resource, Snapshot};
 
 const HTTP_RBAC: &str = "envoy.filters.http.rbac";
+/// The start of the name of a listener that exposes one HTTP path outside the mesh.
 const EXPOSED: &str = "exposed_path_";
 /// How often a TCP proxy tries to connect. One attempt is not enough, because the chosen instance
 /// may have died a moment ago.
@@ -53,11 +59,8 @@ impl Listeners<'_> {
                 access_log: &[],
                 ..*self
             };
-            listener.fallback = Some(
-                without_log
-                    .build(&name, planned, snapshot, add_split)
-                    .into(),
-            );
+            let fallback = without_log.build(&name, planned, snapshot, add_split);
+            listener.fallback = Some(fallback.into());
         }
         snapshot.add(&name, listener);
     }
@@ -71,6 +74,58 @@ impl Listeners<'_> {
         snapshot: &mut Snapshot,
         add_split: AddSplit<'_>,
     ) -> Resource {
+        let mut listener = self.without_filters(name, planned);
+        let mut clusters = Vec::new();
+        let mut trusted_chain = None;
+        for site in &planned.sites {
+            let is_inbound = planned.role == Role::Inbound;
+            let table_suffix = if is_inbound { INBOUND } else { name };
+            let table_name = site.server_name.clone() + table_suffix;
+            // An inbound TCP service gets a route table too. If its protocol has just changed from
+            // HTTP to TCP, Envoy still needs routes for the HTTP connections that remain open.
+            if site.protocol.is_http() || is_inbound {
+                let table = self.route_table(&table_name, planned.role, site, &mut |split| {
+                    add_split(site, split, snapshot)
+                });
+                snapshot.add(&table_name, table);
+            }
+            let filters = if site.protocol.is_http() {
+                let manager = self.connection_manager(planned, site, &table_name);
+                trusted_chain = self.trusted_chain(planned, site, &manager);
+                vec![filter("http_connection_manager", manager.packed())]
+            } else {
+                let split = site.routes.first().and_then(|route| route.splits.first());
+                let Some(cluster) = split.and_then(|split| add_split(site, split, snapshot)) else {
+                    continue;
+                };
+                let filters = self.tcp_filters(planned, site, &cluster);
+                clusters.push(cluster);
+                filters
+            };
+            listener
+                .filter_chains
+                .push(self.chain(planned, site, filters));
+        }
+        if let Some(chain) = trusted_chain {
+            listener.filter_chains.push(chain);
+        }
+
+        if is_terminating(planned) {
+            let name = "envoy.filters.listener.tls_inspector";
+            let typed_config = TlsInspector {}.packed();
+            listener
+                .listener_filters
+                .push(message!(ListenerFilter { name, typed_config }));
+        }
+        listener.default_filter_chain = self.default_chain(planned, &listener.filter_chains);
+        Resource {
+            clusters,
+            ..listener.packed().into()
+        }
+    }
+
+    /// Builds a listener that has its address and socket options, but no filters yet.
+    fn without_filters(&self, name: &str, planned: &Listener) -> messages::Listener {
         let is_outbound = matches!(
             planned.role,
             Role::Upstream | Role::Ingress | Role::TlsIngress
@@ -100,49 +155,12 @@ impl Listeners<'_> {
             // the identity of either.
             listener.enable_reuse_port = Some(false);
         }
+        listener
+    }
 
-        let mut clusters = Vec::new();
-        let mut trusted_chain = None;
-        for site in &planned.sites {
-            let is_inbound = planned.role == Role::Inbound;
-            let routes = site.server_name.clone() + if is_inbound { INBOUND } else { name };
-            // An inbound TCP service gets a route table too. If its protocol has just changed from
-            // HTTP to TCP, Envoy still needs routes for the HTTP connections that remain open.
-            if site.protocol.is_http() || is_inbound {
-                let table = self.routes(&routes, planned.role, site, &mut |split| {
-                    add_split(site, split, snapshot)
-                });
-                snapshot.add(&routes, table);
-            }
-            let filters = if site.protocol.is_http() {
-                let manager = self.manager(planned, site, &routes);
-                trusted_chain = self.trusted_chain(planned, site, &manager);
-                vec![filter("http_connection_manager", manager.packed())]
-            } else {
-                let split = site.routes.first().and_then(|route| route.splits.first());
-                let Some(cluster) = split.and_then(|split| add_split(site, split, snapshot)) else {
-                    continue;
-                };
-                let filters = self.tcp_filters(planned, site, &cluster);
-                clusters.push(cluster);
-                filters
-            };
-            listener
-                .filter_chains
-                .push(self.chain(planned, site, filters));
-        }
-        if let Some(chain) = trusted_chain {
-            listener.filter_chains.push(chain);
-        }
-
-        if is_terminating(planned) {
-            let name = "envoy.filters.listener.tls_inspector";
-            let typed_config = TlsInspector {}.packed();
-            listener
-                .listener_filters
-                .push(message!(ListenerFilter { name, typed_config }));
-        }
-        listener.default_filter_chain = match listener.filter_chains.first() {
+    /// Returns the filter chain for the connections that match none of `chains`.
+    fn default_chain(&self, planned: &Listener, chains: &[FilterChain]) -> Option<FilterChain> {
+        match chains.first() {
             // Even if the listener has no service to route to, its port must be open so that the
             // proxy's health check passes. A filter chain without filters closes each connection.
             None => Some(FilterChain::default()),
@@ -155,15 +173,14 @@ impl Listeners<'_> {
                 })
             }
             Some(_) => None,
-        };
-        Resource {
-            clusters,
-            ..listener.packed().into()
         }
     }
 
+    /// Builds the filter chain that passes the connections for one service through `filters`.
     fn chain(&self, planned: &Listener, site: &Site, mut filters: Vec<Filter>) -> FilterChain {
-        if let max_connections @ 1.. = planned.connections_max {
+        let max_connections = planned.connections_max;
+        let has_limit = max_connections > 0;
+        if has_limit {
             let limit = message!(ConnectionLimit {
                 stat_prefix: "inbound_connection_limit",
                 max_connections
@@ -267,7 +284,8 @@ impl Listeners<'_> {
         })]
     }
 
-    fn routes(
+    /// Builds the resource with the HTTP routes of one service.
+    fn route_table(
         &self,
         name: &str,
         role: Role,
@@ -281,6 +299,7 @@ impl Listeners<'_> {
         if role.is_ingress() && !self.merges_slashes() {
             route::refuse_hidden_routes(&mut table);
         }
+        // Envoy may reject a regular expression. In the fallback, intentions with one deny all.
         let fallback = rbac::without_expressions(site)
             .map(|safe| self.with_intentions(&table, role, &safe).into());
         Resource {
@@ -326,7 +345,8 @@ impl Listeners<'_> {
         Some(duration(Duration::from_millis(time_ms).into()).unwrap_or_default())
     }
 
-    fn manager(&self, planned: &Listener, site: &Site, routes: &str) -> HttpManager {
+    /// Builds the filter that handles HTTP for one service, with the route table `table_name`.
+    fn connection_manager(&self, planned: &Listener, site: &Site, table_name: &str) -> HttpManager {
         let mut manager = HttpManager {
             access_log: self.access_log.to_vec(),
             upgrade_configs: vec![message!(Upgrade {
@@ -337,7 +357,7 @@ impl Listeners<'_> {
             tracing: Some(message!(Tracing {
                 random_sampling: Percent {}
             })),
-            ..http_manager(&stat_prefix(planned, site), routes)
+            ..http_manager(&stat_prefix(planned, site), table_name)
         };
         if site.protocol == Protocol::Grpc {
             let typed_config = message!(GrpcStats {
@@ -353,7 +373,7 @@ impl Listeners<'_> {
             );
         }
         match planned.role {
-            Role::Inbound => self.guard(&mut manager),
+            Role::Inbound => self.enforce_intentions(&mut manager),
             Role::Ingress | Role::TlsIngress => {
                 manager.normalize_path = Some(true);
                 manager.merge_slashes = self.merges_slashes();
@@ -367,7 +387,7 @@ impl Listeners<'_> {
 
     /// Adds the RBAC filter to an inbound listener, and normalizes requests before intentions see
     /// them.
-    fn guard(&self, manager: &mut HttpManager) {
+    fn enforce_intentions(&self, manager: &mut HttpManager) {
         // An empty set of rules denies every request. The route table overrides it with the
         // intentions.
         let typed_config = message!(HttpRbac {
@@ -483,25 +503,23 @@ fn label(listener: &Listener) -> String {
                 .routes
                 .first()
                 .map_or("", |route| &route.condition.path_exact);
-            format!(
-                "{EXPOSED}{}",
-                path.replace(|character: char| !character.is_ascii_alphanumeric(), "")
-            )
+            let plain_path = path.replace(|character: char| !character.is_ascii_alphanumeric(), "");
+            format!("{EXPOSED}{plain_path}")
         }
     }
 }
 
-fn stat_prefix(
-    listener: &Listener,
-    Site {
+/// Returns the prefix of the names of Envoy's statistics for one service behind a listener.
+fn stat_prefix(listener: &Listener, site: &Site) -> String {
+    let Site {
         service,
         datacenter,
         ..
-    }: &Site,
-) -> String {
+    } = site;
     match listener.role {
         Role::Ingress | Role::TlsIngress => {
-            format!("ingress_upstream_{}", split_address(&listener.address).1)
+            let (_, port) = split_address(&listener.address);
+            format!("ingress_upstream_{port}")
         }
         role if role == Role::Upstream || is_terminating(listener) => {
             format!("upstream.{service}.default.default.{datacenter}")

@@ -1,4 +1,6 @@
-//! The state of all datacenters, and the tests of the links between two. Consul has no such routes.
+//! The JSON types that describe the state of all datacenters, and the connectivity tests between
+//! two of them. Consul has no such routes.
+//!
 //! Invariant: servers also exchange these types in a binary form, so their fields never change.
 
 use std::net::SocketAddr;
@@ -61,6 +63,7 @@ pub struct Replication {
     /// other data: the empty string for tokens and policies, and [`MESH_ENTRIES`] for configuration
     /// entries.
     pub prefix: String,
+    /// The datacenter from which the data is copied.
     pub source: String,
     /// The time in milliseconds since the replicated data was last known to match the `source`
     /// datacenter. It is zero while the data is up to date.

@@ -1,4 +1,10 @@
 //! Forwards HTTP/1.1 and HTTP/2 requests to instances.
+//!
+//! Each thread of the balancer has a `Worker`, whose `answer` handles one request. Three terms:
+//! - An exchange is an observer that is told how a request progresses, and that may revoke the
+//!   request's access. Routing supplies it, so it lives in a cell that starts empty.
+//! - An interim response is a 1xx response, such as `100 Continue`, before the final one.
+//! - A lease is the state that an instance's response holds until its body is complete.
 
 use std::cell::{OnceCell, RefCell};
 use std::future::{pending, poll_fn};
@@ -37,7 +43,9 @@ pub(super) struct Worker {
     pub clients: Clients,
     /// Tracks all client connections, including upgraded ones, so that shutdown can wait for them.
     pub connections: TaskTracker,
+    /// Receives new rules.
     changes: RefCell<watch::Receiver<Arc<Rules>>>,
+    /// The rules that this thread has last received, with its connection pools for them.
     current: RefCell<Rc<RulesAndPools>>,
     routed: RoutedUpstreams,
 }
@@ -112,7 +120,8 @@ impl Worker {
     pub async fn close_unused(self: Rc<Self>) {
         loop {
             sleep(CLOSE_UNUSED_INTERVAL).await;
-            self.current().close_unused(None);
+            let backend_family = None;
+            self.current().close_unused(backend_family);
             self.routed.close_unused();
             self.clients.close_unused();
         }
@@ -155,6 +164,7 @@ impl Worker {
             body: &body,
             is_answered: false,
         };
+        // The last two branches never complete. They only do their work while the request runs.
         let forwarded = tokio::select! {
             biased;
             result = self.forward(request, client, &interim, &exchange, &mut deadline) => result,
@@ -169,6 +179,7 @@ impl Worker {
         let is_body_withheld = interim.awaits_continue() && !body.has_begun();
         // If the proxy responds by itself, nothing reads the rest of a body or of a tunnel.
         let has_unread_input = is_connect || !body.is_complete();
+        // `problem` explains a failure for the log, and is otherwise empty.
         let (mut answer, problem) = match forwarded {
             Ok(Outcome::Instance(response)) => {
                 let answer = Answer {
@@ -191,7 +202,9 @@ impl Worker {
                 } else {
                     refusal
                 };
-                if let Some((exchange, failure)) = exchange.as_ref().zip(refusal.failure) {
+                if let Some(exchange) = &exchange
+                    && let Some(failure) = refusal.failure
+                {
                     exchange.fail(failure);
                 }
                 let problem = refusal.problem().to_owned();
@@ -238,6 +251,7 @@ impl Worker {
         if let Some(exchange) = &route.exchange {
             body.report_to(exchange);
         }
+        // Every new request adds a little to the service's budget of retries.
         route.service.retries.earn();
 
         // Some HTTP/1 servers require a length, so wait briefly for the end of a body without one.
@@ -251,7 +265,7 @@ impl Worker {
             }
         }
 
-        let limit =
+        let request_deadline =
             Deadline::new(current.rules.settings.request_timeout.to_std(), &body).map(Box::new);
         let mut request = Request::from_parts(parts, body);
         let delivery = Delivery {
@@ -260,21 +274,21 @@ impl Worker {
             route: &route,
             logins: &client.logins,
             interim,
-            deadline: limit.as_deref(),
+            deadline: request_deadline.as_deref(),
         };
-        let (answer, lease) = delivery.run(&mut request).await?;
-        if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-            let response = self.switch_protocols(answer, route, client.clone(), lease)?;
+        let (response, lease) = delivery.run(&mut request).await?;
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            let response = self.switch_protocols(response, route, client.clone(), lease)?;
             return Ok(Outcome::Instance(response));
         }
-        *deadline = limit;
-        pass_on(answer, lease).map(Outcome::Instance)
+        *deadline = request_deadline;
+        pass_on(response, lease).map(Outcome::Instance)
     }
 
     /// Handles `101 Switching Protocols` by starting a tunnel between the client and the instance.
     fn switch_protocols(
         &self,
-        answer: Response<InstanceBody>,
+        response: Response<InstanceBody>,
         Route {
             service,
             upgrade,
@@ -284,7 +298,7 @@ impl Worker {
         client: Rc<Client>,
         lease: Lease,
     ) -> Result<Response<ResponseBody>, Refusal> {
-        let (head, body) = answer.into_parts();
+        let (head, body) = response.into_parts();
         let (Some(client_upgrade), InstanceBody::Http1(mut instance)) = (upgrade, body) else {
             let text = format!(
                 "an instance of {} switched protocols without being asked",
@@ -296,19 +310,20 @@ impl Worker {
                 Failure::Broken,
             ));
         };
-        let open = lease.open;
+        let open_request = lease.open;
         let tunnel = async move {
             let revoked = client.revoked();
             let probe = client.probe.clone();
-            if let Ok(client) = client_upgrade.await {
-                let stream = TokioIo::new(client);
+            if let Ok(upgraded) = client_upgrade.await {
+                let stream = TokioIo::new(upgraded);
                 let exchange = exchange.as_deref();
                 tokio::select! {
                     () = instance.tunnel((MeteredClient { stream, exchange }, probe)) => {}
                     () = revoked => {}
                 }
             }
-            drop((open, exchange));
+            // Only now does the request end, both in the instance's load and for its observer.
+            drop((open_request, exchange));
         };
         spawn_boxed(self.connections.track_future(tunnel));
         Ok(Response::from_parts(head, ResponseBody::default()))

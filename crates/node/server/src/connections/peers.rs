@@ -1,4 +1,11 @@
 //! Tracks the other servers, and keeps the connections that this server dials and sends on.
+//!
+//! A peer is kept while it is *listed* or *found*. The consensus core lists the servers that it
+//! needs to reach. A server is found if it has answered at an address from the gossip pool.
+//!
+//! Each peer has two connections, called channels: one for Raft's messages and one for other
+//! requests. Each channel has an `Outbox` that queues messages, and a `Dialler` task that sends
+//! them. A connection begins with an introduction, in which each side says who it is.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -55,16 +62,17 @@ impl Peers {
 
     pub fn send(&self, messages: &[ServerMessage]) {
         let peers = self.by_id();
-        let outbox = |message: &ServerMessage| {
+        let outbox_for = |message: &ServerMessage| {
             peers
                 .get(&message.to)
                 .map(|peer| peer.outbox(Channel::of(&message.body)))
         };
         for message in messages {
             if matches!(message.body, MessageBody::SnapshotOffer(_)) {
+                // Only a server to which a snapshot was offered may download one.
                 self.access.snapshot_readers().insert(message.to);
             }
-            let is_queued = match outbox(message) {
+            let is_queued = match outbox_for(message) {
                 Some(outbox) => outbox.push(&message.encode()),
                 None => false,
             };
@@ -73,7 +81,10 @@ impl Peers {
             }
         }
         // Flush only after queuing everything, so that one write carries all messages for a server.
-        messages.iter().filter_map(outbox).for_each(Outbox::flush);
+        messages
+            .iter()
+            .filter_map(outbox_for)
+            .for_each(Outbox::flush);
     }
 
     pub fn address_of(&self, id: u64) -> Option<String> {
@@ -89,10 +100,10 @@ impl Peers {
     pub async fn introduction(&self) -> Vec<u8> {
         let mut introduction = self.introduction.subscribe();
         // The wait cannot fail, because `self` holds the sender.
-        let known = introduction.wait_for(Option::is_some).await;
-        known
+        let supplied = introduction.wait_for(Option::is_some).await;
+        supplied
             .ok()
-            .and_then(|known| known.clone())
+            .and_then(|encoded| encoded.clone())
             .unwrap_or_default()
     }
 
@@ -122,12 +133,12 @@ impl Peers {
     /// servers that were found in the gossip pool. Closes all other connections.
     pub fn keep_listed(self: &Arc<Self>, servers: &[(u64, String)]) {
         let mut peers = self.by_id();
-        let mut earlier = std::mem::take(&mut *peers);
+        let mut old_peers = std::mem::take(&mut *peers);
         for (id, address) in servers {
-            let known = earlier.remove(id);
-            let is_found = known.as_ref().is_some_and(|peer| peer.is_found);
-            let known = known.filter(|peer| peer.address == *address);
-            let mut peer = known.unwrap_or_else(|| Peer::dial(self, *id, address));
+            let old_peer = old_peers.remove(id);
+            let is_found = old_peer.as_ref().is_some_and(|peer| peer.is_found);
+            let at_same_address = old_peer.filter(|peer| peer.address == *address);
+            let mut peer = at_same_address.unwrap_or_else(|| Peer::dial(self, *id, address));
             peer.is_listed = true;
             peer.is_found = is_found;
             peers.insert(*id, peer);
@@ -135,7 +146,9 @@ impl Peers {
         self.access
             .snapshot_readers()
             .retain(|id| peers.contains_key(id));
-        for (id, mut peer) in earlier.into_iter().filter(|(_, peer)| peer.is_found) {
+
+        // The peers that are still in `old_peers` are not in the new list.
+        for (id, mut peer) in old_peers.into_iter().filter(|(_, peer)| peer.is_found) {
             if peer.is_listed {
                 // The consensus core has dropped this peer from its list and has forgotten it, but
                 // the peer is still in the gossip pool. Reconnect, because servers identify
@@ -227,7 +240,8 @@ impl Peer {
 /// diallers: one for Raft's messages and one for other requests.
 struct Dialler {
     peers: Arc<Peers>,
-    id: u64,
+    /// The Raft id of the server that should answer at `address`.
+    expected_id: u64,
     address: String,
     channel: Channel,
     outbox: Arc<Outbox>,
@@ -243,7 +257,7 @@ impl Dialler {
     ) -> AbortOnDropHandle<()> {
         let dialler = Dialler {
             peers: peers.clone(),
-            id,
+            expected_id: id,
             address: address.to_owned(),
             channel,
             outbox: outbox.clone(),
@@ -259,14 +273,16 @@ impl Dialler {
         let mut retry = Retry::new(RETRY_DELAY_MAX);
         loop {
             let error = match self.peers.introduce(address, self.channel).await {
-                Ok((id, open)) if id == self.id => {
+                Ok((id, open)) if id == self.expected_id => {
                     if is_reported {
+                        // The log line has the field `tls` only if the connection uses TLS.
                         let tls = open.stream.certificates().map(|_| true);
                         tracing::info!(address, tls, "connected to a server");
                     }
-                    let began = Instant::now();
+                    let connected_at = Instant::now();
                     let error = self.send(open).await;
-                    if began.elapsed() > RETRY_DELAY_MAX {
+                    // After a connection that has lasted, the back-off starts over.
+                    if connected_at.elapsed() > RETRY_DELAY_MAX {
                         retry = Retry::new(RETRY_DELAY_MAX);
                     }
                     if is_reported {
@@ -274,8 +290,8 @@ impl Dialler {
                     }
                     error
                 }
-                Ok((id, _)) => {
-                    self.peers.add_found(id, address);
+                Ok((other_id, _)) => {
+                    self.peers.add_found(other_id, address);
                     io::Error::other("another server answers there now")
                 }
                 Err(error) => error,
@@ -299,11 +315,9 @@ impl Dialler {
 /// Waits until a dialled connection closes. The other server must not send anything on it.
 async fn wait_for_close(stream: &TcpStream) -> io::Error {
     loop {
-        match stream
-            .readable()
-            .await
-            .and_then(|()| stream.try_read(&mut [0]))
-        {
+        let readable = stream.readable().await;
+        let bytes_read = readable.and_then(|()| stream.try_read(&mut [0]));
+        match bytes_read {
             Ok(0) => return io::Error::other("it closed the connection"),
             Ok(_) => return io::Error::other("it violated the protocol"),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}

@@ -1,4 +1,4 @@
-//! Describes a request as a span.
+//! Converts the summary of a finished HTTP request to an OpenTelemetry span.
 //!
 //! Source: OpenTelemetry semantic conventions 1.30, "HTTP spans".
 
@@ -29,10 +29,10 @@ pub(super) fn of(summary: &Summary<'_>) -> Option<Span> {
         .span
         .as_ref()
         .filter(|context| context.is_sampled())?;
-    let method = Some(request.method.as_str()).filter(|method| METHODS.contains(method));
+    let standard_method = Some(request.method.as_str()).filter(|method| METHODS.contains(method));
     let mut attributes = Attributes::default();
-    attributes.text("http.request.method", method.unwrap_or("_OTHER"));
-    if method.is_none() {
+    attributes.text("http.request.method", standard_method.unwrap_or("_OTHER"));
+    if standard_method.is_none() {
         attributes.text("http.request.method_original", request.method.as_str());
     }
     attributes.add_request(summary, request);
@@ -48,7 +48,7 @@ pub(super) fn of(summary: &Summary<'_>) -> Option<Span> {
             .parent_id
             .map(|id| id.to_be_bytes().into())
             .unwrap_or_default(),
-        name: method.unwrap_or("HTTP").to_owned(),
+        name: standard_method.unwrap_or("HTTP").to_owned(),
         kind: if summary.labels.kind == SpanKind::Server {
             KIND_SERVER
         } else {
@@ -69,13 +69,17 @@ pub(super) fn of(summary: &Summary<'_>) -> Option<Span> {
 /// counts as an error only in a client span.
 fn error_type(summary: &Summary<'_>) -> Option<String> {
     let (status, _) = summary.response?;
-    match (status.as_u16(), summary.labels.kind) {
-        (500.., _) | (400.., SpanKind::Client) => Some(status.as_str().to_owned()),
-        (..400, _) if !summary.problem.is_empty() && !summary.instance.is_empty() => {
-            Some("incomplete_response".to_owned())
-        }
-        _ => None,
+    let code = status.as_u16();
+    let is_client_span = summary.labels.kind == SpanKind::Client;
+    if code >= 500 || (code >= 400 && is_client_span) {
+        return Some(status.as_str().to_owned());
     }
+    // A problem despite a good status means that the instance's response was cut short.
+    let has_tried_instance = !summary.instance.is_empty();
+    if code < 400 && has_tried_instance && !summary.problem.is_empty() {
+        return Some("incomplete_response".to_owned());
+    }
+    None
 }
 
 impl Attributes {
@@ -85,19 +89,19 @@ impl Attributes {
         } else {
             ("http", 80)
         };
-        let host = Authority::try_from(bytes_of(&request.host)).ok();
-        let port = host
+        let authority = Authority::try_from(bytes_of(&request.host)).ok();
+        let port = authority
             .as_ref()
             .and_then(Authority::port_u16)
             .unwrap_or(usual_port);
-        let host = host.as_ref().map_or("", Authority::host);
+        let host = authority.as_ref().map_or("", Authority::host);
         self.text("server.address", host.trim_matches(['[', ']']));
         self.number("server.port", port.into());
-        let mut target = Vec::new();
+        let mut redacted = Vec::new();
         redact(truncate(request.target().as_bytes()), &mut |piece| {
-            target.extend_from_slice(piece)
+            redacted.extend_from_slice(piece)
         });
-        let target = String::from_utf8_lossy(&target);
+        let target = String::from_utf8_lossy(&redacted);
         match summary.labels.kind {
             SpanKind::Server => {
                 let (path, query) = target.split_once('?').unwrap_or((&target, ""));
@@ -149,6 +153,7 @@ impl Attributes {
     }
 }
 
+/// The methods that a span may name. Any other is reported as `_OTHER`.
 const METHODS: [&str; 9] = [
     "GET", "POST", "PUT", "DELETE", "HEAD", "OPTIONS", "PATCH", "CONNECT", "TRACE",
 ];

@@ -1,4 +1,5 @@
-//! The methods `PreparedQuery.*`.
+//! The RPC methods `PreparedQuery.*`, with which Consul's agents store, read and execute prepared
+//! queries. A prepared query is a stored lookup of a service's instances.
 
 use serde::{Deserialize, Serialize};
 use tribune_api::health::CheckServiceNode;
@@ -28,6 +29,8 @@ pub(super) static METHODS: &[Method] = &[
 
 /// A result with more instances than this is encoded on the threads for long-running work.
 const QUICK_INSTANCES_MAX: usize = 64;
+/// The index in every reply of `Explain` and `Execute`, which do not support blocking queries.
+const FIXED_INDEX: u64 = 1;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -53,6 +56,7 @@ struct ExecuteRequest {
     /// `source.node` is the value of the `near` parameter, and `source.ip` is the address of the
     /// agent's client.
     source: QuerySource,
+    /// The node and the datacenter of the calling agent.
     agent: QuerySource,
 }
 
@@ -67,6 +71,7 @@ enum Operation {
     Unknown,
 }
 
+/// Performs a write, and records it in the audit log.
 async fn apply(context: Context, request: WriteRequest) -> Result<Reply, RpcError> {
     let audit = Audit::begin(&context).await?;
     let id_label = if request.op == Operation::Delete {
@@ -104,14 +109,14 @@ async fn write(
 }
 
 async fn get(context: Context, request: GetRequest) -> Result<Reply, RpcError> {
-    queries(&context, PreparedRead::Get(request.id)).await
+    reply_with_queries(&context, PreparedRead::Get(request.id)).await
 }
 
 async fn list(context: Context, (): ()) -> Result<Reply, RpcError> {
-    queries(&context, PreparedRead::List).await
+    reply_with_queries(&context, PreparedRead::List).await
 }
 
-async fn queries(context: &Context, selection: PreparedRead) -> Result<Reply, RpcError> {
+async fn reply_with_queries(context: &Context, selection: PreparedRead) -> Result<Reply, RpcError> {
     let (queries, meta) = definitions(&context.api, selection, &context.read_options()).await?;
     Reply::with_encoded(meta.into(), &list_field("Queries", queries.iter())?)
 }
@@ -123,7 +128,11 @@ async fn explain(context: Context, request: ExecuteRequest) -> Result<Reply, Rpc
     let selection = PreparedRead::Resolve(request.name);
     let (mut queries, meta) = definitions(&context.api, selection, &options).await?;
     let query = queries.pop().unwrap_or_default();
-    Reply::with_encoded(Meta { index: 1, ..meta }.into(), &field("Query", &query)?)
+    let meta = Meta {
+        index: FIXED_INDEX,
+        ..meta
+    };
+    Reply::with_encoded(meta.into(), &field("Query", &query)?)
 }
 
 async fn execute(context: Context, request: ExecuteRequest) -> Result<Reply, RpcError> {
@@ -140,7 +149,7 @@ async fn execute(context: Context, request: ExecuteRequest) -> Result<Reply, Rpc
     };
     let consistency = context.options.consistency();
     let found = run(&context.api, request, consistency, context.caller).await?;
-    let meta = meta_of(&found, 1, consistency).into();
+    let meta = meta_of(&found, FIXED_INDEX, consistency).into();
     if found.instances.len() <= QUICK_INSTANCES_MAX {
         return execution_reply(found, meta);
     }

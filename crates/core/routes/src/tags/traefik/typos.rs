@@ -14,23 +14,24 @@ use crate::tags::reader::{Reader, shortened};
 /// its own `enable` tag is assumed to be meant for another proxy, and gets no warning.
 pub(super) fn check_prefixes(reader: &Reader<'_>, tags: &[String]) {
     let expected = &reader.settings.traefik_prefix;
-    let mut prefixes = BTreeSet::new();
-    let mut enabled = BTreeSet::new();
+    let mut route_prefixes = BTreeSet::new();
+    let mut enabled_prefixes = BTreeSet::new();
     for tag in tags {
         let key = tag.split('=').next().unwrap_or_default();
         if let Some(prefix) = key.strip_suffix(".enable") {
-            enabled.insert(prefix);
+            enabled_prefixes.insert(prefix);
         } else if let Some((prefix, _)) = key.split_once(".http.").or(key.split_once(".tcp.")) {
-            prefixes.insert(prefix);
+            route_prefixes.insert(prefix);
         }
     }
-    for prefix in prefixes.difference(&enabled) {
+    for prefix in route_prefixes.difference(&enabled_prefixes) {
         if !prefix.eq_ignore_ascii_case(expected) && resembles(prefix, expected) {
             let problem = Problem::MisspelledPrefix {
                 found: shortened(prefix),
                 expected: expected.clone(),
             };
-            reader.warn("", problem, Effect::Served);
+            let no_subject = "";
+            reader.warn(no_subject, problem, Effect::Served);
         }
     }
 }
