@@ -12,6 +12,7 @@ use tribune_state::catalog::SERVER_SERVICE;
 pub struct Origin {
     /// The nodes, grouped by the lowercased name of their datacenter.
     nodes: SortedMap<String, Vec<NodeName>>,
+    /// The nodes that are servers.
     servers: BTreeSet<NodeName>,
 }
 
@@ -35,17 +36,18 @@ impl Origin {
     ///
     /// An archive may list nodes of several datacenters, because restoring another datacenter's
     /// backup leaves its nodes behind. In that case, a datacenter whose nodes include a server is
-    /// preferred.
+    /// preferred. Among equals, `target` is preferred, and then the one with the most nodes.
     pub fn other_than(&self, target: &str) -> Option<String> {
         let rank = |(name, nodes): &(&String, &Vec<NodeName>)| {
             let has_server = nodes.iter().any(|node| self.servers.contains(node));
-            (has_server, name.eq_ignore_ascii_case(target), nodes.len())
+            let is_target = name.eq_ignore_ascii_case(target);
+            (has_server, is_target, nodes.len())
         };
-        let (name, _) = self.nodes.iter().max_by_key(rank)?;
-        if name.eq_ignore_ascii_case(target) {
+        let (likeliest, _nodes) = self.nodes.iter().max_by_key(rank)?;
+        if likeliest.eq_ignore_ascii_case(target) {
             return None;
         }
-        Some(name.clone())
+        Some(likeliest.clone())
     }
 }
 

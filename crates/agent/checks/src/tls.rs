@@ -1,5 +1,5 @@
-//! TLS of checks. It trusts the system's roots or the agent's own, or every certificate if a check
-//! says so.
+//! Starts TLS on the connections of health checks. A server's certificate is verified with the
+//! system's root certificates or the agent's own, unless the check sets `skip_verify`.
 
 use std::sync::{Arc, OnceLock};
 
@@ -11,14 +11,23 @@ use tribune_client::tls::{Credentials, shake};
 pub use tribune_client::tls::{TlsError, TlsFiles};
 use tribune_client::wire::Stream;
 
-/// The TLS settings of all probes.
+/// The TLS settings that all health checks share.
 #[derive(Debug, Default)]
 pub(super) struct Trust {
     credentials: Credentials,
+    /// The agent's setting for the name that servers must have, or empty. A check can override it.
     server_name: String,
     /// A configuration for each combination of `skip_verify` and HTTP/2, built when it is first
     /// used.
-    configs: [OnceLock<Arc<ClientConfig>>; 4],
+    configs: Configs,
+}
+
+#[derive(Debug, Default)]
+struct Configs {
+    verified: OnceLock<Arc<ClientConfig>>,
+    verified_h2: OnceLock<Arc<ClientConfig>>,
+    unverified: OnceLock<Arc<ClientConfig>>,
+    unverified_h2: OnceLock<Arc<ClientConfig>>,
 }
 
 /// The ALPN protocol name of HTTP/2.
@@ -49,13 +58,15 @@ impl Trust {
     }
 
     pub fn config(&self, skip_verify: bool, is_h2: bool) -> Arc<ClientConfig> {
-        let slot = usize::from(skip_verify) + 2 * usize::from(is_h2);
-        match self.configs.get(slot) {
-            Some(cell) => cell
-                .get_or_init(|| self.build_config(skip_verify, is_h2))
-                .clone(),
-            None => self.build_config(skip_verify, is_h2),
-        }
+        let cached = match (skip_verify, is_h2) {
+            (false, false) => &self.configs.verified,
+            (false, true) => &self.configs.verified_h2,
+            (true, false) => &self.configs.unverified,
+            (true, true) => &self.configs.unverified_h2,
+        };
+        cached
+            .get_or_init(|| self.build_config(skip_verify, is_h2))
+            .clone()
     }
 
     fn build_config(&self, skip_verify: bool, is_h2: bool) -> Arc<ClientConfig> {

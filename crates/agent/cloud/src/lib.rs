@@ -70,27 +70,29 @@ async fn search(
     environment: &Environment,
     log: &mut SearchLog,
 ) -> Result<Addresses, CloudError> {
-    let names = shared_variables(join.provider).iter().copied();
-    let names: Vec<_> = names
+    let set_variables: Vec<_> = shared_variables(join.provider)
+        .iter()
+        .copied()
         .filter(|name| environment.value(name).is_some())
         .collect();
     let error = match search_once(join, environment, log).await {
-        Err(error) if !names.is_empty() && !error.is_outage() => error,
+        Err(error) if !set_variables.is_empty() && !error.is_outage() => error,
         result => return result,
     };
 
     let mut reduced_environment = environment.clone();
-    for name in &names {
+    for name in &set_variables {
         reduced_environment.set(name, "");
     }
-    let location = log.location.clone();
+    let first_location = log.location.clone();
     let Ok(found) = search_once(join, &reduced_environment, log).await else {
-        log.location = location;
+        // Report the first search's error, with the place where that search looked.
+        log.location = first_location;
         return Err(error);
     };
     log.warn(format!(
         "the search finds agents only without {}: {error}",
-        names.join(", ")
+        set_variables.join(", ")
     ));
     Ok(found)
 }

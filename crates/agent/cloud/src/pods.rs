@@ -20,6 +20,7 @@ enum Network {
     Host,
 }
 
+/// Returns the gossip addresses of the pods that the `retry_join` entry `join` selects.
 pub(crate) async fn discover(
     join: &CloudJoin,
     log: &mut SearchLog,
@@ -45,7 +46,7 @@ pub(crate) async fn discover(
     let mut found = Addresses::new();
     kubernetes
         .list(selection, |pod: Pod| {
-            if let Some(address) = address(&pod, network, log) {
+            if let Some(address) = gossip_address(&pod, network, log) {
                 found.insert(address);
             }
         })
@@ -64,7 +65,7 @@ fn running_pods(field_selector: Option<&str>) -> String {
 
 /// Returns the gossip address of a running pod. The pod does not have to be ready, because servers
 /// become ready only after they have found each other.
-fn address(pod: &Pod, network: Network, log: &mut SearchLog) -> Option<String> {
+fn gossip_address(pod: &Pod, network: Network, log: &mut SearchLog) -> Option<String> {
     if pod.status.phase != PodPhase::Running {
         return None;
     }
@@ -76,7 +77,7 @@ fn address(pod: &Pod, network: Network, log: &mut SearchLog) -> Option<String> {
     let Some(name_or_number) = annotation.filter(|value| !value.is_empty()) else {
         return Some(ip.clone());
     };
-    let Some(port) = port(pod, name_or_number, network) else {
+    let Some(port) = resolve_port(pod, name_or_number, network) else {
         let reason = format!("its annotation {PORT_ANNOTATION} is not a port: {name_or_number:?}");
         log.ignore(format!("the pod {:?}", pod.metadata.name), reason);
         return None;
@@ -84,7 +85,9 @@ fn address(pod: &Pod, network: Network, log: &mut SearchLog) -> Option<String> {
     Some(SocketAddr::new(ip.parse().ok()?, port).to_string())
 }
 
-fn port(pod: &Pod, name_or_number: &str, network: Network) -> Option<u16> {
+/// Returns the number of the pod's port with this name. If there is no such port, `name_or_number`
+/// is parsed as a number.
+fn resolve_port(pod: &Pod, name_or_number: &str, network: Network) -> Option<u16> {
     let mut ports = pod
         .spec
         .containers
@@ -93,6 +96,7 @@ fn port(pod: &Pod, name_or_number: &str, network: Network) -> Option<u16> {
     let Some(named) = ports.find(|port| port.name.as_deref() == Some(name_or_number)) else {
         return name_or_number.parse().ok();
     };
+    // A `host_port` of 0 means that the port is not exposed on the host.
     let uses_host_port = network == Network::Host && named.host_port != 0;
     let number = if uses_host_port {
         named.host_port
@@ -144,7 +148,7 @@ mod tests {
             (Some(""), Network::Pod, Some("fd00::1")),
         ] {
             let mut log = log();
-            let found = address(&pod("Running", port), network, &mut log);
+            let found = gossip_address(&pod("Running", port), network, &mut log);
             assert_eq!(found.as_deref(), expected, "{port:?}");
             assert_eq!(
                 log.warnings.len(),
@@ -157,7 +161,7 @@ mod tests {
     #[test]
     fn a_finished_pod_is_not_joined() {
         assert_eq!(
-            address(&pod("Succeeded", None), Network::Pod, &mut log()),
+            gossip_address(&pod("Succeeded", None), Network::Pod, &mut log()),
             None
         );
         assert_eq!(running_pods(Some("a=b")), "a=b,status.phase=Running");

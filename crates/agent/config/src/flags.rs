@@ -1,5 +1,8 @@
-//! The flags of `agent`. The table defines most of them. Five more select the sources of the
-//! configuration, and `-accept-missing` applies to a single start.
+//! Parses the flags of the `agent` command.
+//!
+//! Most flags set one configuration key, and are defined by that key's row in the module `table`.
+//! The rest are in `OTHER_FLAGS`: five select the sources of the configuration, and
+//! `-accept-missing` applies to a single start.
 
 use std::path::Path;
 
@@ -106,40 +109,38 @@ fn apply_flag(parsed: &mut AgentArgs, name: &str, value: &str) -> Result<(), Fla
             let why = format!("it must be one of {}", ACCEPTED_MISSING.join(", "));
             return Err(FlagError::Value { flag, value, why });
         }
-        _ => {
-            let Some(row) = row_of(name) else {
-                return Err(FlagError::Unknown(flag));
-            };
-            let key = row.key;
-            let origin = format!("-{name}");
-            match table::parse(row.kind, &value) {
-                Ok(Some(list @ (Json::Array(_) | Json::Object(_)))) => {
-                    parsed.list_flags.set_from(key, list, origin)
-                }
-                Ok(Some(setting)) => parsed.value_flags.set_from(key, setting, origin),
-                // An empty `-bind` often comes from an unset variable in a script. Ignoring it
-                // would listen on every address, so keep the empty value, which validation then
-                // refuses.
-                Ok(None) if key == "bind_addr" => {
-                    parsed.value_flags.set_from(key, value.into(), origin)
-                }
-                Ok(None)
-                    if row.guard == Guard::Obeyed
-                        && matches!(row.kind, KeyType::Secret | KeyType::Cidrs) =>
-                {
-                    let why = "it is empty; to let everybody in, leave the flag out".to_owned();
-                    return Err(FlagError::Value { flag, value, why });
-                }
-                Ok(None) => {}
-                Err(_) if row.kind == KeyType::Bool => return Err(FlagError::Bool { flag, value }),
-                Err(error) => {
-                    return Err(FlagError::Value {
-                        flag,
-                        value,
-                        why: error.to_string(),
-                    });
-                }
-            }
+        _ => return apply_table_flag(parsed, flag, value),
+    }
+    Ok(())
+}
+
+/// Applies a flag that sets a configuration key.
+fn apply_table_flag(parsed: &mut AgentArgs, flag: String, value: String) -> Result<(), FlagError> {
+    let Some(row) = row_of(&flag) else {
+        return Err(FlagError::Unknown(flag));
+    };
+    let key = row.key;
+    let origin = format!("-{flag}");
+    let restricts_access =
+        row.guard == Guard::Obeyed && matches!(row.kind, KeyType::Secret | KeyType::Cidrs);
+    // `Ok(None)` means that the value is empty.
+    match table::parse(row.kind, &value) {
+        Ok(Some(list @ (Json::Array(_) | Json::Object(_)))) => {
+            parsed.list_flags.set_from(key, list, origin)
+        }
+        Ok(Some(setting)) => parsed.value_flags.set_from(key, setting, origin),
+        // An empty `-bind` often comes from an unset variable in a script. Ignoring it would listen
+        // on every address, so keep the empty value, which validation then refuses.
+        Ok(None) if key == "bind_addr" => parsed.value_flags.set_from(key, value.into(), origin),
+        Ok(None) if restricts_access => {
+            let why = "it is empty; to let everybody in, leave the flag out".to_owned();
+            return Err(FlagError::Value { flag, value, why });
+        }
+        Ok(None) => {}
+        Err(_) if row.kind == KeyType::Bool => return Err(FlagError::Bool { flag, value }),
+        Err(error) => {
+            let why = error.to_string();
+            return Err(FlagError::Value { flag, value, why });
         }
     }
     Ok(())
@@ -157,6 +158,7 @@ fn name_of_file(path: &str) -> &str {
         .unwrap_or_default()
 }
 
+/// The flags that do not set a configuration key.
 const OTHER_FLAGS: [Flag; 6] = [
     Flag {
         name: "dev",

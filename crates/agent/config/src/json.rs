@@ -1,5 +1,7 @@
-//! Parses JSON to the tree of `value`, with positions. The parser is that of the HTTP API, with the
-//! error texts of Go.
+//! Parses a JSON configuration file into a tree of `Value`s, each with its line and column. The
+//! HTTP API's parser reads the text, and calls `TreeBuilder` to create each node. The error
+//! messages are the same as in Go.
+//!
 //! Invariant: accepts exactly JSON (no comments, no trailing commas), nested to DEPTH_MAX.
 
 use serde_json::Value as Json;
@@ -12,19 +14,19 @@ use super::value::{Cursor, DEPTH_MAX, Data, Member, Position, SyntaxError, Value
 /// # Errors
 /// The first position where the text is not JSON.
 pub fn parse(text: &str) -> Result<Value, SyntaxError> {
-    let mut positions = Positions {
+    let mut builder = TreeBuilder {
         text,
         cursor: Cursor::new(text),
     };
-    let parsed = parse_into(text.as_bytes(), &mut positions);
+    let parsed = parse_into(text.as_bytes(), &mut builder);
     let (message, offset) = match parsed {
         Ok((value, end)) => {
-            let rest = text.get(end..).unwrap_or_default();
-            let rest = rest.trim_start_matches([' ', '\t', '\r', '\n']);
-            let Some(found) = rest.chars().next() else {
+            let after_value = text.get(end..).unwrap_or_default();
+            let rest = after_value.trim_start_matches([' ', '\t', '\r', '\n']);
+            let Some(unexpected) = rest.chars().next() else {
                 return Ok(value);
             };
-            let message = format!("invalid character '{found}' after top-level value");
+            let message = format!("invalid character '{unexpected}' after top-level value");
             (message, text.len() - rest.len())
         }
         Err((ParseError::Empty | ParseError::Truncated, offset)) => {
@@ -35,22 +37,30 @@ pub fn parse(text: &str) -> Result<Value, SyntaxError> {
         }
         Err((error, offset)) => (error.to_string(), offset),
     };
-    Err(positions.position(offset).error(message))
+    Err(builder.position(offset).error(message))
 }
 
-/// Converts byte offsets to lines and columns. The offsets that it is asked for must not decrease.
-struct Positions<'a> {
+/// Creates the nodes of the tree, and converts their byte offsets to lines and columns. The offsets
+/// that it is asked for must not decrease.
+struct TreeBuilder<'a> {
     text: &'a str,
     cursor: Cursor<'a>,
 }
 
-impl Tree for Positions<'_> {
+impl TreeBuilder<'_> {
+    /// Returns the byte offset in `text` that the cursor has reached.
+    fn cursor_offset(&self) -> usize {
+        self.text.len() - self.cursor.rest().len()
+    }
+}
+
+impl Tree for TreeBuilder<'_> {
     type Node = Value;
     type Position = Position;
     const DEPTH_MAX: usize = DEPTH_MAX;
 
     fn position(&mut self, offset: usize) -> Position {
-        while self.text.len() - self.cursor.rest().len() < offset {
+        while self.cursor_offset() < offset {
             self.cursor.advance();
         }
         self.cursor.position()
@@ -58,10 +68,10 @@ impl Tree for Positions<'_> {
 
     fn scalar(&mut self, position: Position, value: Json) -> Value {
         let data = match value {
-            Json::Bool(truth) => Data::Bool(truth),
+            Json::Bool(boolean) => Data::Bool(boolean),
             // An integer that does not fit in an `i64` becomes a float.
             Json::Number(number) => match number.as_i64() {
-                Some(whole) => Data::Int(whole),
+                Some(integer) => Data::Int(integer),
                 None => Data::Float(number.as_f64().unwrap_or_default()),
             },
             Json::String(text) => Data::Text(text),

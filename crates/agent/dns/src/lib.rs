@@ -1,7 +1,10 @@
 //! The DNS responder: services, nodes and addresses by name, over UDP and TCP.
 //!
-//! `respond` is pure: a packet and data in, a packet out; `serve` owns the sockets. Questions
-//! about other domains go to recursors (`forward`); the agent refuses them if it has none.
+//! `respond` computes the answer to one packet and does no I/O. The module `serve` owns the
+//! sockets. Questions about other domains go to the *recursors*, the DNS servers that are
+//! configured for them (see the module `forward`). The agent refuses such questions if it has no
+//! recursors.
+//!
 //! Source: Consul 2.1 documentation, "DNS usage overview"; recordings dns/*.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
@@ -92,22 +95,24 @@ pub struct MissingData {
 /// Computes the response to a request. Also returns the question's type if the caller should count
 /// the request in the metrics. A request that must wait for missing data is not counted yet.
 ///
-/// `sets` is a cache of encoded records, and must be `None` for TCP. The cached answers use
+/// `record_cache` is a cache of encoded records, and must be `None` for TCP. The cached answers use
 /// compression pointers, which cannot reach every name in a long TCP message.
 fn respond(
-    request: &[u8],
+    packet: &[u8],
     transport: Transport,
     source: &Source,
     shuffler: &mut Shuffler,
-    mut sets: Option<&mut RecordSets>,
+    mut record_cache: Option<&mut RecordSets>,
 ) -> (Option<u16>, Response) {
-    let request = match request::parse(request) {
+    let request = match request::parse(packet) {
         Ok(request) => request,
-        Err(refusal) => return (None, refusal.map_or(Response::Silence, Response::Answer)),
+        Err(Some(refusal)) => return (None, Response::Answer(refusal)),
+        Err(None) => return (None, Response::Silence),
     };
     let qtype = request.qtype;
     let limits = limits(&request, transport, &source.config);
-    if request.edns.as_ref().is_some_and(|edns| !edns.is_known) {
+    let has_unknown_edns_version = request.edns.as_ref().is_some_and(|edns| !edns.is_known);
+    if has_unknown_edns_version {
         let reply = Reply {
             code: Code::BadVers,
             ..Reply::default()
@@ -117,18 +122,18 @@ fn respond(
     }
 
     if !is_cacheable(&request, limits, source) {
-        sets = None;
+        record_cache = None;
     }
-    if let Some(sets) = &mut sets
-        && let Some(bytes) = sets.answer(&request, limits, source, shuffler)
+    if let Some(cache) = &mut record_cache
+        && let Some(bytes) = cache.answer(&request, limits, source, shuffler)
     {
         return (Some(qtype), Response::Answer(bytes));
     }
 
     let response = match lookup::find(&request, source, shuffler) {
         LookupResult::Instances(reply, basis) => {
-            if let Some(sets) = sets {
-                sets.insert(&request, &reply, basis, source);
+            if let Some(cache) = record_cache {
+                cache.insert(&request, &reply, basis, source);
             }
             Response::Answer(wire::encode(&request, &reply, limits))
         }
@@ -155,7 +160,8 @@ fn respond(
 fn is_cacheable(request: &request::Request, limits: Limits, source: &Source) -> bool {
     // Do not cache names with upper-case letters. Some resolvers randomise the case of each
     // question, so cache entries for those names would never be reused.
-    if request.class != CLASS_IN || request.name.as_bytes().iter().any(u8::is_ascii_uppercase) {
+    let has_upper_case = request.name.as_bytes().iter().any(u8::is_ascii_uppercase);
+    if request.class != CLASS_IN || has_upper_case {
         return false;
     }
     // With `prefer_zone`, the cached records are those for the agent's own availability zone. A
@@ -163,25 +169,29 @@ fn is_cacheable(request: &request::Request, limits: Limits, source: &Source) -> 
     if zones::remote_caller(request, source).is_some() {
         return false;
     }
-    limits.compresses && source.outdated.is_none()
+    let is_up_to_date = source.outdated.is_none();
+    limits.compresses && is_up_to_date
 }
 
+/// Returns how large the answer to a request may be, and how it is encoded.
 fn limits(request: &request::Request, transport: Transport, config: &RuntimeConfig) -> Limits {
-    let payload = request
+    // With EDNS, a client says how many bytes it can receive over UDP.
+    let offered_bytes = request
         .edns
         .as_ref()
         .map_or(0, |edns| usize::from(edns.payload_bytes));
+    let is_srv = request.qtype == TYPE_SRV;
     let (bytes_max, answers_max) = match transport {
-        Transport::Tcp if request.qtype == TYPE_SRV => (TCP_BYTES_MAX, TCP_SRV_ANSWERS_MAX),
+        Transport::Tcp if is_srv => (TCP_BYTES_MAX, TCP_SRV_ANSWERS_MAX),
         Transport::Tcp => (TCP_BYTES_MAX, TCP_ANSWERS_MAX),
-        Transport::Udp if payload > UDP_BYTES => {
-            let is_srv = request.qtype == TYPE_SRV;
-            let bytes_max = if is_srv {
+        // A client that accepts large datagrams gets as many records as fit.
+        Transport::Udp if offered_bytes > UDP_BYTES => {
+            let own_bytes_max = if is_srv {
                 UDP_SRV_BYTES_MAX
             } else {
                 UDP_BYTES_MAX
             };
-            (payload.min(bytes_max), TCP_ANSWERS_MAX)
+            (offered_bytes.min(own_bytes_max), TCP_ANSWERS_MAX)
         }
         Transport::Udp => (
             UDP_BYTES,
@@ -190,7 +200,7 @@ fn limits(request: &request::Request, transport: Transport, config: &RuntimeConf
     };
     let is_udp = transport == Transport::Udp;
     // A client that offers more bytes than we send must learn that it can get the rest over TCP.
-    let wants_truncation_flag = config.dns.enable_truncate || payload > bytes_max;
+    let wants_truncation_flag = config.dns.enable_truncate || offered_bytes > bytes_max;
     Limits {
         bytes_max,
         bytes_with_texts_max: if is_udp {

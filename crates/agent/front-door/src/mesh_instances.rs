@@ -1,5 +1,6 @@
-//! Follows a backend in the mesh. The balancer connects to sidecars, but the service's own
-//! instances decide which of them get requests, so this follows both.
+//! Keeps the load balancer's list of targets up to date for a service in the mesh. The balancer
+//! connects to sidecars, but the health of the service's own instances decides which of them get
+//! requests. So two queries run at once, each with its own sink, and `Backend` joins their answers.
 //!
 //! Invariant: requests never wait for the service's instances. Until those can be read, sidecars
 //! are selected by their own health checks alone.
@@ -25,71 +26,78 @@ pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn Insta
     };
     let backend = Backend {
         sink,
-        rows: Mutex::default(),
+        answers: Mutex::default(),
     };
-    let endpoint_sink = EndpointSink(&backend);
-    let service_sink = ServiceSink(&backend);
+    let endpoint_sink = EndpointSink { backend: &backend };
+    let service_sink = ServiceSink { backend: &backend };
     tokio::select! {
         () = instances::follow(source, api, &endpoint_sink) => {}
         () = instances::follow(&service_source, api, &service_sink) => {}
     }
 }
 
+/// Joins the answers of the two queries, and passes the result to `sink`, the load balancer.
 struct Backend<'a> {
     sink: &'a dyn InstanceSink,
-    rows: Mutex<Rows>,
+    answers: Mutex<LatestAnswers>,
 }
 
 /// The newest answers to the queries for sidecars and for the service's own instances.
 #[derive(Default)]
-struct Rows {
+struct LatestAnswers {
     /// The sidecars and gateways. `None` until they are read, and while ACLs hide them.
     endpoints: Option<Vec<CheckServiceNode>>,
+    /// The nodes that have left the cluster.
     left_nodes: BTreeSet<String>,
+    /// The service's own instances. Empty until they are read, and while ACLs hide them.
     instances: Vec<CheckServiceNode>,
 }
 
 /// Receives the answers of the `health/connect` endpoint, which lists sidecars and gateways.
-struct EndpointSink<'a>(&'a Backend<'a>);
+struct EndpointSink<'a> {
+    backend: &'a Backend<'a>,
+}
 
 /// Receives the answers of the `health/service` endpoint, which lists the service's own instances.
-struct ServiceSink<'a>(&'a Backend<'a>);
+struct ServiceSink<'a> {
+    backend: &'a Backend<'a>,
+}
 
 impl Backend<'_> {
     /// Applies `change` to the stored sidecars and instances. Then passes the sidecars, combined
     /// with the health of their instances, to the load balancer. Returns false if the load balancer
     /// needs no more updates.
-    fn update(&self, change: impl FnOnce(&mut Rows)) -> bool {
-        let mut rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
-        change(&mut rows);
-        let Some(mut endpoints) = rows.endpoints.clone() else {
+    fn update(&self, change: impl FnOnce(&mut LatestAnswers)) -> bool {
+        let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut answers);
+        let Some(mut endpoints) = answers.endpoints.clone() else {
             return true;
         };
         // An empty list may just mean that the instances are unknown, so ignore it. Otherwise
         // `join_instances` would mark every sidecar as usable only if no other is available. That
         // would gain nothing, because the load balancer has no other target to fail over to.
-        if !rows.instances.is_empty() {
-            join_instances(&mut endpoints, &rows.instances);
+        if !answers.instances.is_empty() {
+            join_instances(&mut endpoints, &answers.instances);
         }
-        self.sink.set_rows(endpoints, &rows.left_nodes)
+        self.sink.set_rows(endpoints, &answers.left_nodes)
     }
 }
 
 impl InstanceSink for EndpointSink<'_> {
     fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
-        self.0.sink.missing_nodes(rows)
+        self.backend.sink.missing_nodes(rows)
     }
 
-    fn set_rows(&self, endpoints: Vec<CheckServiceNode>, left: &BTreeSet<String>) -> bool {
-        self.0.update(|rows| {
-            rows.endpoints = Some(endpoints);
-            rows.left_nodes.clone_from(left);
+    fn set_rows(&self, endpoints: Vec<CheckServiceNode>, left_nodes: &BTreeSet<String>) -> bool {
+        self.backend.update(|answers| {
+            answers.endpoints = Some(endpoints);
+            answers.left_nodes.clone_from(left_nodes);
         })
     }
 
     fn hide(&self) -> bool {
-        self.0.update(|rows| rows.endpoints = None);
-        self.0.sink.hide()
+        self.backend.update(|answers| answers.endpoints = None);
+        self.backend.sink.hide()
     }
 }
 
@@ -99,11 +107,11 @@ impl InstanceSink for ServiceSink<'_> {
     }
 
     fn set_rows(&self, instances: Vec<CheckServiceNode>, _: &BTreeSet<String>) -> bool {
-        self.0.update(|rows| rows.instances = instances)
+        self.backend.update(|answers| answers.instances = instances)
     }
 
     fn hide(&self) -> bool {
-        self.0.update(|rows| rows.instances.clear())
+        self.backend.update(|answers| answers.instances.clear())
     }
 }
 

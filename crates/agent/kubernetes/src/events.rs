@@ -1,4 +1,5 @@
-//! Turns the bytes of a watch into events. The server sends one JSON object on each line.
+//! Decodes the response to a Kubernetes *watch*, a request that streams the changes to objects. The
+//! server sends one JSON object on each line.
 //!
 //! Source: Kubernetes 1.34 documentation, "Kubernetes API concepts", on watches and bookmarks.
 
@@ -75,6 +76,7 @@ enum EventKind {
 /// Joins the chunks of a response into lines.
 #[derive(Default)]
 pub(crate) struct LineBuffer {
+    /// The start of a line whose newline has not arrived yet.
     unfinished: Vec<u8>,
 }
 

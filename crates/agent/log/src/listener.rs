@@ -1,4 +1,6 @@
-//! One reader of the log over HTTP: a bounded queue, and a count of the lines that did not fit.
+//! Passes log lines to one HTTP client that follows the agent's log. Logging must not wait for a
+//! slow client, so lines go into a bounded queue. Lines that do not fit are dropped and counted,
+//! and the client later gets a line that says how many it has missed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -14,30 +16,28 @@ const QUEUE_LINES_MAX: usize = 512;
 #[derive(Debug)]
 pub(super) struct Listener {
     pub level: Level,
-    json: bool,
+    as_json: bool,
     queue: mpsc::Sender<Bytes>,
     dropped: Dropped,
 }
 
 impl Listener {
-    pub fn new(level: Level, json: bool) -> (Listener, mpsc::Receiver<Bytes>) {
+    pub fn new(level: Level, as_json: bool) -> (Listener, mpsc::Receiver<Bytes>) {
         let (queue, lines) = mpsc::channel(QUEUE_LINES_MAX);
-        (
-            Listener {
-                level,
-                json,
-                queue,
-                dropped: Dropped::default(),
-            },
-            lines,
-        )
+        let listener = Listener {
+            level,
+            as_json,
+            queue,
+            dropped: Dropped::default(),
+        };
+        (listener, lines)
     }
 
     /// Sends the line if the reader's level includes it.
     pub fn send(&self, line: &Line) {
         if line.level <= self.level {
             self.dropped.send(line, |line| {
-                self.queue.try_send(line.bytes(self.json)).is_ok()
+                self.queue.try_send(line.bytes(self.as_json)).is_ok()
             });
         }
     }
@@ -45,25 +45,29 @@ impl Listener {
 
 /// Counts the lines that a full queue dropped, and reports them before the next line that fits.
 #[derive(Debug, Default)]
-pub(super) struct Dropped(AtomicU64);
+pub(super) struct Dropped {
+    /// The number of dropped lines that the reader has not been told about.
+    unreported: AtomicU64,
+}
 
 impl Dropped {
     /// Sends a line through `offer`, which returns whether the queue accepted it.
     pub fn send(&self, line: &Line, offer: impl Fn(&Line) -> bool) {
-        let dropped = self.0.swap(0, Ordering::Relaxed);
-        let mut missing = 0;
-        if dropped > 0 {
-            let is_reported = offer(&Line::dropped(dropped));
+        let dropped_earlier = self.unreported.swap(0, Ordering::Relaxed);
+        let mut still_unreported = 0;
+        if dropped_earlier > 0 {
+            let is_reported = offer(&Line::dropped(dropped_earlier));
             if !is_reported {
-                missing = dropped;
+                still_unreported = dropped_earlier;
             }
         }
         let is_sent = offer(line);
         if !is_sent {
-            missing += 1;
+            still_unreported += 1;
         }
-        if missing > 0 {
-            self.0.fetch_add(missing, Ordering::Relaxed);
+        if still_unreported > 0 {
+            self.unreported
+                .fetch_add(still_unreported, Ordering::Relaxed);
         }
     }
 }

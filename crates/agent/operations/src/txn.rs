@@ -21,9 +21,13 @@ use crate::validation;
 /// Source: transcripts/txn/more.txt.
 pub const OPS_MAX: usize = 128;
 
+/// Stands for a namespace, partition or peer that is not checked for a kind of operation.
+const UNCHECKED: &str = "";
+
 /// Records each operation of a transaction in the request's audit line, if there is an audit log.
 pub fn name_operations(notes: &AuditNotes, ops: &[wire::TxnOp]) {
-    if notes.0.is_none() {
+    let has_audit_log = notes.0.is_some();
+    if !has_audit_log {
         return;
     }
     for (verb, kind, name) in ops.iter().filter_map(subject) {
@@ -96,22 +100,23 @@ pub struct TxnOperations {
 }
 
 impl TxnOperations {
+    /// Converts and validates each operation. Nodes are assigned to `datacenter`.
     pub fn of(ops: Vec<wire::TxnOp>, datacenter: &str) -> TxnOperations {
-        let mut plan = TxnOperations {
+        let mut operations = TxnOperations {
             ops: Vec::new(),
             refused: Vec::new(),
             writes: false,
         };
         // An empty operation is skipped, and does not count for the positions of the others.
-        let present = ops.into_iter().filter_map(|op| to_op(op, datacenter));
-        for (number, (writes, op)) in present.enumerate() {
-            plan.writes |= writes;
-            match op {
-                Ok(op) => plan.ops.push(op),
-                Err(error) => plan.refused.push((number, error.to_string())),
+        let converted_ops = ops.into_iter().filter_map(|op| convert(op, datacenter));
+        for (position, converted) in converted_ops.enumerate() {
+            operations.writes |= converted.is_write;
+            match converted.result {
+                Ok(op) => operations.ops.push(op),
+                Err(error) => operations.refused.push((position, error.to_string())),
             }
         }
-        plan
+        operations
     }
 }
 
@@ -128,25 +133,39 @@ enum OpError {
     Definition(String),
 }
 
-/// Whether an operation is a write, and the converted operation or the reason why it is invalid.
-type PlannedOp = (bool, Result<TxnOp, OpError>);
+/// One operation of a request, after its conversion.
+struct ConvertedOp {
+    /// True if the verb is that of a write, even if the operation is invalid.
+    is_write: bool,
+    result: Result<TxnOp, OpError>,
+}
 
-fn to_op(sent: wire::TxnOp, datacenter: &str) -> Option<PlannedOp> {
+/// Converts one operation. Returns `None` if it is empty.
+fn convert(sent: wire::TxnOp, datacenter: &str) -> Option<ConvertedOp> {
     if let Some(op) = sent.kv {
         return Some(kv_op(op));
     }
     if let Some(op) = sent.node {
-        return Some((op.verb != "get", node_op(&op.verb, op.node, datacenter)));
+        return Some(ConvertedOp {
+            is_write: op.verb != "get",
+            result: node_op(&op.verb, op.node, datacenter),
+        });
     }
     if let Some(op) = sent.service {
-        return Some((op.verb != "get", service_op(&op.verb, &op.node, op.service)));
+        return Some(ConvertedOp {
+            is_write: op.verb != "get",
+            result: service_op(&op.verb, &op.node, op.service),
+        });
     }
     let op = sent.check?;
-    Some((op.verb != "get", check_op(&op.verb, op.check)))
+    Some(ConvertedOp {
+        is_write: op.verb != "get",
+        result: check_op(&op.verb, op.check),
+    })
 }
 
 /// Converts a KV operation. One with an unknown verb counts as a read, as in Consul.
-fn kv_op(op: wire::KvOp) -> PlannedOp {
+fn kv_op(op: wire::KvOp) -> ConvertedOp {
     let key = Key::from(op.key.as_str());
     let set = KvSet {
         key: key.clone(),
@@ -154,16 +173,15 @@ fn kv_op(op: wire::KvOp) -> PlannedOp {
         flags: op.flags,
     };
     let index = Index(op.index);
-    let write = |command| (true, KvOp::Write(command));
-    let (writes, planned) = match op.verb.as_str() {
-        "set" => write(KvCommand::Set(set)),
-        "cas" => write(KvCommand::Cas(set, index)),
-        "lock" => write(KvCommand::Lock(set, op.session)),
-        "unlock" => write(KvCommand::Unlock(set, op.session)),
-        "delete" => write(KvCommand::Delete(key.clone())),
-        "delete-tree" => write(KvCommand::DeleteTree(key.clone())),
-        "delete-cas" => write(KvCommand::DeleteCas(key.clone(), index)),
-        "get" => (false, KvOp::Get(key.clone())),
+    let converted = match op.verb.as_str() {
+        "set" => KvOp::Write(KvCommand::Set(set)),
+        "cas" => KvOp::Write(KvCommand::Cas(set, index)),
+        "lock" => KvOp::Write(KvCommand::Lock(set, op.session)),
+        "unlock" => KvOp::Write(KvCommand::Unlock(set, op.session)),
+        "delete" => KvOp::Write(KvCommand::Delete(key.clone())),
+        "delete-tree" => KvOp::Write(KvCommand::DeleteTree(key.clone())),
+        "delete-cas" => KvOp::Write(KvCommand::DeleteCas(key.clone(), index)),
+        "get" => KvOp::Get(key.clone()),
         "get-or-empty" => {
             let missing = MissingKv {
                 key: key.clone(),
@@ -171,31 +189,36 @@ fn kv_op(op: wire::KvOp) -> PlannedOp {
                 session: op.session,
                 index,
             };
-            (false, KvOp::GetOr(missing))
+            KvOp::GetOr(missing)
         }
-        "get-tree" => (false, KvOp::GetTree(key.clone())),
-        "check-index" => (false, KvOp::CheckIndex(key.clone(), index)),
-        "check-session" => (false, KvOp::CheckSession(key.clone(), op.session)),
-        "check-not-exists" => (false, KvOp::CheckNotExists(key.clone())),
+        "get-tree" => KvOp::GetTree(key.clone()),
+        "check-index" => KvOp::CheckIndex(key.clone(), index),
+        "check-session" => KvOp::CheckSession(key.clone(), op.session),
+        "check-not-exists" => KvOp::CheckNotExists(key.clone()),
         other => {
             let error = OpError::UnknownVerb {
                 noun: "KV",
                 verb: other.to_owned(),
             };
-            return (false, Err(error));
+            return ConvertedOp {
+                is_write: false,
+                result: Err(error),
+            };
         }
     };
 
-    if let Err(error) = validation::check_tenancy(&op.namespace, &op.partition, "") {
-        return (writes, Err(error.into()));
-    }
-    if key.is_empty() && !matches!(planned, KvOp::Write(KvCommand::DeleteTree(_))) {
-        return (writes, Err(OpError::NoKey));
-    }
-    (writes, Ok(TxnOp::Kv(planned)))
+    let is_write = matches!(converted, KvOp::Write(_));
+    let allows_empty_key = matches!(converted, KvOp::Write(KvCommand::DeleteTree(_)));
+    let result = match validation::check_tenancy(&op.namespace, &op.partition, UNCHECKED) {
+        Err(error) => Err(error.into()),
+        Ok(()) if key.is_empty() && !allows_empty_key => Err(OpError::NoKey),
+        Ok(()) => Ok(TxnOp::Kv(converted)),
+    };
+    ConvertedOp { is_write, result }
 }
 
-fn verb(text: &str, noun: &'static str) -> Result<Verb, OpError> {
+/// Parses the verb of an operation on a node, service or check. `noun` names which, for the error.
+fn parse_verb(text: &str, noun: &'static str) -> Result<Verb, OpError> {
     match text {
         "get" => Ok(Verb::Get),
         "set" => Ok(Verb::Set),
@@ -209,12 +232,12 @@ fn verb(text: &str, noun: &'static str) -> Result<Verb, OpError> {
     }
 }
 
-fn node_op(text: &str, node: Node, datacenter: &str) -> Result<TxnOp, OpError> {
-    let verb = verb(text, "node")?;
+fn node_op(verb_text: &str, node: Node, datacenter: &str) -> Result<TxnOp, OpError> {
+    let verb = parse_verb(verb_text, "node")?;
     if verb != Verb::Get {
         validation::check_node(&node.node, &node.id)?;
     }
-    validation::check_tenancy("", &node.partition, &node.peer_name)?;
+    validation::check_tenancy(UNCHECKED, &node.partition, &node.peer_name)?;
     let row = NodeRow {
         datacenter: datacenter.to_owned(),
         ..node.into()
@@ -222,23 +245,24 @@ fn node_op(text: &str, node: Node, datacenter: &str) -> Result<TxnOp, OpError> {
     Ok(TxnOp::Node(verb, Box::new(row)))
 }
 
-fn service_op(text: &str, node: &str, service: NodeService) -> Result<TxnOp, OpError> {
-    let verb = verb(text, "service")?;
+fn service_op(verb_text: &str, node: &str, service: NodeService) -> Result<TxnOp, OpError> {
+    let verb = parse_verb(verb_text, "service")?;
     if verb != Verb::Get {
         validation::check_service(&service)?;
     }
     if matches!(verb, Verb::Set | Verb::Cas) {
         validation::check_service_meta(node, &service)?;
     }
-    if let Some(complaint) = definition_complaint(service.tags.as_deref(), 0) {
+    let check_count = 0;
+    if let Some(complaint) = definition_complaint(service.tags.as_deref(), check_count) {
         return Err(OpError::Definition(complaint));
     }
-    validation::check_tenancy("", "", &service.peer_name)?;
+    validation::check_tenancy(UNCHECKED, UNCHECKED, &service.peer_name)?;
     Ok(TxnOp::Service(verb, node.into(), Box::new(service.into())))
 }
 
-fn check_op(text: &str, mut check: HealthCheck) -> Result<TxnOp, OpError> {
-    let verb = verb(text, "check")?;
+fn check_op(verb_text: &str, mut check: HealthCheck) -> Result<TxnOp, OpError> {
+    let verb = parse_verb(verb_text, "check")?;
     // As in Consul, a missing type is inferred for a TCP check (the Go client's
     // `TestAPI_ClientTxn`), but not for an HTTP check (transcript txn/more).
     if check.kind.is_empty() && !check.definition.tcp.is_empty() {
@@ -246,14 +270,14 @@ fn check_op(text: &str, mut check: HealthCheck) -> Result<TxnOp, OpError> {
     } else if check.kind.is_empty() && !check.definition.udp.is_empty() {
         check.kind = "udp".to_owned();
     }
-    validation::check_tenancy("", "", &check.peer_name)?;
+    validation::check_tenancy(UNCHECKED, UNCHECKED, &check.peer_name)?;
     Ok(TxnOp::Check(verb, Box::new(check.into())))
 }
 
 /// Converts the position and the message of a failed operation to the API's type.
-pub fn error((number, message): &(usize, String)) -> wire::TxnError {
+pub fn error((position, message): &(usize, String)) -> wire::TxnError {
     wire::TxnError {
-        op_index: u64::try_from(*number).unwrap_or(u64::MAX),
+        op_index: u64::try_from(*position).unwrap_or(u64::MAX),
         what: message.clone(),
     }
 }

@@ -1,6 +1,7 @@
 //! The rules for nodes and services in registrations and transactions.
 //! Rules that depend on what is already registered are checked in `tribune_state`.
-//! Source: recordings catalog/basic, random/catalog*, random/txn*.
+//!
+//! Source: recordings of Consul's responses: catalog/basic, random/catalog*, random/txn*.
 
 use tribune_api::catalog::rules::{self, is_unspecified};
 use tribune_api::catalog::{NodeService, TextMap};
@@ -86,10 +87,10 @@ pub fn check_name_and_address(service: &NodeService) -> Result<(), RegistrationE
 
 /// Checks the metadata of a service of `node`.
 pub fn check_service_meta(node: &str, service: &NodeService) -> Result<(), RegistrationError> {
-    service
-        .meta
-        .as_ref()
-        .map_or(Ok(()), |meta| check_meta(node, service, meta))
+    match &service.meta {
+        Some(meta) => check_meta(node, service, meta),
+        None => Ok(()),
+    }
 }
 
 /// Checks the metadata of a service that a Consul agent registers. Such a service may set the
@@ -99,6 +100,7 @@ pub fn check_agent_service_meta(
     service: &NodeService,
 ) -> Result<(), RegistrationError> {
     let mut meta = service.meta.clone().unwrap_or_default();
+    // Leave that one pair out of the check.
     meta.retain(|key, value| key != WAN_FEDERATION || value != "1");
     check_meta(node, service, &meta)
 }
@@ -107,30 +109,30 @@ fn check_meta(node: &str, service: &NodeService, meta: &TextMap) -> Result<(), R
     let Some(complaint) = metadata::complaint(meta) else {
         return Ok(());
     };
-    let id = if service.id.is_empty() {
+    let id_or_name = if service.id.is_empty() {
         &service.service
     } else {
         &service.id
     };
     Err(RegistrationError::Metadata {
         node: node.to_owned(),
-        service: id.clone(),
+        service: id_or_name.clone(),
         complaint,
     })
 }
 
-/// Refuses namespaces, partitions and peers: the row would otherwise be written to the default
-/// partition.
+/// Refuses namespaces, partitions and peers, which Tribune does not have. The node or service would
+/// otherwise be written to the default partition.
 pub fn check_tenancy(
     namespace: &str,
     partition: &str,
     peer: &str,
 ) -> Result<(), RegistrationError> {
-    let is_other = |name: &str| !name.is_empty() && name != "default";
-    if is_other(namespace) {
+    let is_non_default = |name: &str| !name.is_empty() && name != "default";
+    if is_non_default(namespace) {
         return Err(RegistrationError::Namespace);
     }
-    if is_other(partition) {
+    if is_non_default(partition) {
         return Err(RegistrationError::Partition);
     }
     if !peer.is_empty() {

@@ -1,5 +1,6 @@
-//! Reads the data directory of a Consul client agent. If a file that the node needs cannot be used,
-//! that is an error. Anything else that is left out causes a warning.
+//! Reads the data directory of a Consul client agent, so that Tribune can take over its node. If a
+//! file that the node needs cannot be used, that is an error. Anything else that is left out causes
+//! a warning.
 //!
 //! Source: directories of Consul 1.8.7; Consul 2.1 documentation of `data_dir` and `acl.tokens`.
 
@@ -24,6 +25,7 @@ const NODE_ID_FILE: &str = "node-id";
 const KEYRING_FILE: &str = "serf/local.keyring";
 const SERVICES_DIR: &str = "services";
 const CHECKS_DIR: &str = "checks";
+/// The last status that was reported to each TTL check.
 const REPORTS_DIR: &str = "checks/state";
 /// Consul's copies of configuration entries. They are skipped, as the servers hold the originals.
 const DEFAULTS_DIR: &str = "services/configs";
@@ -42,9 +44,12 @@ const KNOWN_NAMES: [&str; 9] = [
 ];
 
 /// The content of Consul's data directory. It contains secrets, so it does not implement `Debug`.
+///
+/// Each `Digest` is a hash of the content and the modification time of the item's file.
 pub struct ConsulFiles {
     /// The node id that Consul saved. `None` if there is none, or if the configuration sets an id.
     pub node_id: Option<Uuid>,
+    /// What Consul's agent has saved about the members of the gossip pool.
     pub snapshot: SerfSnapshot,
     /// The content of the gossip keyring file, which has the same format in Tribune.
     pub keyring: Option<Vec<u8>>,
@@ -53,6 +58,7 @@ pub struct ConsulFiles {
     /// The registered services, oldest file first, because a later file may reuse a service id.
     pub services: Vec<(Digest, ImportedService)>,
     pub checks: Vec<(Digest, ImportedCheck)>,
+    /// The last status that was reported to each TTL check.
     pub reports: Vec<(Digest, TtlReport)>,
     pub warnings: Vec<String>,
 }
@@ -72,7 +78,8 @@ impl ConsulFiles {
         reader.warn_of_unknown_names()?;
         reader.warn_of_snapshot(&snapshot, &config.node.name);
 
-        let reports = reader.decode_directory(REPORTS_DIR, registrations::report, "")?;
+        let no_remedy = "";
+        let reports = reader.decode_directory(REPORTS_DIR, registrations::report, no_remedy)?;
         // Consul saves the last status of each TTL check in a file. If one is damaged, only warn:
         // Consul does not fsync those files, and the catalog has the check's status too.
         for fault in std::mem::take(&mut reader.faults) {
@@ -81,25 +88,27 @@ impl ConsulFiles {
             ));
         }
 
+        let node_id = if config.node.id.is_empty() {
+            reader.node_id()?
+        } else {
+            None
+        };
+        let keyring = if config.join.disable_keyring_file {
+            None
+        } else {
+            reader.keyring()?
+        };
+        let tokens = if config.security.acl_token_persistence {
+            reader.tokens()?
+        } else {
+            BTreeMap::new()
+        };
         let remedy = "Move it out of the data directory, and repeat its registration";
-        let has_tokens = config.security.acl_token_persistence;
         let files = ConsulFiles {
-            node_id: if config.node.id.is_empty() {
-                reader.node_id()?
-            } else {
-                None
-            },
+            node_id,
             snapshot,
-            keyring: if config.join.disable_keyring_file {
-                None
-            } else {
-                reader.keyring()?
-            },
-            tokens: if has_tokens {
-                reader.tokens()?
-            } else {
-                BTreeMap::new()
-            },
+            keyring,
+            tokens,
             services: reader.decode_directory(SERVICES_DIR, registrations::service, remedy)?,
             checks: reader.decode_directory(CHECKS_DIR, registrations::check, remedy)?,
             reports,
@@ -117,6 +126,7 @@ impl ConsulFiles {
 struct Reader<'a> {
     dir: &'a Path,
     warnings: Vec<String>,
+    /// The messages about files that the node needs but cannot use. Any of them fails the takeover.
     faults: Vec<String>,
 }
 
@@ -226,22 +236,10 @@ impl Reader<'_> {
     ) -> io::Result<Vec<(Digest, T)>> {
         let mut found = Vec::new();
         for file in list(&self.dir.join(subdirectory))? {
-            if [REPORTS_DIR, DEFAULTS_DIR]
-                .iter()
-                .any(|known| file.ends_with(known))
-            {
+            if !self.should_decode(&file) {
                 continue;
             }
-            if file.is_dir() {
-                self.warn_of_unknown(&file);
-                continue;
-            }
-            if file.extension().is_some_and(|extension| extension == "tmp") {
-                self.warnings
-                    .push(format!("{file:?} is skipped: Consul has not finished it"));
-                continue;
-            }
-            let modified = modified(&file);
+            let modified_at = modification_time(&file);
             // The file may have vanished, since a dry run reads while Consul's agent is running.
             let Some(bytes) = read_file(&file)? else {
                 continue;
@@ -257,19 +255,36 @@ impl Reader<'_> {
                         ));
                     }
                     let digest =
-                        Digest::of(&[&bytes[..], &modified.as_nanos().to_be_bytes()].concat());
-                    found.push((modified, digest, item));
+                        Digest::of(&[&bytes[..], &modified_at.as_nanos().to_be_bytes()].concat());
+                    found.push((modified_at, digest, item));
                 }
                 Err(error) => self
                     .faults
                     .push(format!("{file:?} is damaged: {error}. {remedy}")),
             }
         }
-        found.order_by_key(|(modified, ..)| *modified);
+        found.order_by_key(|(modified_at, ..)| *modified_at);
         Ok(found
             .into_iter()
             .map(|(_, digest, item)| (digest, item))
             .collect())
+    }
+
+    /// Returns false for a directory or an unfinished file, and warns unless it is expected.
+    fn should_decode(&mut self, file: &Path) -> bool {
+        if file.ends_with(REPORTS_DIR) || file.ends_with(DEFAULTS_DIR) {
+            return false;
+        }
+        if file.is_dir() {
+            self.warn_of_unknown(file);
+            return false;
+        }
+        if file.extension().is_some_and(|extension| extension == "tmp") {
+            self.warnings
+                .push(format!("{file:?} is skipped: Consul has not finished it"));
+            return false;
+        }
+        true
     }
 }
 
@@ -291,7 +306,7 @@ fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Returns a file's modification time since the Unix epoch, or zero if it is unknown.
-fn modified(file: &Path) -> Duration {
+fn modification_time(file: &Path) -> Duration {
     let time = fs::metadata(file)
         .and_then(|metadata| metadata.modified())
         .ok();

@@ -36,6 +36,9 @@ SecretID, Config.CACert and Config.ServiceAccountJWT may be @FILE.
     ..Command::FOR_SERVERS
 };
 
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// The JSON objects in one list of the file.
 type Entries = Vec<Map<String, Value>>;
 
 #[derive(Default, Deserialize)]
@@ -89,26 +92,33 @@ fn is_acl_disabled(failure: &Failure) -> bool {
 }
 
 fn apply(requests: &mut Requests<'_>, lists: &[(Noun, Entries)]) -> Result<(), Failure> {
-    for &(noun, ref entries) in lists {
-        for mut entry in entries.iter().cloned() {
-            let rules = if noun == Noun::AuthMethod {
-                entry.remove("BindingRules")
-            } else {
-                None
-            };
-            let rules = rules
-                .map(Entries::deserialize)
-                .transpose()
-                .map_err(parse_failure)?;
-            let name = store(requests, noun, entry.into())?;
-            if let Some(rules) = rules {
-                replace_rules(requests, &name, rules)?;
-            }
-            requests
-                .console
-                .line(&format!("Applied {} {name:?}", noun.name()));
+    for (noun, entries) in lists {
+        for entry in entries {
+            apply_entry(requests, *noun, entry.clone())?;
         }
     }
+    Ok(())
+}
+
+/// Stores one policy, role, token or auth method, and then the binding rules of an auth method.
+fn apply_entry(
+    requests: &mut Requests<'_>,
+    noun: Noun,
+    mut entry: Map<String, Value>,
+) -> Result<(), Failure> {
+    let mut binding_rules = None;
+    if noun == Noun::AuthMethod
+        && let Some(json) = entry.remove("BindingRules")
+    {
+        binding_rules = Some(Entries::deserialize(json).map_err(parse_failure)?);
+    }
+    let name = store(requests, noun, entry.into())?;
+    if let Some(rules) = binding_rules {
+        replace_rules(requests, &name, rules)?;
+    }
+    requests
+        .console
+        .line(&format!("Applied {} {name:?}", noun.name()));
     Ok(())
 }
 
@@ -121,6 +131,7 @@ fn name_field(noun: Noun) -> &'static str {
     }
 }
 
+/// Fails if an entry has no name, or if two names differ at most in case.
 fn check_names(noun: Noun, entries: &Entries) -> Result<(), Failure> {
     let what = noun.name();
     let key = name_field(noun);
@@ -139,6 +150,7 @@ fn check_names(noun: Noun, entries: &Entries) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Repeats a harmless read until it succeeds, or until the time of `-wait` is over.
 fn wait_for_cluster(requests: &mut Requests<'_>, wait: &mut Wait) {
     while !wait.is_over() {
         let Err(failure) = requests.get("policies", &[], "Waiting for the cluster") else {
@@ -184,23 +196,14 @@ fn store(requests: &mut Requests<'_>, noun: Noun, mut entry: Value) -> Result<St
     let what = noun.name();
     let key = name_field(noun);
     let name = text(&entry, key).to_owned();
-    let failure = format!("Error applying {what} {name:?}");
-    for field in ["/SecretID", "/Config/CACert", "/Config/ServiceAccountJWT"] {
-        if let Some(Value::String(word)) = entry.pointer_mut(field) {
-            let field = field.trim_start_matches('/');
-            let loaded = load_text(requests.console, word, field)?;
-            loaded.trim().clone_into(word);
-            if word.is_empty() {
-                return Err(Failure::text(format!("{failure}: {field} is empty")));
-            }
-        }
-    }
-    let stored = requests.get(noun.list_route(), &[], &failure)?;
-    let mut path = noun.route();
-    if let Some(old) = items(&stored)
+    let error_prefix = format!("Error applying {what} {name:?}");
+    load_file_fields(requests.console, &mut entry, &error_prefix)?;
+    let stored = requests.get(noun.list_route(), &[], &error_prefix)?;
+    let existing = items(&stored)
         .iter()
-        .find(|object| text(object, key) == name)
-    {
+        .find(|object| text(object, key) == name);
+    let mut path = noun.route();
+    if let Some(old) = existing {
         path = format!("{path}/{}", text(old, noun.id_field()));
         // A token's TTL counts from its creation, so an existing token keeps its expiration time.
         if let (Some(fields), Some(expiry)) = (entry.as_object_mut(), old.get("ExpirationTime")) {
@@ -208,33 +211,57 @@ fn store(requests: &mut Requests<'_>, noun: Noun, mut entry: Value) -> Result<St
             fields.entry("ExpirationTime").or_insert(expiry.clone());
         }
     }
-    requests.send("PUT", &path, &entry, &failure)?;
+    requests.send("PUT", &path, &entry, &error_prefix)?;
     Ok(name)
+}
+
+/// Replaces `@FILE` with the content of that file, in the fields of `entry` that allow it.
+fn load_file_fields(
+    console: &mut Console,
+    entry: &mut Value,
+    error_prefix: &str,
+) -> Result<(), Failure> {
+    for pointer in ["/SecretID", "/Config/CACert", "/Config/ServiceAccountJWT"] {
+        let Some(Value::String(value)) = entry.pointer_mut(pointer) else {
+            continue;
+        };
+        let field = pointer.trim_start_matches('/');
+        let loaded = load_text(console, value, field)?;
+        loaded.trim().clone_into(value);
+        if value.is_empty() {
+            return Err(Failure::text(format!("{error_prefix}: {field} is empty")));
+        }
+    }
+    Ok(())
 }
 
 /// Replaces the binding rules of an auth method. The new rules are added before the old ones are
 /// deleted, so that no login fails in between. If a new rule is refused, only the old rules remain.
 fn replace_rules(requests: &Requests<'_>, method: &str, rules: Entries) -> Result<(), Failure> {
-    let failure = format!("Error applying the binding rules of {method:?}");
-    let old = requests.get("binding-rules", &[("authmethod", method)], &failure)?;
+    let error_prefix = format!("Error applying the binding rules of {method:?}");
+    let old = requests.get("binding-rules", &[("authmethod", method)], &error_prefix)?;
     let mut added = Vec::new();
     for mut rule in rules {
         rule.insert("AuthMethod".to_owned(), method.into());
-        match requests.send("PUT", "binding-rule", &rule.into(), &failure) {
+        match requests.send("PUT", "binding-rule", &rule.into(), &error_prefix) {
             Ok(stored) => added.push(stored),
             Err(refusal) => {
-                delete_rules(requests, &added, &failure)?;
+                delete_rules(requests, &added, &error_prefix)?;
                 return Err(refusal);
             }
         }
     }
-    delete_rules(requests, items(&old), &failure)
+    delete_rules(requests, items(&old), &error_prefix)
 }
 
-fn delete_rules(requests: &Requests<'_>, rules: &[Value], failure: &str) -> Result<(), Failure> {
+fn delete_rules(
+    requests: &Requests<'_>,
+    rules: &[Value],
+    error_prefix: &str,
+) -> Result<(), Failure> {
     for rule in rules {
         let path = format!("binding-rule/{}", text(rule, "ID"));
-        requests.send("DELETE", &path, &Value::Null, failure)?;
+        requests.send("DELETE", &path, &Value::Null, error_prefix)?;
     }
     Ok(())
 }
@@ -248,5 +275,3 @@ fn parse_failure(why: impl std::fmt::Display) -> Failure {
     }
     Failure::text(message)
 }
-
-const RETRY_DELAY: Duration = Duration::from_millis(500);

@@ -26,6 +26,8 @@ be lower than the agent's own log_level.
     ..Command::FOR_AGENT
 };
 
+const LEVEL_DEFAULT: &str = "INFO";
+
 /// Runs `monitor`, which prints the agent's log lines as they arrive.
 ///
 /// Source: Consul's output, as recorded in transcripts/cli/event.txt.
@@ -64,5 +66,3 @@ async fn follow(
         }
     }
 }
-
-const LEVEL_DEFAULT: &str = "INFO";

@@ -1,4 +1,7 @@
 //! `kv steps`: lists, follows and stops staged rollouts.
+//!
+//! A staged rollout is a `kv push` that gives the new values to selected nodes, step by step. One
+//! more step then writes them to the KV store, where everyone sees them.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -11,7 +14,7 @@ use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, o
 use tribune_sorted::SortedSet;
 
 use super::applied::{self, EXIT_INCOMPLETE, Goal, PAUSE_MAX};
-use super::requests::{PUSH, Requests, count, failure};
+use super::requests::{PUSH, Params, Requests, count, failure};
 
 pub const COMMAND: Command = Command {
     name: "kv steps",
@@ -47,37 +50,39 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let requests = Requests::new(console, flags)?;
     if flags.bool("stop") {
-        requests.send::<Written>("DELETE", (PUSH, prefix), &Vec::new(), &Value::Null)?;
+        requests.send::<Written>("DELETE", (PUSH, prefix), &Params::new(), &Value::Null)?;
     }
-    let all: Vec<Rollout> = requests.get((PUSH, prefix), &Vec::new())?;
+    let rollouts: Vec<Rollout> = requests.get((PUSH, prefix), &Params::new())?;
     if flags.bool("wait") {
-        let newest = all
+        let newest = rollouts
             .first()
             .ok_or_else(|| failure(format!("No staged rollout for: {prefix}")))?;
         return follow(console, &requests, &newest.prefix, newest.id);
     }
-    output::show(console, as_json, &all, |all| rollouts_table(all));
+    output::show(console, as_json, &rollouts, |rollouts| {
+        rollouts_table(rollouts)
+    });
     Ok(())
 }
 
 fn rollouts_table(rollouts: &[Rollout]) -> String {
     let header = ["ID", "Prefix", "State", "Step", "Author", "Reason", "Error"];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
-    for push in rollouts {
-        let state = match push.state {
+    for rollout in rollouts {
+        let state = match rollout.state {
             RolloutState::Running => "running",
             RolloutState::Done => "done",
             RolloutState::Undone => "undone",
             RolloutState::Failed => "failed",
         };
         rows.push(vec![
-            push.id.to_string(),
-            push.prefix.clone(),
+            rollout.id.to_string(),
+            rollout.prefix.clone(),
             state.to_owned(),
-            format!("{} of {}", push.step, push.steps.len() + 1),
-            push.author.clone(),
-            push.reason.clone(),
-            push.error.clone(),
+            format!("{} of {}", rollout.step, step_count(rollout)),
+            rollout.author.clone(),
+            rollout.reason.clone(),
+            rollout.error.clone(),
         ]);
     }
     table(&rows)
@@ -94,64 +99,75 @@ pub(super) fn follow(
     let mut steps_shown = 0;
     let mut last_response_at = Instant::now();
     loop {
-        match requests.get::<Vec<Rollout>>((PUSH, prefix), &Vec::new()) {
-            Ok(all) => {
-                let push = all.into_iter().find(|push| push.id == id);
-                let push =
-                    push.ok_or_else(|| failure("the servers no longer list this staged rollout"))?;
-                for step in steps_shown..push.step {
-                    console.live("");
-                    console.line(&step_line(&push, step));
+        match requests.get::<Vec<Rollout>>((PUSH, prefix), &Params::new()) {
+            Ok(rollouts) => {
+                let rollout = rollouts
+                    .into_iter()
+                    .find(|rollout| rollout.id == id)
+                    .ok_or_else(|| failure("the servers no longer list this staged rollout"))?;
+                for step in steps_shown..rollout.step {
+                    clear_progress(console);
+                    console.line(&step_line(&rollout, step));
                 }
-                steps_shown = push.step;
+                steps_shown = rollout.step;
                 last_response_at = Instant::now();
-                if push.state != RolloutState::Running {
-                    console.live("");
-                    return report_end(console, requests, &push);
+                if rollout.state != RolloutState::Running {
+                    clear_progress(console);
+                    return report_end(console, requests, &rollout);
                 }
-                show_nodes(console, requests, &push);
+                show_nodes(console, requests, &rollout);
             }
-            Err(failure)
-                if last_response_at.elapsed() > SILENCE_MAX
-                    || !requests.last_error_is_transient() =>
-            {
-                return Err(failure);
+            Err(error) => {
+                let is_silent_too_long = last_response_at.elapsed() > SILENCE_MAX;
+                if is_silent_too_long || !requests.last_error_is_transient() {
+                    return Err(error);
+                }
             }
-            Err(_) => {}
         }
         sleep(PAUSE_MAX / 2);
     }
 }
 
-fn step_line(push: &Rollout, step: usize) -> String {
+/// Erases the progress lines that `show_nodes` has drawn on the terminal.
+fn clear_progress(console: &mut Console) {
+    console.live("");
+}
+
+/// Counts the steps, including the last one, which writes the values to the KV store.
+fn step_count(rollout: &Rollout) -> usize {
+    rollout.steps.len() + 1
+}
+
+/// Describes the nodes that one step reaches. `step` counts from 0.
+fn step_line(rollout: &Rollout, step: usize) -> String {
     const NAMES_MAX: usize = 5;
-    let nodes = match push.steps.get(step) {
+    let nodes = match rollout.steps.get(step) {
         Some(nodes) if nodes.len() <= NAMES_MAX => nodes.join(", "),
         Some(nodes) => count(nodes.len(), "node"),
-        None => format!("all nodes and readers, at index {}", push.written),
+        None => format!("all nodes and readers, at index {}", rollout.written),
     };
-    format!("Step {} of {}: {nodes}", step + 1, push.steps.len() + 1)
+    format!("Step {} of {}: {nodes}", step + 1, step_count(rollout))
 }
 
 /// Shows on a terminal which nodes have applied the new values. It lists only the nodes that the
-/// rollout `push` has included so far.
-fn show_nodes(console: &mut Console, requests: &Requests, push: &Rollout) {
+/// rollout has included so far.
+fn show_nodes(console: &mut Console, requests: &Requests, rollout: &Rollout) {
     if !console.is_terminal() {
         return;
     }
     // A rollout first gives the new values only to selected nodes. Its last step writes them to the
     // KV store, and from then on all nodes must apply them.
-    let is_written = push.written > 0;
+    let is_written = rollout.written > 0;
     let goal = if is_written {
-        Goal::Index(push.written)
+        Goal::Index(rollout.written)
     } else {
-        Goal::Rollout(push.id)
+        Goal::Rollout(rollout.id)
     };
-    let Ok(mut applied) = applied::read(requests, &push.prefix, goal) else {
+    let Ok(mut applied) = applied::read(requests, &rollout.prefix, goal) else {
         return;
     };
     if !is_written {
-        let selected: SortedSet<_> = push.steps.iter().take(push.step).flatten().collect();
+        let selected: SortedSet<_> = rollout.steps.iter().take(rollout.step).flatten().collect();
         applied
             .nodes
             .retain(|progress| selected.contains(&&progress.node.to_lowercase()));
@@ -167,21 +183,29 @@ fn show_nodes(console: &mut Console, requests: &Requests, push: &Rollout) {
     console.live(&text);
 }
 
-fn report_end(console: &mut Console, requests: &Requests, push: &Rollout) -> Result<(), Failure> {
-    let what = match push.state {
+/// Reports how a rollout has ended. Fails if it was stopped.
+fn report_end(
+    console: &mut Console,
+    requests: &Requests,
+    rollout: &Rollout,
+) -> Result<(), Failure> {
+    let what = match rollout.state {
         RolloutState::Undone => "stopped and undone",
         RolloutState::Failed => "stopped",
         // The rollout has succeeded. `keys: 0` turns off the check that no later write has
         // overwritten its values, because the servers have already checked that.
         _ => {
             let written = Some(Written {
-                index: push.written,
+                index: rollout.written,
                 keys: 0,
             });
-            return applied::wait(console, requests, &push.prefix, written, Duration::ZERO);
+            return applied::wait(console, requests, &rollout.prefix, written, Duration::ZERO);
         }
     };
-    let text = format!("The push was {what} at step {}: {}", push.step, push.error);
+    let text = format!(
+        "The push was {what} at step {}: {}",
+        rollout.step, rollout.error
+    );
     Err(Failure {
         code: EXIT_INCOMPLETE,
         ..Failure::text(text)

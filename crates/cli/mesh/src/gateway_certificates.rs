@@ -1,4 +1,5 @@
-//! The flags of `connect proxy` that give an ingress gateway public certificates.
+//! The flags of `connect proxy` that give an ingress gateway public certificates: the operator's
+//! own, which the gateway shows to its clients in place of one from the mesh's CA.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,14 +20,14 @@ pub(crate) struct GatewayCertificates {
 impl GatewayCertificates {
     /// Loads the certificates that the flags name. Returns `None` if they name no files.
     pub fn open(flags: &Parsed) -> Result<Option<GatewayCertificates>, Failure> {
-        let certificates = flags.list("cert-file");
-        let keys = flags.list("key-file");
-        if certificates.len() != keys.len() {
+        let cert_files = flags.list("cert-file");
+        let key_files = flags.list("key-file");
+        if cert_files.len() != key_files.len() {
             return Err(Failure::text("Give one -key-file for each -cert-file"));
         }
-        let pairs = certificates
+        let pairs = cert_files
             .iter()
-            .zip(keys)
+            .zip(key_files)
             .map(|(certificate, key)| FilePair {
                 cert_file: certificate.into(),
                 key_file: key.into(),
@@ -36,7 +37,8 @@ impl GatewayCertificates {
             pairs: pairs.collect(),
             directory,
         };
-        if files == Files::default() {
+        let names_no_files = files == Files::default();
+        if names_no_files {
             return Ok(None);
         }
         let store = Arc::<CertificateStore>::default();
@@ -52,9 +54,7 @@ impl GatewayCertificates {
         tokio::spawn(boxed(warn_of_store(store.clone(), INGRESS_GATEWAY)));
         let cluster = Cluster::of_client(client.clone());
         let owner = format!("the gateway {id}");
-        (
-            tls,
-            FileReporter::start(cluster, owner, move || CertificateFile::of_store(&store)),
-        )
+        let list_files = move || CertificateFile::of_store(&store);
+        (tls, FileReporter::start(cluster, owner, list_files))
     }
 }

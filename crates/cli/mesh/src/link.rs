@@ -1,4 +1,6 @@
-//! Finds the gRPC port of the agent, for the commands that write a bootstrap file.
+//! Finds the gRPC port of the agent, for the commands that write a bootstrap file. That file
+//! tells a proxy or a gRPC client how to reach the agent. A flag takes precedence over its
+//! environment variable. If neither gives the address, the agent is asked over HTTP.
 
 use std::path::{Path, PathBuf};
 
@@ -30,6 +32,10 @@ pub(super) const CLIENT_CERT: Flag = Flag::text(
 pub(super) const CLIENT_KEY: Flag =
     Flag::text("grpc-client-key", "The private key for -grpc-client-cert.");
 
+/// The gRPC ports that are assumed if the agent does not tell its own.
+const USUAL_PLAIN_PORT: u64 = 8502;
+const USUAL_TLS_PORT: u64 = 8503;
+
 /// Returns the address, the token and the TLS settings with which a proxy reaches the agent's gRPC
 /// port.
 pub(super) fn find(
@@ -38,60 +44,65 @@ pub(super) fn find(
     flags: &Parsed,
 ) -> Result<AgentLink, Failure> {
     let config = tribune_client::raw::config(&agent.client);
-    let setting = |flag: &Flag, variable| {
+    let flag_or_variable = |flag: &Flag, variable| {
         flags
             .given(flag.name)
             .map(str::to_owned)
             .or(console.variable(variable))
             .filter(|value| !value.is_empty())
     };
-    let mut cas = CaFiles {
-        file: setting(&CA_FILE, "CONSUL_GRPC_CACERT").map(PathBuf::from),
-        folder: setting(&CA_PATH, "CONSUL_GRPC_CAPATH").map(PathBuf::from),
+    let mut ca_files = CaFiles {
+        file: flag_or_variable(&CA_FILE, "CONSUL_GRPC_CACERT").map(PathBuf::from),
+        folder: flag_or_variable(&CA_PATH, "CONSUL_GRPC_CAPATH").map(PathBuf::from),
     };
-    let has_own_ca = cas.file.is_some() || cas.folder.is_some();
-    if !has_own_ca {
-        cas = CaFiles {
+    let has_grpc_ca = ca_files.file.is_some() || ca_files.folder.is_some();
+    if !has_grpc_ca {
+        // Fall back to the CA of the HTTP API.
+        ca_files = CaFiles {
             file: config.tls_files.ca_file.clone(),
             folder: config.tls_files.ca_path.clone(),
         };
     }
-    let given = match setting(&ADDRESS, "CONSUL_GRPC_ADDR") {
+    let raw_address = match flag_or_variable(&ADDRESS, "CONSUL_GRPC_ADDR") {
         Some(address) => address,
-        None => ask_agent(console, agent, has_own_ca)?,
+        None => ask_agent(console, agent, has_grpc_ca)?,
     };
-    let (address, has_tls) = parse_address(&given, has_own_ca)?;
+    let (address, has_tls) = parse_address(&raw_address, has_grpc_ca)?;
     if !has_tls && flags.given(CLIENT_CERT.name).is_some() {
         return Err(Failure::text(
             "-grpc-client-cert needs TLS: set -grpc-ca-file",
         ));
     }
     let server_name = config.tls_files.server_name.clone().unwrap_or_default();
+    let token = config
+        .token
+        .as_ref()
+        .map(|token| token.secret().to_owned())
+        .unwrap_or_default();
+    let tls = if has_tls {
+        Some(read_tls(ca_files, flags, server_name)?)
+    } else {
+        None
+    };
     Ok(AgentLink {
         address,
-        token: config
-            .token
-            .as_ref()
-            .map(|token| token.secret().to_owned())
-            .unwrap_or_default(),
-        tls: has_tls
-            .then(|| read_tls(cas, flags, server_name))
-            .transpose()?,
+        token,
+        tls,
     })
 }
 
 /// Returns the address in the form that a bootstrap needs, and whether it uses TLS. Unless the
 /// scheme is `http` or `https`, a CA that is given for the gRPC port turns TLS on.
-fn parse_address(given: &str, has_own_ca: bool) -> Result<(String, bool), Failure> {
+fn parse_address(given: &str, has_grpc_ca: bool) -> Result<(String, bool), Failure> {
     let (scheme, rest) = given.split_once("://").unwrap_or(("", given));
     let has_tls = match scheme {
         "unix" if rest.is_empty() => {
             return Err(Failure::text("-grpc-addr: a path must follow unix://"));
         }
-        "unix" => return Ok((given.to_owned(), has_own_ca)),
+        "unix" => return Ok((given.to_owned(), has_grpc_ca)),
         "https" => true,
         "http" => false,
-        "" => has_own_ca,
+        "" => has_grpc_ca,
         _ => {
             return Err(Failure::text(format!(
                 "-grpc-addr: unknown scheme {scheme:?}"
@@ -138,59 +149,66 @@ struct GrpcAddresses {
 /// Asks the agent for its gRPC port, and returns that port's address on the host of the HTTP API.
 fn ask_agent(console: &mut Console, agent: &Agent, prefers_tls: bool) -> Result<String, Failure> {
     let host = tribune_client::raw::host(&agent.client);
-    let about = match agent.get::<AgentSelf>("/v1/agent/self", "", &[]) {
+    let agent_self = match agent.get::<AgentSelf>("/v1/agent/self", "", &[]) {
         Err(error) if error.status() == Some(403) => {
-            let address = joined(&host, if prefers_tls { 8503 } else { 8502 });
+            let port = if prefers_tls {
+                USUAL_TLS_PORT
+            } else {
+                USUAL_PLAIN_PORT
+            };
+            let address = joined(&host, port);
             console.error(&format!(
                 "The token lacks agent:read, so the gRPC port is assumed to be {address}. If it \
                  is not, set -grpc-addr."
             ));
             return Ok(address);
         }
-        about => about.map_err(failed("Error asking the agent for its gRPC port"))?,
+        response => response.map_err(failed("Error asking the agent for its gRPC port"))?,
     };
-    let ports = about.xds.unwrap_or_default().ports;
-    let open = |port: Option<i64>| u64::try_from(port?).ok();
-    let socket = about
+    let ports = agent_self.xds.unwrap_or_default().ports;
+    let unix_socket = agent_self
         .config
         .addresses
         .into_iter()
         .flatten()
         .find(|address| address.starts_with("unix://"));
-    match (open(ports.plain), open(ports.tls)) {
-        (Some(_), Some(port)) if prefers_tls => Ok(format!("https://{}", joined(&host, port))),
-        (Some(port), _) => Ok(format!("http://{}", joined(&host, port))),
-        (None, port) => socket
-            .or(port.map(|port| format!("https://{}", joined(&host, port))))
-            .ok_or_else(|| {
-                Failure::text(
-                    "The agent has no open gRPC port: set ports.grpc to a free one, such as \
-                     8502, and restart it",
-                )
-            }),
+    let url = |scheme: &str, port: u64| format!("{scheme}://{}", joined(&host, port));
+    match (
+        enabled_port(ports.plain),
+        enabled_port(ports.tls),
+        unix_socket,
+    ) {
+        (Some(_), Some(tls_port), _) if prefers_tls => Ok(url("https", tls_port)),
+        (Some(plain_port), _, _) => Ok(url("http", plain_port)),
+        (None, _, Some(unix_socket)) => Ok(unix_socket),
+        (None, Some(tls_port), None) => Ok(url("https", tls_port)),
+        (None, None, None) => Err(Failure::text(
+            "The agent has no open gRPC port: set ports.grpc to a free one, such as \
+             8502, and restart it",
+        )),
     }
 }
 
+/// Returns `None` if the port is missing or negative, which means that it is disabled.
+fn enabled_port(reported: Option<i64>) -> Option<u64> {
+    u64::try_from(reported?).ok()
+}
+
+/// Where the CA certificates are: in one file, in the files of a folder, or both.
 struct CaFiles {
     file: Option<PathBuf>,
     folder: Option<PathBuf>,
 }
 
-fn read_tls(
-    CaFiles {
-        file: ca_file,
-        folder: ca_path,
-    }: CaFiles,
-    flags: &Parsed,
-    server_name: String,
-) -> Result<LinkTls, Failure> {
-    const WHAT: &str = "Error reading the CA of the gRPC port";
-    let mut files: Vec<PathBuf> = ca_file.iter().cloned().collect();
+/// Reads the CA certificates, and returns them with the paths of the client certificate and key.
+fn read_tls(ca: CaFiles, flags: &Parsed, server_name: String) -> Result<LinkTls, Failure> {
+    const CA_ERROR: &str = "Error reading the CA of the gRPC port";
+    let mut files: Vec<PathBuf> = ca.file.iter().cloned().collect();
     let mut ca_pem = String::new();
-    if let Some(folder) = ca_path {
+    if let Some(folder) = ca.folder {
         let entries = folder
             .read_dir()
-            .map_err(failed(&format!("{WHAT} in {folder:?}")))?;
+            .map_err(failed(&format!("{CA_ERROR} in {folder:?}")))?;
         files.extend(
             entries
                 .flatten()
@@ -199,7 +217,7 @@ fn read_tls(
         );
     }
     for path in &files {
-        let bytes = tls::read(path).map_err(failed(WHAT))?;
+        let bytes = tls::read(path).map_err(failed(CA_ERROR))?;
         ca_pem += &certificates_only(&String::from_utf8_lossy(&bytes));
     }
     if files.is_empty() {
@@ -210,7 +228,7 @@ fn read_tls(
     }
     if ca_pem.is_empty() || Credentials::trusting(&ca_pem).is_none() {
         return Err(Failure::text(format!(
-            "{WHAT}: there is no valid PEM certificate in {files:?}"
+            "{CA_ERROR}: there is no valid PEM certificate in {files:?}"
         )));
     }
     let cert_file = absolute(flags.given(CLIENT_CERT.name).map(Path::new))?;
@@ -222,7 +240,7 @@ fn read_tls(
     }
     Ok(LinkTls {
         ca_pem,
-        ca_file: absolute(ca_file.as_deref())?,
+        ca_file: absolute(ca.file.as_deref())?,
         cert_file,
         key_file,
         server_name,

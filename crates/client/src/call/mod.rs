@@ -71,9 +71,10 @@ impl<T> Read<T> {
         self
     }
 
-    /// Sets a query parameter that may appear only once, replacing any earlier value.
+    /// Sets a query parameter that may appear only once, replacing any earlier value. With `None`,
+    /// the parameter has only a name, as in `?stale`.
     fn set(mut self, name: &'static str, value: Option<String>) -> Self {
-        self.call.query.retain(|(known, _)| *known != name);
+        self.call.query.retain(|(existing, _)| *existing != name);
         self.call.query.push((name, value));
         self
     }
@@ -250,7 +251,10 @@ impl<T: 'static> IntoFuture for Read<T> {
 /// ```
 #[derive(Debug)]
 #[must_use = "a write does nothing until it is awaited"]
-pub struct Write<T>(Read<T>);
+pub struct Write<T>(
+    // A write is sent like a read. The wrapper hides the methods that would repeat the request.
+    Read<T>,
+);
 
 impl<T> Write<T> {
     pub(crate) fn new(transport: &Transport, call: Call, decode: Decode<T>) -> Self {

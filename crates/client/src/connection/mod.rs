@@ -31,7 +31,7 @@ use self::proxy::{Proxy, ProxyKind};
 use self::wire::{RequestBody, Stream, request_body};
 use crate::config::Endpoint;
 use crate::error::{Cause, ErrorKind};
-use crate::tls::{TlsFiles, config_of_api, shake};
+use crate::tls::{TlsFiles, config_of_api, shake as tls_handshake};
 
 /// The maximum number of idle connections to keep open. A burst of requests may open more, but the
 /// extra ones are closed after use, so that they do not hold sockets forever.
@@ -93,7 +93,7 @@ impl Pool {
         connect_time_max: Duration,
     ) -> Result<Response<Bytes>, Cause> {
         // Only a `GET` is safe to send again if an idle connection breaks.
-        let copy = if request.method() == Method::GET {
+        let copy_for_retry = if request.method() == Method::GET {
             Some(request.clone())
         } else {
             None
@@ -104,17 +104,21 @@ impl Pool {
                 continue;
             }
             match connection.sender.try_send_request(request).await {
-                Ok(response) => return self.finish(connection, response).await,
-                Err(mut failed) => match (failed.take_message(), &copy) {
-                    // The agent had closed the idle connection: nothing was sent.
-                    (Some(unsent), _) => request = unsent,
-                    (None, Some(copy)) => request = copy.clone().map(request_body),
-                    (None, None) => return Err(failed.into_error().into()),
-                },
+                Ok(response) => return self.read_and_keep(connection, response).await,
+                Err(mut failed) => {
+                    if let Some(unsent) = failed.take_message() {
+                        // The agent had closed the idle connection: nothing was sent.
+                        request = unsent;
+                    } else if let Some(copy) = &copy_for_retry {
+                        request = copy.clone().map(request_body);
+                    } else {
+                        return Err(failed.into_error().into());
+                    }
+                }
             }
         }
         let (connection, response) = self.open(request, connect_time_max).await?;
-        self.finish(connection, response).await
+        self.read_and_keep(connection, response).await
     }
 
     /// Sends a request on a new connection, and returns once the response headers have arrived.
@@ -145,7 +149,7 @@ impl Pool {
     }
 
     /// Reads the response body, and then returns the connection to the pool if there is room.
-    async fn finish(
+    async fn read_and_keep(
         &self,
         connection: Connection,
         response: Response<Incoming>,
@@ -181,16 +185,21 @@ impl Pool {
         let dialled = dial_tcp(&proxy.host, proxy.port, time_max).await?;
         let mut stream: Box<dyn Stream> = Box::new(dialled);
         if proxy.kind == ProxyKind::Https {
+            let verify = true;
             let tls =
-                config_of_api(&TlsFiles::default(), true).map_err(|error| error.to_string())?;
-            stream = Box::new(shake(Arc::new(tls), &[&proxy.host], stream).await?);
+                config_of_api(&TlsFiles::default(), verify).map_err(|error| error.to_string())?;
+            stream = Box::new(tls_handshake(Arc::new(tls), &[&proxy.host], stream).await?);
         }
+        // TLS to the agent needs a tunnel. Plain requests are sent to the proxy, which forwards
+        // them.
         match self.tls {
             Some(_) => Ok(Box::new(proxy.open_tunnel(stream, &agent).await?)),
             None => Ok(stream),
         }
     }
 
+    /// Opens a new connection to the agent. `time_max` applies to dialling, and again to the TLS
+    /// handshake. The errors are worded like those of Go's HTTP client.
     async fn connect(&self, time_max: Duration) -> Result<Connection, Cause> {
         let (stream, host): (Box<dyn Stream>, &str) = match &self.endpoint {
             Endpoint::Tcp { host, .. } => {
@@ -218,15 +227,15 @@ impl Pool {
         };
 
         let Some(tls) = &self.tls else {
-            return handshake(stream).await;
+            return http_handshake(stream).await;
         };
         let names = [self.server_name.as_str(), host];
-        let stream = timeout(time_max, shake(tls.clone(), &names, stream))
+        let stream = timeout(time_max, tls_handshake(tls.clone(), &names, stream))
             .await
             .map_err(|elapsed| Cause::timed_out("TLS handshake timeout", elapsed))
             .flatten()
             .map_err(explain_plain_http)?;
-        handshake(Box::new(stream)).await
+        http_handshake(Box::new(stream)).await
     }
 }
 
@@ -261,7 +270,7 @@ async fn dial_tcp(host: &str, port: u16, time_max: Duration) -> Result<TcpStream
         let addresses = lookup::resolve_cached(host_and_port(host, port), lookup).await?;
         match race::connect(addresses).await {
             Ok(stream) => Ok(stream),
-            Err(Some((_, error))) => Err(error),
+            Err(Some((_last_address, error))) => Err(error),
             Err(None) => Err(io::Error::other("no such host")),
         }
     };
@@ -273,6 +282,7 @@ async fn dial_tcp(host: &str, port: u16, time_max: Duration) -> Result<TcpStream
     Ok(stream)
 }
 
+/// Waits up to `time_max` for a socket to connect.
 async fn dial<S>(
     connecting: impl Future<Output = io::Result<S>>,
     time_max: Duration,
@@ -287,7 +297,8 @@ async fn dial<S>(
     }
 }
 
-async fn handshake(stream: Box<dyn Stream>) -> Result<Connection, Cause> {
+/// Starts HTTP/1.1 on `stream`, and spawns the task that reads and writes it.
+async fn http_handshake(stream: Box<dyn Stream>) -> Result<Connection, Cause> {
     let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
     let mut tasks = JoinSet::new();
     // The driver's error can be dropped, because the caller also gets it through `sender`.

@@ -1,10 +1,19 @@
 //! A minimal DER parser and encoder, for the parts of certificates and keys that the `tls` module
 //! rewrites. Validating certificates is left to webpki.
 //!
+//! An element is a tag byte, a length, and the content. A length of up to 127 is a single byte. A
+//! greater length follows a marker byte, which says how many bytes the length takes.
+//!
 //! Source: ITU-T X.690, sections 8.1 and 10.1.
 
 /// The DER tag of a `SEQUENCE`, which is a list of elements.
 pub(super) const SEQUENCE: u8 = 0x30;
+/// The greatest length that needs no marker byte.
+const SHORT_LENGTH_MAX: u8 = 0x7f;
+/// The marker before a length that takes one byte.
+const ONE_LENGTH_BYTE: u8 = 0x81;
+/// The marker before a length that takes two bytes.
+const TWO_LENGTH_BYTES: u8 = 0x82;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Element<'a> {
@@ -17,35 +26,29 @@ pub(super) struct Element<'a> {
 /// Splits `bytes` into consecutive DER elements. Returns `None` if an element is truncated or
 /// larger than 64 KiB.
 pub(super) fn elements(mut bytes: &[u8]) -> Option<Vec<Element<'_>>> {
-    let mut all = Vec::new();
-    while let [tag, rest @ ..] = bytes {
-        let (head, length) = match rest {
-            [length @ ..=0x7f, ..] => (2, u16::from(*length)),
-            [0x81, length, ..] => (3, u16::from(*length)),
-            [0x82, high, low, ..] => (4, u16::from_be_bytes([*high, *low])),
+    let mut parsed = Vec::new();
+    while let [tag, after_tag @ ..] = bytes {
+        let (header_bytes, length) = match after_tag {
+            [length, ..] if *length <= SHORT_LENGTH_MAX => (2, u16::from(*length)),
+            [ONE_LENGTH_BYTE, length, ..] => (3, u16::from(*length)),
+            [TWO_LENGTH_BYTES, high, low, ..] => (4, u16::from_be_bytes([*high, *low])),
             _ => return None,
         };
-        let (whole, rest) = bytes.split_at_checked(head + usize::from(length))?;
-        all.push(Element {
+        let (whole, rest) = bytes.split_at_checked(header_bytes + usize::from(length))?;
+        parsed.push(Element {
             tag: *tag,
-            content: whole.get(head..)?,
+            content: whole.get(header_bytes..)?,
             whole,
         });
         bytes = rest;
     }
-    Some(all)
+    Some(parsed)
 }
 
 /// Parses `bytes` as exactly one `SEQUENCE`, and returns the elements in it.
 pub(super) fn sequence(bytes: &[u8]) -> Option<Vec<Element<'_>>> {
-    match *elements(bytes)? {
-        [
-            Element {
-                tag: SEQUENCE,
-                content,
-                ..
-            },
-        ] => elements(content),
+    match elements(bytes)?.as_slice() {
+        [only] if only.tag == SEQUENCE => elements(only.content),
         _ => None,
     }
 }
@@ -56,12 +59,12 @@ pub(super) fn element(tag: u8, parts: &[&[u8]]) -> Option<Vec<u8>> {
     let content = parts.concat();
     let length = u16::try_from(content.len()).ok()?;
     let [high, low] = length.to_be_bytes();
-    let head: &[u8] = match length {
-        ..=0x7f => &[tag, low],
-        0x80..=0xff => &[tag, 0x81, low],
-        _ => &[tag, 0x82, high, low],
+    let header: &[u8] = match high {
+        0 if low <= SHORT_LENGTH_MAX => &[tag, low],
+        0 => &[tag, ONE_LENGTH_BYTE, low],
+        _ => &[tag, TWO_LENGTH_BYTES, high, low],
     };
-    Some([head, &content].concat())
+    Some([header, &content].concat())
 }
 
 #[cfg(test)]

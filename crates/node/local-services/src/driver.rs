@@ -1,6 +1,9 @@
-//! The task that drives the agent's core: it waits for the next input, steps, and carries out the
-//! effects.
-//! The driver makes no decisions, and holds no state that must survive a restart.
+//! The task that does the I/O for this agent's own services and checks.
+//!
+//! `AgentCore` makes all decisions. The driver waits for the next event, passes it to the core as
+//! an `Input`, and carries out the `Effect`s that the core returns. A slow effect, such as a health
+//! check or a write, runs as a task whose result is a later input. The driver holds no state that
+//! must survive a restart.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -35,14 +38,18 @@ pub(super) struct Driver {
     pub prober: Arc<dyn Prober>,
     /// The data directory; none if the agent saves nothing.
     pub disk: Option<FileDisk>,
+    /// This agent's services and checks, as the rest of the agent reads them.
     pub published: watch::Sender<LocalRows>,
+    /// When the driver started. The core measures all times from this instant.
     pub began: Instant,
     /// The running tasks: health checks, catalog requests and saves to disk. Each task returns its
     /// result as an `Input` for `core`.
     pub running: TaskSet<Input>,
+    /// The blocking queries with which alias checks follow other nodes.
     pub watches: NodeWatches,
     /// Where to send the answer to each open request, by the number of the request.
     pub answers: HashMap<u64, oneshot::Sender<Result<(), RequestError>>>,
+    /// The number of requests so far, which is also the id of the latest one.
     pub requests: u64,
     /// True if the last write was denied for a reason that is normal in a new installation: ACLs
     /// are not bootstrapped yet, or this agent has just started without a token.
@@ -77,6 +84,8 @@ impl Driver {
             let is_heartbeat_wanted = self.disk.is_some() && self.core.may_write_heartbeat();
             let deadline = self.core.next_deadline().map(|at| self.began + at);
             let far_future = self.began + Duration::from_secs(u64::from(u32::MAX));
+            // A branch is disabled while its `if` is false. `select!` still evaluates its future,
+            // so the sleep needs `far_future` when there is no deadline.
             tokio::select! {
                 () = shutdown.cancelled() => break,
                 () = tokio::time::sleep_until(deadline.unwrap_or(far_future)),
@@ -84,16 +93,8 @@ impl Driver {
                 {
                     self.step(Input::Tick);
                 }
-                Some(done) = self.running.join_next(), if !self.running.is_empty() => match done {
-                    Ok(input) => {
-                        // If another agent uses this node's name, gossip reports that before it
-                        // finds a server from which to read the catalog. Keep that order: tell
-                        // `core` about the conflict first, and then give it the catalog's rows.
-                        if matches!(input, Input::Catalog(_)) {
-                            self.follow_name(&mut name_holder);
-                        }
-                        self.step(input);
-                    }
+                Some(ended) = self.running.join_next(), if !self.running.is_empty() => match ended {
+                    Ok(input) => self.accept_task_result(input, &mut name_holder),
                     Err(error) => error!(
                         %error,
                         "a check or a write of this agent crashed because of a bug: restart the \
@@ -103,17 +104,17 @@ impl Driver {
                 _ = heartbeats.tick(), if is_heartbeat_wanted => {
                     self.write_heartbeat(&mut heartbeat_write);
                 }
-                followed = self.watches.next(), if !self.watches.is_empty() => {
-                    for input in followed {
+                inputs = self.watches.next(), if !self.watches.is_empty() => {
+                    for input in inputs {
                         self.step(input);
                     }
                 }
                 Ok(()) = tokens.changed() => {
                     self.core.set_tokens(tokens.borrow_and_update().clone());
                 }
-                Ok(()) = name_holder.changed() => self.follow_name(&mut name_holder),
+                Ok(()) = name_holder.changed() => self.report_name_holder(&mut name_holder),
                 message = inbox.recv() => match message {
-                    Some(message) => self.accept(message),
+                    Some(message) => self.accept_message(message),
                     None => break,
                 },
             }
@@ -122,7 +123,23 @@ impl Driver {
         self.finish().await;
     }
 
-    /// Starts the write of a heartbeat, unless a stalled disk still holds up the last one.
+    /// Passes the result of a finished task to the core.
+    fn accept_task_result(
+        &mut self,
+        input: Input,
+        name_holder: &mut watch::Receiver<Option<SocketAddr>>,
+    ) {
+        // If another agent uses this node's name, gossip reports that before it finds a server from
+        // which to read the catalog. Keep that order: tell `core` about the conflict first, and
+        // then give it the catalog's rows.
+        if matches!(input, Input::Catalog(_)) {
+            self.report_name_holder(name_holder);
+        }
+        self.step(input);
+    }
+
+    /// Starts to record in the data directory that the agent is still running, unless a stalled
+    /// disk still holds up the last such write.
     fn write_heartbeat(&self, pending_write: &mut TaskSet<()>) {
         // The set holds at most one write. This removes it if it has finished.
         pending_write.try_join_next();
@@ -134,14 +151,15 @@ impl Driver {
         }
     }
 
-    fn follow_name(&mut self, holder: &mut watch::Receiver<Option<SocketAddr>>) {
+    /// Tells the core the address of the other agent that uses this node's name, if there is one.
+    fn report_name_holder(&mut self, holder: &mut watch::Receiver<Option<SocketAddr>>) {
         let address = holder
             .borrow_and_update()
             .map(|address| address.ip().to_string());
         self.step(Input::NameHolder(address));
     }
 
-    fn accept(&mut self, message: Message) {
+    fn accept_message(&mut self, message: Message) {
         // Errors from `send` are ignored below, because they only mean that the caller has gone.
         match message {
             Message::Request(request, permissions, answer) => {
@@ -165,6 +183,7 @@ impl Driver {
         }
     }
 
+    /// Passes one input to the core, and carries out the effects that it returns.
     fn step(&mut self, input: Input) {
         for effect in self.core.step(self.began.elapsed(), input) {
             self.perform(effect);
@@ -196,56 +215,64 @@ impl Driver {
                     let _ = answer.send(result);
                 }
             }
+            // A denial is expected while the agent waits for its first token.
             Effect::Note(Note::Denied(_)) if self.awaits_token.load(Ordering::Relaxed) => {}
-            Effect::Note(note) => {
-                if matches!(note, Note::Denied(_)) {
-                    self.denied.send_replace(self.core.has_denied_items());
-                }
-                if let Note::ServiceRemoved {
-                    service,
-                    name,
-                    check,
-                } = &note
-                {
-                    let removed = RemovedService {
-                        id: service.clone(),
-                        name: name.clone(),
-                        check: check.clone(),
-                        at: Instant::now(),
-                    };
-                    self.published
-                        .send_modify(|published| published.remember(removed));
-                }
-                log::note(note);
-            }
+            Effect::Note(note) => self.report(note),
         }
     }
 
+    /// Logs something that the core has noticed, and publishes a denial or a removed service.
+    fn report(&self, note: Note) {
+        if matches!(note, Note::Denied(_)) {
+            self.denied.send_replace(self.core.has_denied_items());
+        }
+        if let Note::ServiceRemoved {
+            service,
+            name,
+            check,
+        } = &note
+        {
+            let removed = RemovedService {
+                id: service.clone(),
+                name: name.clone(),
+                check: check.clone(),
+                at: Instant::now(),
+            };
+            self.published
+                .send_modify(|published| published.remember(removed));
+        }
+        log::note(note);
+    }
+
+    /// Starts one run of a health check.
     fn probe(&mut self, request: ProbeRequest) {
         let limit = request.timeout + PROBE_GRACE;
         let check = request.check.clone();
         let generation = request.generation;
-        let requested = Instant::now();
+        let requested_at = Instant::now();
         let work = self.prober.probe(request);
         self.running.spawn(boxed(async move {
-            let began = Instant::now();
-            let found = tokio::time::timeout(limit, work)
-                .await
-                .unwrap_or_else(|_| ProbeOutcome {
-                    status: CheckStatus::Critical,
-                    output: "probe did not finish in time".to_owned(),
-                });
+            let began_at = Instant::now();
+            let outcome =
+                tokio::time::timeout(limit, work)
+                    .await
+                    .unwrap_or_else(|_| ProbeOutcome {
+                        status: CheckStatus::Critical,
+                        output: "probe did not finish in time".to_owned(),
+                    });
             Input::Probed(Box::new(ProbeResult {
                 check,
                 generation,
-                status: found.status,
-                output: found.output,
-                waited: began.saturating_duration_since(requested),
-                took: began.elapsed(),
+                status: outcome.status,
+                output: outcome.output,
+                waited: began_at.saturating_duration_since(requested_at),
+                took: began_at.elapsed(),
             }))
         }));
     }
 
+    /// Starts a write to the catalog. A failure is logged, unless it is expected or is a repeated
+    /// denial.
     fn propose(&mut self, command: Command) {
         let cluster = self.cluster.clone();
         let caller = self.core.caller_of_write();
@@ -259,8 +286,12 @@ impl Driver {
                 ..Source::Agent.into()
             };
             let outcome = cluster.propose(command, write).await;
-            let lacks_first_token = matches!(&outcome, Err(ClusterError::Denied(denial))
-                if may_lack_token || *denial == Denial::NotBootstrapped);
+            let lacks_first_token = match &outcome {
+                Err(ClusterError::Denied(denial)) => {
+                    may_lack_token || *denial == Denial::NotBootstrapped
+                }
+                _ => false,
+            };
             let was_awaiting_token = awaits_token.swap(lacks_first_token, Ordering::Relaxed);
             let result = match outcome {
                 Ok(Outcome::Refused(refusal)) => {
@@ -298,6 +329,7 @@ impl Driver {
         }));
     }
 
+    /// Starts to save the registered services and checks, if there is a data directory.
     fn persist(&mut self, save: Save) {
         let Some(mut disk) = self.disk.clone() else {
             return;

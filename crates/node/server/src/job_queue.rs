@@ -1,6 +1,6 @@
-//! The replica's queue of jobs. The queue counts its own bytes, because the bounded channel of the
-//! standard library would allocate memory for a full queue at once, which is more than the rest of
-//! an idle server needs.
+//! The queue of jobs for the replica, which is the core of a server: consensus and the state. The
+//! queue counts its own bytes, because the bounded channel of the standard library would allocate
+//! memory for a full queue at once, which is more than the rest of an idle server needs.
 //!
 //! Invariants: the requests in the queue take at most [`JOBS_BYTES_MAX`] bytes. The server's own
 //! jobs are never refused.
@@ -69,36 +69,46 @@ impl ReceivedMessage {
     }
 }
 
+struct QueuedJob {
+    job: ReplicaJob,
+    /// What this job has added to the size of the queue. It is subtracted when the job is received.
+    bytes: usize,
+}
+
 /// The sending end of the queue.
 #[derive(Clone)]
 pub(crate) struct JobSender {
-    sender: Sender<(usize, ReplicaJob)>,
+    sender: Sender<QueuedJob>,
+    /// Wakes a thread to run the replica once a job is queued.
     pub turns: Arc<Turns>,
-    bytes: Arc<AtomicUsize>,
+    /// The total size of the queued jobs. Both ends of the queue share this counter.
+    queued_bytes: Arc<AtomicUsize>,
 }
 
 /// The receiving end of the queue.
 pub(crate) struct JobQueue {
-    receiver: Receiver<(usize, ReplicaJob)>,
-    bytes: Arc<AtomicUsize>,
+    receiver: Receiver<QueuedJob>,
+    queued_bytes: Arc<AtomicUsize>,
 }
 
 pub(crate) fn queue() -> (JobSender, JobQueue) {
     let (sender, receiver) = channel();
-    let bytes = Arc::new(AtomicUsize::new(0));
-    (
-        JobSender {
-            sender,
-            turns: Arc::default(),
-            bytes: bytes.clone(),
-        },
-        JobQueue { receiver, bytes },
-    )
+    let queued_bytes = Arc::new(AtomicUsize::new(0));
+    let job_sender = JobSender {
+        sender,
+        turns: Arc::default(),
+        queued_bytes: queued_bytes.clone(),
+    };
+    let job_queue = JobQueue {
+        receiver,
+        queued_bytes,
+    };
+    (job_sender, job_queue)
 }
 
 impl JobSender {
     pub fn bytes(&self) -> usize {
-        self.bytes.load(Ordering::Relaxed)
+        self.queued_bytes.load(Ordering::Relaxed)
     }
 
     /// Checks whether the server can take on a request of this priority. A long queue shows that
@@ -122,14 +132,14 @@ impl JobSender {
     pub fn request(&self, job: ReplicaJob, priority: Priority) -> Result<(), ClusterError> {
         let bytes = job_bytes(&job);
         // Add the bytes before sending, so that the receiver's subtraction cannot underflow.
-        let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        if !priority.has_room(before + bytes, JOBS_BYTES_MAX) {
-            self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        let bytes_before = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if !priority.has_room(bytes_before + bytes, JOBS_BYTES_MAX) {
+            self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
             return Err(ClusterError::Overloaded);
         }
         let is_write = matches!(job, ReplicaJob::Write(..));
         self.sender
-            .send((bytes, job))
+            .send(QueuedJob { job, bytes })
             .map_err(|_| ClusterError::Stopping)?;
         if is_write {
             self.turns.wake_for_write()
@@ -150,8 +160,12 @@ impl JobSender {
     /// Adds one of the server's own jobs without waking a thread. The caller must make sure that
     /// the replica runs afterwards, with `Turns::take`.
     pub fn push(&self, job: ReplicaJob) {
-        self.bytes.fetch_add(JOB_FIXED_BYTES, Ordering::Relaxed);
-        let _ = self.sender.send((JOB_FIXED_BYTES, job));
+        self.queued_bytes
+            .fetch_add(JOB_FIXED_BYTES, Ordering::Relaxed);
+        let _ = self.sender.send(QueuedJob {
+            job,
+            bytes: JOB_FIXED_BYTES,
+        });
     }
 }
 
@@ -161,7 +175,7 @@ impl JobQueue {
         self.receiver
             .recv_timeout(wait)
             .ok()
-            .map(|job| self.count_received(job))
+            .map(|queued| self.count_received(queued))
     }
 
     /// The next job, if one is queued.
@@ -169,12 +183,13 @@ impl JobQueue {
         self.receiver
             .try_recv()
             .ok()
-            .map(|job| self.count_received(job))
+            .map(|queued| self.count_received(queued))
     }
 
-    fn count_received(&self, (bytes, job): (usize, ReplicaJob)) -> ReplicaJob {
-        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        job
+    /// Subtracts a received job from the size of the queue, and returns the job.
+    fn count_received(&self, queued: QueuedJob) -> ReplicaJob {
+        self.queued_bytes.fetch_sub(queued.bytes, Ordering::Relaxed);
+        queued.job
     }
 }
 

@@ -1,7 +1,12 @@
 //! One port of the proxy: what it serves, and whom it lets in.
+//!
+//! A `Listener` has a *virtual host* for each TLS server name that it serves, with the certificate,
+//! routes and intentions of one service. When the proxy's configuration (its *plan*) changes, all
+//! virtual hosts are replaced at once. Only the inbound listener, which takes calls from the mesh,
+//! requires client certificates and enforces intentions.
 
 use std::io;
-use std::net::UdpSocket;
+use std::net::{IpAddr, UdpSocket};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -45,9 +50,14 @@ pub(crate) struct Listener {
     /// Each open connection holds a clone, so the reference count is the number of connections plus
     /// one.
     pub connections: Arc<()>,
-    /// When the proxy last opened a test connection to its application, and whether the application
-    /// accepted it.
-    last_probe: Mutex<Option<(Instant, bool)>>,
+    last_probe: Mutex<Option<Probe>>,
+}
+
+/// The result of a test connection from the proxy to its application.
+#[derive(Clone, Copy)]
+struct Probe {
+    finished_at: Instant,
+    was_accepted: bool,
 }
 
 /// The services that one listener serves under the proxy's current configuration.
@@ -56,7 +66,7 @@ pub(crate) struct VirtualHosts {
     connections_max: u64,
     /// The address of a sidecar's application. Only the inbound listener has it.
     application: Option<String>,
-    all: Vec<Arc<VirtualHost>>,
+    hosts: Vec<Arc<VirtualHost>>,
     /// The reason why one of the listener's configured routes had to be left out, if any was.
     pub fault: Option<String>,
 }
@@ -72,6 +82,7 @@ pub(crate) struct VirtualHost {
     pub access_log: Option<Arc<AccessLog>>,
     /// The TLS settings, or `None` if the proxy has no certificate for the service.
     tls: Option<Arc<ServerConfig>>,
+    /// The service's certificate from the mesh's CA.
     identity: Option<Arc<Identity>>,
 }
 
@@ -90,37 +101,40 @@ impl VirtualHosts {
             needs_tls13,
             ..
         } = *planned;
-        let is_mutual = role == Role::Inbound;
-        let allow_all = [Rule::for_all("", true)];
+        let is_inbound = role == Role::Inbound;
+        let (rule_name, allows) = ("", true);
+        let allow_all = [Rule::for_all(rule_name, allows)];
         let mut fault = None;
-        let mut all = Vec::with_capacity(planned.sites.len());
-        for virtual_host in &planned.sites {
+        let mut hosts = Vec::with_capacity(planned.sites.len());
+        for site in &planned.sites {
             let mut routes = Vec::new();
-            for route in &virtual_host.routes {
+            for route in &site.routes {
                 match Route::new(route, backends) {
                     Ok(route) => routes.push(route),
                     Err(error) => fault = Some(error.to_string()),
                 }
             }
 
-            let identity = identities.get(&virtual_host.service);
+            let identity = identities.get(&site.service);
             let mut tls =
-                identity.and_then(|identity| identity.server(is_mutual, needs_tls13).ok());
-            if let (Role::TlsIngress, Some(public), Some(tls)) = (role, public_tls, &mut tls) {
-                public.add_to(tls);
-            }
-            if let Some(tls) = &mut tls
-                && virtual_host.offers_http2(role)
-            {
-                tls.alpn_protocols = tribune_balancer::proxy::http_protocols();
+                identity.and_then(|identity| identity.server(is_inbound, needs_tls13).ok());
+            if let Some(tls) = &mut tls {
+                if role == Role::TlsIngress
+                    && let Some(public_tls) = public_tls
+                {
+                    public_tls.add_to(tls);
+                }
+                if site.offers_http2(role) {
+                    tls.alpn_protocols = tribune_balancer::proxy::http_protocols();
+                }
             }
 
-            all.push(Arc::new(VirtualHost {
-                service: virtual_host.service.clone(),
-                server_name: virtual_host.server_name.clone(),
-                is_http: virtual_host.protocol.is_http(),
-                policy: Policy::new(if is_mutual {
-                    &virtual_host.intentions
+            hosts.push(Arc::new(VirtualHost {
+                service: site.service.clone(),
+                server_name: site.server_name.clone(),
+                is_http: site.protocol.is_http(),
+                policy: Policy::new(if is_inbound {
+                    &site.intentions
                 } else {
                     &allow_all
                 }),
@@ -132,7 +146,7 @@ impl VirtualHosts {
             }));
         }
 
-        let application = if is_mutual {
+        let application = if is_inbound {
             application_address(planned, backends)
         } else {
             None
@@ -141,7 +155,7 @@ impl VirtualHosts {
             role,
             connections_max,
             application,
-            all,
+            hosts,
             fault,
         }
     }
@@ -149,22 +163,21 @@ impl VirtualHosts {
     /// Returns the virtual host for a TLS server name. A caller that sends no server name gets
     /// the first virtual host, provided that all virtual hosts belong to the same service.
     pub fn find(&self, server_name: &str) -> Option<&Arc<VirtualHost>> {
-        let is_only = |first: &&Arc<VirtualHost>| {
-            server_name.is_empty()
-                && self
-                    .all
-                    .iter()
-                    .all(|virtual_host| virtual_host.service == first.service)
-        };
-        self.all
+        let named = self
+            .hosts
             .iter()
-            .find(|virtual_host| server_name.starts_with(&virtual_host.server_name))
-            .or(self.all.first().filter(is_only))
+            .find(|host| server_name.starts_with(&host.server_name));
+        if named.is_some() || !server_name.is_empty() {
+            return named;
+        }
+        let first = self.hosts.first()?;
+        let has_one_service = self.hosts.iter().all(|host| host.service == first.service);
+        has_one_service.then_some(first)
     }
 
     /// Returns any virtual host of a service. They all have the same intentions.
     pub fn of_service(&self, service: &str) -> Option<&Arc<VirtualHost>> {
-        self.all
+        self.hosts
             .iter()
             .find(|virtual_host| virtual_host.service == service)
     }
@@ -175,10 +188,7 @@ fn application_address(
     planned: &plan::Listener,
     backends: &[Option<Arc<Planned>>],
 ) -> Option<String> {
-    let routes = planned
-        .sites
-        .iter()
-        .flat_map(|virtual_host| &virtual_host.routes);
+    let routes = planned.sites.iter().flat_map(|site| &site.routes);
     let splits = routes.flat_map(|route| &route.splits);
     splits
         .flat_map(|split| &split.targets)
@@ -197,12 +207,19 @@ impl Listener {
         })
     }
 
+    /// True if `connections_max` connections are open. A limit of 0 means that there is no limit.
+    fn is_at_limit(&self, connections_max: u64) -> bool {
+        let open_connections = Arc::strong_count(&self.connections) as u64 - 1;
+        connections_max > 0 && open_connections >= connections_max
+    }
+
     /// Counts a TCP connection that is refused because the listener is at its connection limit.
     fn count_at_limit(&self, virtual_host: &VirtualHost, caller: &str) {
         let counters = self
             .monitor
             .counters(Role::Inbound, &virtual_host.service, caller);
-        let is_allowed = virtual_host.policy.of(caller).allows_connection(false);
+        let is_http = false;
+        let is_allowed = virtual_host.policy.of(caller).allows_connection(is_http);
         counters.add_request(is_allowed);
         if is_allowed {
             counters.add_error();
@@ -213,7 +230,7 @@ impl Listener {
     /// Describes the listener for log lines and fault reports.
     pub fn purpose(&self) -> String {
         let virtual_hosts = self.virtual_hosts.borrow();
-        match (virtual_hosts.role, virtual_hosts.all.first()) {
+        match (virtual_hosts.role, virtual_hosts.hosts.first()) {
             (Role::Upstream, Some(virtual_host)) => format!("upstream {}", virtual_host.service),
             (role, _) => role_name(role).to_owned(),
         }
@@ -230,6 +247,12 @@ pub(crate) fn role_name(role: Role) -> &'static str {
     }
 }
 
+/// True if a socket can be bound to `ip`, which works only for the addresses of this machine.
+fn is_of_this_machine(ip: IpAddr) -> bool {
+    let any_port = 0;
+    UdpSocket::bind((ip, any_port)).is_ok()
+}
+
 impl Acceptor for Listener {
     fn has_tls(&self) -> bool {
         matches!(
@@ -242,20 +265,27 @@ impl Acceptor for Listener {
         self.virtual_hosts.borrow().find(server_name)?.tls.clone()
     }
 
+    /// Lets a TLS handshake for the name `APPLICATION_PROBE` succeed only if the application
+    /// accepts connections.
     fn precondition(&self, server_name: &str) -> Option<Pin<Box<dyn Future<Output = bool> + '_>>> {
         if server_name != APPLICATION_PROBE {
             return None;
         }
         let address = self.virtual_hosts.borrow().application.clone()?;
         Some(Box::pin(async move {
-            let mut last = self.last_probe.lock().await;
-            if let Some((_, accepts)) = last.filter(|(at, _)| at.elapsed() < PROBE_AGE_MAX) {
-                return accepts;
+            let mut last_probe = self.last_probe.lock().await;
+            if let Some(probe) = *last_probe
+                && probe.finished_at.elapsed() < PROBE_AGE_MAX
+            {
+                return probe.was_accepted;
             }
             let connected = timeout(PROBE_TIME_MAX, TcpStream::connect(address)).await;
-            let accepts = matches!(connected, Ok(Ok(_)));
-            *last = Some((Instant::now(), accepts));
-            accepts
+            let was_accepted = matches!(connected, Ok(Ok(_)));
+            *last_probe = Some(Probe {
+                finished_at: Instant::now(),
+                was_accepted,
+            });
+            was_accepted
         }))
     }
 
@@ -282,20 +312,18 @@ impl Acceptor for Listener {
             Err(error) => return refuse(&format!("the TLS handshake failed: {error}")),
         };
         let caller = tls.and_then(|tls| identity_of(tls.peer_certificates()?.first()?));
-        if (virtual_hosts.role == Role::Inbound) != caller.is_some() {
+        // A caller must have a mesh identity on the inbound listener, and on no other.
+        let needs_identity = virtual_hosts.role == Role::Inbound;
+        let has_identity = caller.is_some();
+        if has_identity != needs_identity {
             return None;
         }
-        // The client is on this machine if its address can be bound, because only local ones can.
-        if virtual_hosts.role == Role::ExposedCheck && UdpSocket::bind((ip, 0)).is_err() {
+        if virtual_hosts.role == Role::ExposedCheck && !is_of_this_machine(ip) {
             return refuse("the path of a check is open only to this machine");
         }
-        let virtual_host = virtual_hosts.find(
-            tls.and_then(ServerConnection::server_name)
-                .unwrap_or_default(),
-        )?;
-        let open_connections = Arc::strong_count(&self.connections) as u64 - 1;
-        let has_limit = virtual_hosts.connections_max > 0;
-        if has_limit && open_connections >= virtual_hosts.connections_max {
+        let server_name = tls.and_then(ServerConnection::server_name);
+        let virtual_host = virtual_hosts.find(server_name.unwrap_or_default())?;
+        if self.is_at_limit(virtual_hosts.connections_max) {
             if !virtual_host.is_http
                 && let Some(caller) = caller
             {
@@ -332,14 +360,11 @@ impl Acceptor for Listener {
         let peer_chain = tls.peer_certificates()?;
         let virtual_hosts = self.virtual_hosts.borrow();
         let virtual_host = virtual_hosts.find(tls.server_name().unwrap_or_default());
-        Some(
-            match virtual_host.and_then(|virtual_host| virtual_host.identity.as_ref()) {
-                Some(own) => own
-                    .handshake(peer_chain, chain::Role::Client)
-                    .lifetime(wall_ms()),
-                None => lifetime::already_over(),
-            },
-        )
+        let Some(own_identity) = virtual_host.and_then(|host| host.identity.as_ref()) else {
+            return Some(lifetime::already_over());
+        };
+        let handshake = own_identity.handshake(peer_chain, chain::Role::Client);
+        Some(handshake.lifetime(wall_ms()))
     }
 }
 
@@ -403,7 +428,10 @@ mod tests {
         application.set_nonblocking(true).unwrap();
         assert_eq!(application.incoming().map_while(Result::ok).count(), 1);
 
-        *listener.last_probe.lock().await = Some((Instant::now() - PROBE_AGE_MAX, false));
+        *listener.last_probe.lock().await = Some(Probe {
+            finished_at: Instant::now() - PROBE_AGE_MAX,
+            was_accepted: false,
+        });
         assert!(listener.precondition(APPLICATION_PROBE).unwrap().await);
     }
 }

@@ -9,6 +9,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tribune_cert_store::{CertificateStore, Resumption};
 
+/// The operator's certificates, and the state with which clients resume their TLS sessions.
 pub struct PublicTls {
     store: Arc<CertificateStore>,
     resumption: Resumption,
@@ -19,7 +20,7 @@ pub struct PublicTls {
 #[derive(Debug)]
 struct FilesFirst {
     store: Arc<CertificateStore>,
-    of_mesh: Arc<dyn ResolvesServerCert>,
+    mesh_resolver: Arc<dyn ResolvesServerCert>,
 }
 
 impl PublicTls {
@@ -36,8 +37,11 @@ impl PublicTls {
     /// for a listener that does not verify its clients.
     pub(crate) fn add_to(&self, config: &mut ServerConfig) {
         let store = self.store.clone();
-        let of_mesh = config.cert_resolver.clone();
-        config.cert_resolver = Arc::new(FilesFirst { store, of_mesh });
+        let mesh_resolver = config.cert_resolver.clone();
+        config.cert_resolver = Arc::new(FilesFirst {
+            store,
+            mesh_resolver,
+        });
         self.resumption.enable(config);
     }
 }
@@ -46,7 +50,7 @@ impl ResolvesServerCert for FilesFirst {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.store
             .named(&hello)
-            .or_else(|| self.of_mesh.resolve(hello))
+            .or_else(|| self.mesh_resolver.resolve(hello))
     }
 }
 
@@ -105,12 +109,12 @@ mod tests {
                 VirtualHosts::new(&planned, &http, &identities, Some(&public_tls), &[], None);
             let server = Listener::new(virtual_hosts.into(), Monitor::new("edge").into()).tls(name);
             let client = Arc::new(Credentials::default().client_config(false).0);
-            let (near, far) = tokio::io::duplex(1 << 16);
-            let (near, _) = tokio::join!(
-                TlsConnector::from(client).connect(name.try_into().unwrap(), near),
-                TlsAcceptor::from(server.unwrap()).accept(far)
+            let (client_end, server_end) = tokio::io::duplex(1 << 16);
+            let (connected, _) = tokio::join!(
+                TlsConnector::from(client).connect(name.try_into().unwrap(), client_end),
+                TlsAcceptor::from(server.unwrap()).accept(server_end)
             );
-            let shown = near.unwrap().get_ref().1.peer_certificates().unwrap()[0].clone();
+            let shown = connected.unwrap().get_ref().1.peer_certificates().unwrap()[0].clone();
             assert_eq!(&shown, expected.cert.der(), "{role:?} {name}");
         }
     }

@@ -25,7 +25,7 @@ pub(crate) fn supervise() -> Option<ExitCode> {
     let program = program::path().ok()?;
     runtime().ok()?.block_on(async {
         let mut signals = Signals::listen().ok()?;
-        let mut children = signal(SignalKind::child()).ok()?;
+        let mut child_exits = signal(SignalKind::child()).ok()?;
         let mut command = Command::new(program);
         let mut arguments = env::args_os();
         // The child gets its own process group. Otherwise it would receive Ctrl-C twice: from the
@@ -35,6 +35,7 @@ pub(crate) fn supervise() -> Option<ExitCode> {
             .args(arguments)
             .process_group(0);
         let child = Pid::from_child(&command.spawn().ok()?);
+        // If there is a terminal, give it to the child's process group.
         let is_foreground = tcsetpgrp(io::stdin(), child).is_ok();
         if is_foreground {
             // The child may have been stopped for reading the terminal before it was moved to the
@@ -44,9 +45,13 @@ pub(crate) fn supervise() -> Option<ExitCode> {
 
         loop {
             tokio::select! {
-                signal = signals.next_any() => { _ = kill_process(child, signal) }
-                _ = children.recv() => {}
+                received = signals.next_any() => {
+                    let _ = kill_process(child, received);
+                }
+                _ = child_exits.recv() => {}
             }
+            // Reap every process that has exited. Orphans are reaped too, but only the exit of the
+            // child ends this process.
             while let Ok(Some((id, status))) = wait(WaitOptions::NOHANG) {
                 if id == child {
                     return Some(exit_code(ExitStatus::from_raw(status.as_raw())).into());

@@ -1,5 +1,6 @@
-//! Converts Consul's records into rows. A missing field gets its zero value, and an unknown field
-//! is skipped.
+//! Converts the records of a Consul snapshot into the rows of Tribune's state. Most kinds of record
+//! arrive as JSON values, which were decoded from the snapshot's MessagePack. A missing field gets
+//! its zero value, and an unknown field is skipped.
 
 use std::io;
 use std::sync::Arc;
@@ -64,6 +65,7 @@ pub(super) fn decode<T: DeserializeOwned + Default>(record: Value) -> io::Result
     decode_with(record, from_value)
 }
 
+/// Decodes a record with `decoder`, unless the record needs Consul Enterprise.
 pub(super) fn decode_with<T>(
     record: Value,
     decoder: fn(Value, Unknown) -> Result<T, DecodeError>,
@@ -73,11 +75,10 @@ pub(super) fn decode_with<T>(
         .map_err(|error| invalid(format!("a field is invalid: {error}")))
 }
 
+/// Fails if the record, its service or its check has a namespace or partition other than `default`.
 fn refuse_enterprise(record: &Value) -> io::Result<()> {
-    for part in [Some(record), record.get("Service"), record.get("Check")]
-        .into_iter()
-        .flatten()
-    {
+    let parts = [Some(record), record.get("Service"), record.get("Check")];
+    for part in parts.into_iter().flatten() {
         for field in ["Namespace", "Partition"] {
             let name = part.get(field).and_then(Value::as_str).unwrap_or_default();
             if !["", "default"].contains(&name) {
@@ -90,6 +91,7 @@ fn refuse_enterprise(record: &Value) -> io::Result<()> {
     Ok(())
 }
 
+/// Fails if `text` is empty. `what` names the field in the error.
 pub(super) fn require(text: &str, what: &str) -> io::Result<()> {
     if text.is_empty() {
         Err(invalid(format!("{what} is missing")))
@@ -105,27 +107,11 @@ pub(super) fn register(record: Value) -> io::Result<Vec<Row>> {
     require(&record.node, "the name of the node")?;
     let mut rows = Vec::new();
     if let Some(service) = record.service {
-        rows.push(instance(&record.node, service)?);
+        rows.push(service_row(&record.node, service)?);
     }
-    for mut check in record
-        .check
-        .into_iter()
-        .chain(record.checks.unwrap_or_default())
-    {
-        require(&check.check_id, "the id of the check")?;
-        check
-            .definition
-            .header
-            .take_if(|headers| headers.is_empty());
-        check
-            .definition
-            .script_args
-            .take_if(|words| words.is_empty());
-        let check = HealthCheck {
-            node: record.node.clone(),
-            ..check
-        };
-        rows.push(Row::Check(Arc::new(check.into())));
+    let more_checks = record.checks.unwrap_or_default();
+    for check in record.check.into_iter().chain(more_checks) {
+        rows.push(check_row(&record.node, check)?);
     }
     if rows.is_empty() {
         let node = Node {
@@ -145,7 +131,17 @@ pub(super) fn register(record: Value) -> io::Result<Vec<Row>> {
     Ok(rows)
 }
 
-fn instance(node: &str, mut service: NodeService) -> io::Result<Row> {
+fn check_row(node: &str, mut check: HealthCheck) -> io::Result<Row> {
+    require(&check.check_id, "the id of the check")?;
+    // Store empty headers and script arguments as absent.
+    let definition = &mut check.definition;
+    definition.header.take_if(|headers| headers.is_empty());
+    definition.script_args.take_if(|words| words.is_empty());
+    check.node = node.to_owned();
+    Ok(Row::Check(Arc::new(check.into())))
+}
+
+fn service_row(node: &str, mut service: NodeService) -> io::Result<Row> {
     require(&service.id, "the id of the service")?;
     require(&service.service, "the name of the service")?;
     // The API omits these proxy fields when they are empty, so store them as absent.
@@ -176,8 +172,9 @@ fn read_number(decoder: &mut Decoder<'_>, field: &str) -> io::Result<u64> {
 /// Reads a KV record. Most records are of this type, so it is decoded without the detour via JSON.
 pub(super) fn key(decoder: &mut Decoder<'_>) -> io::Result<Row> {
     let mut record = KeyRecord::default();
-    let mut others = Map::new();
-    for _ in 0..decoder.map()? {
+    let mut other_fields = Map::new();
+    let field_count = decoder.map()?;
+    for _ in 0..field_count {
         match decoder.bytes()?.as_slice() {
             b"Key" => record.key = decoder.bytes()?,
             b"Value" => record.value = decoder.bytes()?,
@@ -186,10 +183,12 @@ pub(super) fn key(decoder: &mut Decoder<'_>) -> io::Result<Row> {
             b"LockIndex" => record.lock_index = read_number(decoder, "LockIndex")?,
             b"CreateIndex" => record.create_index = read_number(decoder, "CreateIndex")?,
             b"ModifyIndex" => record.modify_index = read_number(decoder, "ModifyIndex")?,
-            name => _ = others.insert(String::from_utf8_lossy(name).into(), decoder.value()?),
+            name => {
+                other_fields.insert(String::from_utf8_lossy(name).into(), decoder.value()?);
+            }
         }
     }
-    refuse_enterprise(&others.into())?;
+    refuse_enterprise(&other_fields.into())?;
     let KeyRecord { key, value, .. } = &record;
     require(&String::from_utf8_lossy(key), "the name of the key")?;
     // The modify index must be at least 1, or a write with `cas=0` would treat the key as absent.
@@ -219,8 +218,8 @@ pub(super) fn session(record: Value) -> io::Result<Row> {
             .parse()
             .map_err(|_| invalid("the TTL is not a duration"))?,
     };
-    let ids = |checks: Vec<String>| checks.into_iter().map(Into::into).collect();
-    let pair = |check: ServiceCheck| (check.id.into(), check.namespace);
+    let check_ids = |checks: Vec<String>| checks.into_iter().map(Into::into).collect();
+    let id_and_namespace = |check: ServiceCheck| (check.id.into(), check.namespace);
     Ok(Row::Session(Arc::new(SessionRow {
         id: SessionId(id),
         name: record.name,
@@ -233,11 +232,11 @@ pub(super) fn session(record: Value) -> io::Result<Row> {
         },
         ttl: record.ttl,
         ttl_ms: ttl.to_std().as_millis().try_into().map_err(invalid)?,
-        node_checks: record.node_checks.map(ids),
+        node_checks: record.node_checks.map(check_ids),
         service_checks: record
             .service_checks
-            .map(|checks| checks.into_iter().map(pair).collect()),
-        checks: ids(record.checks),
+            .map(|checks| checks.into_iter().map(id_and_namespace).collect()),
+        checks: check_ids(record.checks),
         create_index: Index(record.create_index),
         modify_index: Index(record.modify_index),
     })))

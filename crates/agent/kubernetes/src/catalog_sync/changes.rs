@@ -1,4 +1,5 @@
-//! Compares the wanted instances with the registered ones.
+//! Computes the catalog writes for the sync from Kubernetes. It compares the service instances that
+//! Kubernetes calls for with those that are registered in the catalog.
 
 use tribune_sorted::SortedMap;
 
@@ -10,7 +11,10 @@ use super::wanted::DesiredCatalog;
 pub(super) struct Changes {
     /// Instances that are new or different.
     pub registrations: Vec<Change>,
+    /// Instances that this sync has registered, and that are not wanted any more.
     pub removals: Vec<Change>,
+    /// One problem for each unwanted instance from another cluster or from a namespace that this
+    /// sync does not follow. Such an instance is not removed.
     pub problems: Vec<Problem>,
 }
 
@@ -27,6 +31,7 @@ impl Change {
 }
 
 impl Changes {
+    /// Returns the changes that turn `registered`, the catalog's instances by id, into `wanted`.
     pub fn between(
         registered: &SortedMap<String, Instance>,
         wanted: &DesiredCatalog<'_>,
@@ -40,6 +45,7 @@ impl Changes {
             }
         }
         for instance in registered.values() {
+            // Only a sync marks an instance with the name of a Kubernetes cluster.
             let is_from_a_sync = instance.cluster().is_some();
             if !is_from_a_sync || wanted.keeps(instance) {
                 continue;

@@ -1,4 +1,5 @@
-//! Decides which instances the catalog should have for the services and their EndpointSlices.
+//! Decides which instances the catalog should have for the Kubernetes services and their
+//! EndpointSlices. Each address of a synced service becomes one instance.
 //!
 //! Invariant: a mistake in an annotation never removes a ready endpoint from the catalog.
 
@@ -24,7 +25,9 @@ pub(super) struct DesiredCatalog<'a> {
     cluster: &'a str,
     /// The instances that should be registered, by id.
     pub instances: SortedMap<String, Instance>,
+    /// The services that cannot be synced as their annotations ask.
     pub problems: Vec<Problem>,
+    /// The warnings that a service is not registered as its owner may expect.
     pub remarks: SortedSet<(ObjectName, Remark)>,
     /// The `NodePort` services whose addresses are unknown, because the Kubernetes nodes have not
     /// been read. Their registered instances are left untouched.
@@ -32,6 +35,7 @@ pub(super) struct DesiredCatalog<'a> {
     /// The ids of the ready endpoints of misconfigured services. Their registered instances are
     /// left untouched.
     kept_endpoints: BTreeSet<String>,
+    /// The namespaces that cannot be read. Their registered instances are left untouched.
     kept_namespaces: BTreeSet<String>,
 }
 
@@ -49,29 +53,31 @@ impl<'a> DesiredCatalog<'a> {
         }
     }
 
+    /// Adds the instances of `services`. `nodes` is `None` if the Kubernetes nodes have not been
+    /// read.
     pub fn add(
         &mut self,
         services: &Objects<Service>,
         slices: &Objects<EndpointSlice>,
         nodes: Option<&Objects<Node>>,
     ) {
-        let mut by_service: HashMap<(&str, &str), Vec<&EndpointSlice>> = HashMap::new();
+        let mut slices_by_service: HashMap<(&str, &str), Vec<&EndpointSlice>> = HashMap::new();
         for slice in slices.values() {
             let name = (
                 &*slice.metadata.namespace,
                 &*slice.metadata.labels.service_name,
             );
-            by_service.entry(name).or_default().push(slice);
+            slices_by_service.entry(name).or_default().push(slice);
         }
 
         // Services are visited in the order of their names. If two instances get the same id, that
         // order decides which one is kept.
         for (name, service) in services {
-            let slices = by_service
+            let service_slices = slices_by_service
                 .remove(&(&*name.namespace, &*name.name))
                 .unwrap_or_default();
             let mut remarks = Vec::new();
-            self.add_service(name, service, &slices, nodes, &mut remarks);
+            self.add_service(name, service, &service_slices, nodes, &mut remarks);
             self.remarks
                 .extend(remarks.into_iter().map(|remark| (name.clone(), remark)));
         }
@@ -112,16 +118,16 @@ impl<'a> DesiredCatalog<'a> {
         remarks: &mut Vec<Remark>,
     ) {
         let annotations = ServiceAnnotations(&service.metadata.annotations);
-        let is_synced = match annotations.sync() {
-            Ok(Some(false)) => return,
-            Ok(Some(true)) => Ok(true),
-            Ok(None) => Ok(self.options.syncs_by_default),
-            Err(error) => Err(error),
-        };
+        let sync_annotation = annotations.sync();
+        let is_opted_out = matches!(sync_annotation, Ok(Some(false)));
+        if is_opted_out {
+            return;
+        }
         // Unknown annotations are reported even if the service is not synced by default, because
         // one of them may be a misspelt `service-sync`.
         remarks.extend(annotations.unknown());
-        if matches!(is_synced, Ok(false)) {
+        let uses_default = matches!(sync_annotation, Ok(None));
+        if uses_default && !self.options.syncs_by_default {
             return;
         }
 
@@ -138,7 +144,9 @@ impl<'a> DesiredCatalog<'a> {
             return;
         };
 
-        let template = is_synced.and_then(|_| self.template(name, &annotations, remarks));
+        // If an annotation is invalid, there is no template. The loop then only protects the
+        // instances that are already registered.
+        let template = sync_annotation.and_then(|_| self.template(name, &annotations, remarks));
         let mut lacks_port = false;
         for target in &targets {
             let endpoint_id = format!("{}.{}.{}", name.name, name.namespace, target.address);
@@ -218,19 +226,22 @@ impl<'a> DesiredCatalog<'a> {
         annotated: &TextMap,
         remarks: &mut Vec<Remark>,
     ) -> TextMap {
-        let marks = [
+        let sync_marks = [
             ("external-source", "kubernetes"),
             (CLUSTER_KEY, self.cluster),
             (NAMESPACE_KEY, &name.namespace),
         ];
-        let built_in = marks.iter().chain(&target.origin);
+        let built_in = sync_marks.iter().chain(&target.origin);
         let mut meta: TextMap = built_in
             .map(|&(key, value)| (key.into(), value.into()))
             .collect_map();
 
-        let named = target.ports.iter().filter(|(name, _)| !name.is_empty());
-        let ports = named.map(|(name, number)| (format!("port-{name}"), number.to_string()));
-        for (key, value) in ports.chain(annotated.clone()) {
+        let port_pairs = target
+            .ports
+            .iter()
+            .filter(|(port_name, _)| !port_name.is_empty())
+            .map(|(port_name, number)| (format!("port-{port_name}"), number.to_string()));
+        for (key, value) in port_pairs.chain(annotated.clone()) {
             match meta.get(&key) {
                 Some(existing) if *existing == value => {}
                 Some(_) => remarks.push(Remark::OwnMeta { key }),

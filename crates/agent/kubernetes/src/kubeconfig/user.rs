@@ -37,6 +37,7 @@ impl User {
         self.has_static_credentials() || self.plugin.is_some()
     }
 
+    /// True if the user has credentials that do not come from a plugin.
     fn has_static_credentials(&self) -> bool {
         self.has_token() || !self.username.is_empty() || self.certificate.is_given()
     }
@@ -45,20 +46,21 @@ impl User {
         !self.token.is_empty() || self.token_file.is_given()
     }
 
+    /// Adds a warning for each setting of this user that has no effect.
     fn warn(&self, warnings: &mut Vec<Warning>) {
-        let mut ignored = |key, because| warnings.push(Warning::Ignored { key, because });
+        let mut warn_ignored = |key, because| warnings.push(Warning::Ignored { key, because });
         if self.has_token() && !self.username.is_empty() {
-            ignored("username", "the user has a token");
+            warn_ignored("username", "the user has a token");
         }
         if self.username.is_empty() && !self.password.is_empty() {
-            ignored("password", "the user has no username");
+            warn_ignored("password", "the user has no username");
         }
         if self.key.is_given() && !self.certificate.is_given() {
-            ignored("client-key", "the user has no client-certificate");
+            warn_ignored("client-key", "the user has no client-certificate");
         }
         let Some(plugin) = &self.plugin else { return };
         if plugin.interactive_mode == "Always" && !self.has_static_credentials() {
-            ignored("interactiveMode", "a plugin never gets a terminal");
+            warn_ignored("interactiveMode", "a plugin never gets a terminal");
         }
         plugin
             .provide_cluster_info
@@ -67,6 +69,7 @@ impl User {
     }
 }
 
+/// The `user` section as it is written in the file. An empty string means that the key is not set.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub(super) struct UserSection {
@@ -99,19 +102,19 @@ impl UserSection {
     ) -> Result<User, ConfigError> {
         warnings.extend(self.other_keys.warnings("the user"));
         let impersonation = self.impersonation(warnings);
-        let certificate = Content::file(directory, &self.client_certificate);
-        let key = Content::file(directory, &self.client_key);
+        let certificate_file = Content::file(directory, &self.client_certificate);
+        let key_file = Content::file(directory, &self.client_key);
         let mut user = User {
             token: self.token,
             token_file: Content::file(directory, &self.token_file),
             username: self.username,
             password: self.password,
-            certificate: certificate.or_inline(
+            certificate: certificate_file.or_inline(
                 "client-certificate",
                 self.client_certificate_data,
                 warnings,
             ),
-            key: key.or_inline("client-key", self.client_key_data, warnings),
+            key: key_file.or_inline("client-key", self.client_key_data, warnings),
             plugin: self.exec.map(|plugin| Plugin {
                 directory: directory.to_owned(),
                 ..plugin
@@ -136,6 +139,7 @@ impl UserSection {
         Ok(user)
     }
 
+    /// Returns the `Impersonate-*` headers. There are none unless `as` names a user.
     fn impersonation(&self, warnings: &mut Vec<Warning>) -> Vec<(String, String)> {
         let header = |name: &str, value: &String| (format!("impersonate-{name}"), value.clone());
         let mut headers: Vec<_> = self

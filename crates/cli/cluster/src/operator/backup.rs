@@ -31,7 +31,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let client = console.client(flags)?;
     let status = console.wait(client.snapshot().schedule(), "Error querying backups")?;
-    show(console, as_json, &status, |status| text(status.as_ref()));
+    show(console, as_json, &status, |status| {
+        status_text(status.as_ref())
+    });
     let has_recent_backup =
         status.is_some_and(|status| !status.is_late && status.last_success.0.is_some());
     if has_recent_backup {
@@ -41,7 +43,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
 }
 
-fn text(status: Option<&BackupStatus>) -> String {
+/// Formats the status as lines of labels and values, leaving out the empty values.
+fn status_text(status: Option<&BackupStatus>) -> String {
     let Some(status) = status else {
         return "No scheduled backups yet: all servers need this version and a `backup` block.\n"
             .to_owned();
@@ -52,7 +55,7 @@ fn text(status: Option<&BackupStatus>) -> String {
         ("Interval", status.interval.clone()),
         ("Last Error", status.error.clone()),
     ];
-    rows.retain(|(_, text)| !text.is_empty());
+    rows.retain(|(_label, value)| !value.is_empty());
     block(&rows)
 }
 

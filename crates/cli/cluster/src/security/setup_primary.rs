@@ -1,4 +1,8 @@
 //! `setup -primary`: adds a secondary datacenter, or records that the primary has moved.
+//!
+//! Each run of `setup` writes one datacenter's files to its `-out` directory, together with a
+//! `ClusterPlan` that records its settings and secrets. `-primary` names the `-out` directory of
+//! the primary datacenter.
 
 use tribune_cli_base::{Failure, Parsed};
 use uuid::Uuid;
@@ -26,18 +30,19 @@ pub(super) struct PrimaryChange {
 }
 
 impl Primary {
+    /// Reads the directory that `-primary` names. Returns `None` if the flag is not given.
     pub fn of(flags: &Parsed) -> Result<Option<Primary>, Failure> {
         let Some(path) = flags.text("primary") else {
             return Ok(None);
         };
         let folder = Folder(path.into());
-        let unknown = || {
+        let not_a_setup = || {
             Failure::text(format!(
                 "-primary: {path:?} is not the -out directory of a setup"
             ))
         };
         Ok(Some(Primary {
-            plan: folder.plan()?.ok_or_else(unknown)?,
+            plan: folder.plan()?.ok_or_else(not_a_setup)?,
             folder,
         }))
     }
@@ -52,13 +57,13 @@ impl Primary {
         servers: &[String],
     ) -> Result<ClusterPlan, Failure> {
         let ClusterPlan {
-            datacenter: name,
+            datacenter: primary_name,
             domain,
             ..
         } = &self.plan;
-        if flags.text("datacenter").is_none() || datacenter == *name {
+        if flags.text("datacenter").is_none() || datacenter == *primary_name {
             return Err(self.refusal(&format!(
-                "is for the datacenter {name:?}: give another -datacenter"
+                "is for the datacenter {primary_name:?}: give another -datacenter"
             )));
         }
         if !plain_name(flags, "domain", domain)?.eq_ignore_ascii_case(domain) {
@@ -73,7 +78,8 @@ impl Primary {
             return Err(self.refusal(&format!("already has the server {server}")));
         }
         let primary = Some(self.for_secondary(Uuid::new_v4())?);
-        let ca = authority(&self.folder, false)?;
+        let may_create_ca = false;
+        let ca = authority(&self.folder, may_create_ca)?;
         out.write(CA_CERTIFICATE, &ca.certificate)?;
         out.write(CA_KEY, &ca.key)?;
         let servers = servers.to_vec();
@@ -87,6 +93,7 @@ impl Primary {
         })
     }
 
+    /// Returns what a secondary datacenter needs to know about this primary.
     fn for_secondary(&self, replication_token: Uuid) -> Result<PrimaryPlan, Failure> {
         if self.plan.primary.is_some() {
             return Err(self.refusal(
@@ -129,19 +136,19 @@ pub(super) fn update(
     if primary.folder.read(CA_KEY)? != out.read(CA_KEY)? {
         return Err(primary.refusal("belongs to another cluster: its CA differs"));
     }
-    let token = plan.primary.as_ref().map(|old| old.replication_token);
+    let old_token = plan.primary.as_ref().map(|old| old.replication_token);
     // `-primary` names the output directory of the primary datacenter's `setup`. If that is this
     // datacenter's own directory, this datacenter has become the primary, which is stored as
     // `None`.
-    let new = if primary.plan.datacenter == plan.datacenter {
+    let new_primary = if primary.plan.datacenter == plan.datacenter {
         None
     } else {
-        Some(primary.for_secondary(token.unwrap_or_else(Uuid::new_v4))?)
+        Some(primary.for_secondary(old_token.unwrap_or_else(Uuid::new_v4))?)
     };
-    let is_changed = new != plan.primary;
-    plan.primary = new;
+    let is_changed = new_primary != plan.primary;
+    plan.primary = new_primary;
     Ok(is_changed.then_some(PrimaryChange {
-        has_new_token: token.is_none(),
+        has_new_token: old_token.is_none(),
         has_old_servers: true,
     }))
 }
@@ -150,14 +157,14 @@ pub(super) fn update(
 pub(super) fn advice(program: &str, plan: &ClusterPlan, change: Option<PrimaryChange>) -> String {
     let mut text = String::new();
     let Some(change) = change else { return text };
-    let name = plan
+    let primary_name = plan
         .primary
         .as_ref()
         .map_or(&plan.datacenter, |primary| &primary.datacenter);
     if change.has_old_servers {
         text += &format!(
-            "Servers that you add use the primary datacenter {name}. In the directories of the \
-             existing servers, change primary_datacenter and retry_join_wan yourself.\n"
+            "Servers that you add use the primary datacenter {primary_name}. In the directories of \
+             the existing servers, change primary_datacenter and retry_join_wan yourself.\n"
         );
     }
     if let Some(primary) = &plan.primary
@@ -176,9 +183,9 @@ pub(super) fn advice(program: &str, plan: &ClusterPlan, change: Option<PrimaryCh
             );
         }
         text += &format!(
-            "\nThe servers copy all tokens from {name}. Create their token there, with your \
-             management token:\n  {program} acl token create -templated-policy=tribune/replication \
-             -description='Replication to {}' -secret={}\n",
+            "\nThe servers copy all tokens from {primary_name}. Create their token there, with \
+             your management token:\n  {program} acl token create \
+             -templated-policy=tribune/replication -description='Replication to {}' -secret={}\n",
             plan.datacenter, primary.replication_token
         );
     }

@@ -33,11 +33,13 @@ and restores them. It also reads and writes the snapshots of Consul.
     ..Command::PARENT
 };
 
+/// Returns the FILE argument of a command.
 fn path(flags: &Parsed) -> Result<&str, Failure> {
     let path = one_word(&flags.words)?.filter(|path| !path.is_empty());
     path.ok_or_else(|| Failure::text("Missing FILE argument"))
 }
 
+/// Opens the file that the FILE argument names. Fails if it is a directory.
 fn open(flags: &Parsed) -> Result<File, Failure> {
     let path = path(flags)?;
     let file = File::open(path).and_then(|file| {
@@ -50,12 +52,14 @@ fn open(flags: &Parsed) -> Result<File, Failure> {
     file.map_err(failed(&format!("Error opening snapshot file: open {path}")))
 }
 
+/// Reads a snapshot, and calls `visit` for each of its rows.
 fn read(mut archive: impl Read, mut visit: impl FnMut(Row)) -> Result<Contents, Failure> {
-    let mut visit = |row| {
+    let mut infallible_visit = |row| {
         visit(row);
         Ok(())
     };
-    tribune_archive::read(&mut archive, &mut visit).map_err(failed("Error reading snapshot"))
+    tribune_archive::read(&mut archive, &mut infallible_visit)
+        .map_err(failed("Error reading snapshot"))
 }
 
 /// Returns the value of `-prefix` without a leading slash, because stored keys have none.
@@ -86,11 +90,15 @@ fn failed(what: &str) -> impl Fn(io::Error) -> Failure {
 
 /// Formats a size as Consul does, such as `512B` or `1.5KB`.
 fn size(bytes: u64) -> String {
-    let units = [(30, "GB"), (20, "MB"), (10, "KB")];
-    let Some((shift, unit)) = units.into_iter().find(|(shift, _)| bytes >> shift > 0) else {
+    const KB: u64 = 1024;
+    let units = [(KB * KB * KB, "GB"), (KB * KB, "MB"), (KB, "KB")];
+    let largest_fitting = units
+        .into_iter()
+        .find(|(unit_bytes, _)| bytes >= *unit_bytes);
+    let Some((unit_bytes, unit)) = largest_fitting else {
         return format!("{bytes}B");
     };
-    // Adding half a unit before the shift rounds to the nearest tenth.
-    let tenths = (bytes * 10 + (1 << (shift - 1))) >> shift;
+    // Adding half a unit before the division rounds to the nearest tenth.
+    let tenths = (bytes * 10 + unit_bytes / 2) / unit_bytes;
     format!("{}.{}{unit}", tenths / 10, tenths % 10).replace(".0", "")
 }

@@ -34,18 +34,18 @@ pub(super) fn check(
     };
     // The agent lists its own datacenter first. If that is the only one, the snapshot cannot be
     // from another running datacenter, so there is nothing to warn about.
-    let [local, _, ..] = datacenters.as_slice() else {
+    let [local, _another, ..] = datacenters.as_slice() else {
         return Ok(false);
     };
     let target = flags.given("datacenter").unwrap_or(local);
-    let origin = read_origin(file).map_err(super::failed("Error reading snapshot"))?;
-    let Some(origin) = origin.other_than(target) else {
+    let snapshot_origin = read_origin(file).map_err(super::failed("Error reading snapshot"))?;
+    let Some(origin) = snapshot_origin.other_than(target) else {
         return Ok(false);
     };
-    let Ok(statuses) = runtime.block_on(raw::get(client, DATACENTERS_ROUTE, "", &[])) else {
+    let Ok(response) = runtime.block_on(raw::get(client, DATACENTERS_ROUTE, "", &[])) else {
         return Ok(false);
     };
-    let Ok(statuses) = decode::datacenters(statuses) else {
+    let Ok(statuses) = decode::datacenters(response) else {
         return Ok(false);
     };
     let is_running_origin =
@@ -67,9 +67,10 @@ pub(super) fn check(
 }
 
 /// Finds out which datacenter saved `file`, and rewinds it. A pipe can be read only once, so it is
-/// first replaced by an anonymous temporary file.
+/// first replaced by an anonymous temporary file. A damaged snapshot gives an empty `Origin`.
 fn read_origin(file: &mut File) -> io::Result<Origin> {
-    if file.rewind().is_err() {
+    let is_pipe = file.rewind().is_err();
+    if is_pipe {
         let mut copy = tempfile::tempfile()?;
         io::copy(file, &mut copy)?;
         *file = copy;

@@ -1,5 +1,9 @@
 //! Turns what was read from Consul into findings for the operator. This module is pure.
 //!
+//! A *finding* is an obstacle, an open question or a note about the *move*, which is the migration
+//! to Tribune. Each `of_*` function returns the findings about one subject. The *gap* is the time
+//! during the move in which writes fail.
+//!
 //! Invariant: what could not be checked is a finding too.
 
 use std::time::Duration;
@@ -66,39 +70,9 @@ impl Finding {
 pub(crate) fn of_cluster(survey: &Survey) -> Vec<Finding> {
     let mut found = of_versions(survey);
     found.extend(of_streaming(survey));
-    if let Some(finding) = of_tribune_clusters(survey) {
-        found.push(finding);
-    }
-    let datacenter = &survey.entry.config.datacenter;
-    let others: Vec<_> = survey
-        .datacenters
-        .iter()
-        .filter(|name| *name != datacenter)
-        .collect();
-    if !others.is_empty() {
-        found.push(Finding::change(format!(
-            "This datacenter is federated with {}. Tribune's servers cannot call Consul's, so \
-             only a datacenter on its own can move.",
-            listed(others)
-        )));
-    }
-    let voters = survey
-        .raft
-        .servers
-        .iter()
-        .filter(|server| server.voter)
-        .count();
-    if voters < 2 && survey.raft.servers.len() > voters {
-        found.push(Finding::change(
-            "Only a single server of Consul votes so far. Wait until `consul operator raft \
-             list-peers` shows the others as voters.",
-        ));
-    } else if voters < 2 {
-        found.push(Finding::change(
-            "Consul has a single server, which accepts writes until it stops, so no snapshot of \
-             it is final. Add a second server first.",
-        ));
-    }
+    found.extend(of_tribune_clusters(survey));
+    found.extend(of_federation(survey));
+    found.extend(of_voters(survey));
     if !survey.is_healthy {
         found.push(Finding::change(
             "Autopilot does not report all servers healthy. Repair or remove the others first.",
@@ -108,16 +82,51 @@ pub(crate) fn of_cluster(survey: &Survey) -> Vec<Finding> {
         Ok(leader) => found.push(of_shutdown(&leader.info)),
         Err(error) => found.push(Finding::change(format!("{error}."))),
     }
-    if survey
+    let token_expires = survey
         .token
         .as_ref()
-        .is_some_and(|token| token.expiration_time.is_some())
-    {
+        .is_some_and(|token| token.expiration_time.is_some());
+    if token_expires {
         found.push(Finding::change(
             "Your token expires. Use one that does not.",
         ));
     }
     found
+}
+
+/// Reports a problem if Consul knows other datacenters.
+fn of_federation(survey: &Survey) -> Option<Finding> {
+    let datacenter = &survey.entry.config.datacenter;
+    let others: Vec<_> = survey
+        .datacenters
+        .iter()
+        .filter(|name| *name != datacenter)
+        .collect();
+    if others.is_empty() {
+        return None;
+    }
+    Some(Finding::change(format!(
+        "This datacenter is federated with {}. Tribune's servers cannot call Consul's, so \
+         only a datacenter on its own can move.",
+        listed(others)
+    )))
+}
+
+/// Reports a problem if Consul has fewer than two voting servers.
+fn of_voters(survey: &Survey) -> Option<Finding> {
+    let servers = &survey.raft.servers;
+    let voters = servers.iter().filter(|server| server.voter).count();
+    if voters >= 2 {
+        return None;
+    }
+    let has_non_voters = servers.len() > voters;
+    Some(Finding::change(if has_non_voters {
+        "Only a single server of Consul votes so far. Wait until `consul operator raft \
+         list-peers` shows the others as voters."
+    } else {
+        "Consul has a single server, which accepts writes until it stops, so no snapshot of \
+         it is final. Add a second server first."
+    }))
 }
 
 pub(super) fn of_keyring(survey: &Survey) -> Option<Finding> {
@@ -166,8 +175,8 @@ fn of_versions(survey: &Survey) -> Vec<Finding> {
     for (version, names) in by_version {
         found.push(of_version(version, names));
     }
-    let is_reported = survey.agents().any(|agent| is_enterprise(agent.version()));
-    if is_enterprise(&survey.entry.config.version) && !is_reported {
+    let has_reported_enterprise = survey.agents().any(|agent| is_enterprise(agent.version()));
+    if is_enterprise(&survey.entry.config.version) && !has_reported_enterprise {
         found.push(Finding::change("Consul Enterprise cannot move."));
     }
     found
@@ -201,18 +210,19 @@ fn of_version(version: &str, names: Vec<&str>) -> Finding {
 fn of_streaming(survey: &Survey) -> Vec<Finding> {
     const ADVICE: &str = "Tribune does not stream to Consul's agents, so their blocking and cached \
         health queries fail without use_streaming_backend = false.";
-    let entry = &survey.entry.config;
+    let asked_agent = &survey.entry.config;
     let setting = survey.entry.debug_config.use_streaming_backend;
     let mut found = Vec::new();
-    if !entry.server && setting == Some(true) {
-        let name = &entry.node_name;
+    if !asked_agent.server && setting == Some(true) {
+        let name = &asked_agent.node_name;
         found.push(Finding::change(format!(
             "{ADVICE} Set it on {name}, and restart that agent."
         )));
     }
     let streaming = survey.clients().filter(|agent| {
-        let is_known = agent.name == entry.node_name && setting.is_some();
-        !is_known && ConsulVersion::of(agent.version()).is_none_or(|release| release >= STREAMING)
+        let is_setting_known = agent.name == asked_agent.node_name && setting.is_some();
+        !is_setting_known
+            && ConsulVersion::of(agent.version()).is_none_or(|release| release >= STREAMING)
     });
     let names: Vec<_> = streaming.map(|agent| &agent.name).collect();
     if !names.is_empty() {
@@ -224,15 +234,15 @@ fn of_streaming(survey: &Survey) -> Vec<Finding> {
     found
 }
 
-const LEAVES: &str = "A server that leaves as it stops shrinks the quorum, and `run` then refuses \
-    to go on.";
+const LEAVE_WARNING: &str = "A server that leaves as it stops shrinks the quorum, and `run` then \
+    refuses to go on.";
 
 /// Judges whether a server would leave the cluster when it is stopped, which shrinks the quorum.
 fn of_shutdown(server: &AgentInfo) -> Finding {
     let name = &server.config.node_name;
     if server.debug_config.leave_on_term {
         return Finding::change(format!(
-            "{name} has leave_on_terminate = true. {LEAVES} Turn it off on all servers."
+            "{name} has leave_on_terminate = true. {LEAVE_WARNING} Turn it off on all servers."
         ));
     }
     let signal = if server.debug_config.skip_leave_on_int {
@@ -241,11 +251,12 @@ fn of_shutdown(server: &AgentInfo) -> Finding {
         " or send SIGINT"
     };
     Finding::unchecked(format!(
-        "{LEAVES} Check that your service manager does not run `consul leave`{signal}, and that \
-         it does not restart a stopped server."
+        "{LEAVE_WARNING} Check that your service manager does not run `consul leave`{signal}, and \
+         that it does not restart a stopped server."
     ))
 }
 
+/// Judges the configuration files of Consul's servers. `old` is `None` without `-consul-config`.
 pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
     let Some(old) = old else {
         return vec![Finding::unchecked(
@@ -255,7 +266,7 @@ pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
     let mut found = Vec::new();
     if old.is_on("leave_on_terminate") {
         found.push(Finding::change(format!(
-            "The files set leave_on_terminate. {LEAVES} Remove it."
+            "The files set leave_on_terminate. {LEAVE_WARNING} Remove it."
         )));
     }
     if old.is_on("auto_config.authorization.enabled") {
@@ -270,11 +281,11 @@ pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
              them on Tribune's servers after the move.",
         ));
     }
-    if old
+    let serves_https = old
         .get("ports.https")
         .and_then(|port| port.as_i64())
-        .is_some_and(|port| port > 0)
-    {
+        .is_some_and(|port| port > 0);
+    if serves_https {
         found.push(Finding::note(
             "The servers' certificate may lack the new addresses. For HTTPS, set \
              CONSUL_TLS_SERVER_NAME to a name that it has.",
@@ -293,6 +304,7 @@ pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
     found
 }
 
+/// Reports what a trial restore of Consul's snapshot would lose or wrongly keep.
 pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
     let mut found = Vec::new();
     for (what, left_out) in &report.left_out {
@@ -326,6 +338,7 @@ pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
     found
 }
 
+/// Reports what would not survive if writes failed for the duration `gap`.
 pub(super) fn of_gap(usage: &Usage, gap: Duration) -> Vec<Finding> {
     let mut found = Vec::new();
     if gap > GAP_MAX {
@@ -337,19 +350,24 @@ pub(super) fn of_gap(usage: &Usage, gap: Duration) -> Vec<Finding> {
     // Writes fail for the duration `gap` while the migration switches servers, so sessions cannot
     // be renewed. Holders renew after half of the TTL, so a session may have only half of its TTL
     // left when the gap begins.
-    let short = usage.session_ttls.iter().filter(|(ttl, _)| *ttl / 2 < gap);
-    let short: Vec<_> = short.map(|(_, name)| name).collect();
-    if !short.is_empty() {
+    let sessions_at_risk: Vec<_> = usage
+        .session_ttls
+        .iter()
+        .filter(|(ttl, _)| *ttl / 2 < gap)
+        .map(|(_, name)| name)
+        .collect();
+    if !sessions_at_risk.is_empty() {
         found.push(Finding::change(format!(
             "The holders of these sessions may give up during the gap: {}. Raise their TTL above \
              {}.",
-            listed(short),
+            listed(sessions_at_risk),
             seconds(2 * gap)
         )));
     }
     found
 }
 
+/// Reports the data in Consul's snapshot that needs attention before the move.
 pub(crate) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
     let mut found = Vec::new();
     if !usage.invalid_keys.is_empty() {
@@ -365,6 +383,7 @@ pub(crate) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
             "{names}: {reason}. Stop using this feature first."
         )));
     }
+    // What is registered on the nodes of Consul's servers ends when those servers stop.
     let mut on_servers = SortedSet::new();
     for server in &survey.raft.servers {
         if let Some(of_node) = usage.by_node.get(&server.node) {
@@ -390,7 +409,7 @@ pub(crate) fn text(found: &[Finding]) -> String {
         (Severity::Note, "Notes"),
     ] {
         let chosen = found.iter().filter(|finding| finding.severity == severity);
-        let items: String = chosen.map(|finding| item(&finding.text)).collect();
+        let items: String = chosen.map(|finding| list_item(&finding.text)).collect();
         if !items.is_empty() {
             text.push_str(&format!("\n{heading}:\n{items}"));
         }
@@ -399,7 +418,7 @@ pub(crate) fn text(found: &[Finding]) -> String {
 }
 
 /// Formats `text` as a list item, wrapped at `LINE_CHARS_MAX` columns.
-fn item(text: &str) -> String {
+fn list_item(text: &str) -> String {
     let mut lines = String::new();
     let mut line = "  -".to_owned();
     for word in text.split_whitespace() {

@@ -1,4 +1,8 @@
-//! The checks before a move, while all of Consul's servers run.
+//! The checks before a *move*, the migration from Consul's (old) servers to Tribune's (new) ones.
+//! They run while all of Consul's servers are still up.
+//!
+//! A check reports a problem in one of two ways. An error always ends the command. A `Finding` is
+//! printed, and if its severity is `Change`, it ends the command unless `-force` is given.
 //!
 //! Invariant: no server is stopped here, and neither cluster's data is replaced.
 
@@ -34,6 +38,7 @@ pub(super) struct Checks<'a> {
     pub flags: &'a Parsed,
     pub directory: &'a Directory,
     pub tribune: &'a Tribune,
+    /// The ways to reach the HTTP APIs of Consul's servers.
     pub routes: &'a Routes,
 }
 
@@ -43,13 +48,13 @@ impl Checks<'_> {
     /// progress.
     pub async fn run(&self, console: &mut Console) -> Result<Journal, Failure> {
         let report = self.tribune.report().await?;
-        let servers = self.running_consul_servers(&report).await?;
+        let old_servers = self.running_consul_servers(&report).await?;
         let survey = Survey::read(self.routes).await?;
         let leader = survey
             .leader
             .as_ref()
             .map_err(|error| Failure::text(error.to_string()))?;
-        check_old_servers(&servers, &survey).await?;
+        check_old_servers(&old_servers, &survey).await?;
         check_failed_servers(&report, self.flags.list("stopped")).await?;
 
         let clients: Vec<Member> = survey
@@ -72,7 +77,8 @@ impl Checks<'_> {
 
         let mut known_from_plan = findings::of_cluster(&survey);
         consul::allow_snapshot(&leader.client).await;
-        let archive = consul::snapshot(&leader.client, true).await?;
+        let is_stale = true;
+        let archive = consul::snapshot(&leader.client, is_stale).await?;
         known_from_plan.extend(self.check_snapshot(archive, &survey).await?);
         // `migrate plan` has already shown the operator the findings in `known_from_plan`, so
         // repeat only those that block the migration.
@@ -88,11 +94,12 @@ impl Checks<'_> {
                 "Nothing was changed. Fix this first, or add -force",
             ));
         }
-        let withdrawn = self.tribune.set(Mode::Withdrawn, Vec::new()).await?;
+        let stopped_servers = Vec::new();
+        let withdrawn = self.tribune.set(Mode::Withdrawn, stopped_servers).await?;
         Ok(Journal {
             mode_index: withdrawn.index,
             stage: Stage::UnderWay,
-            servers,
+            servers: old_servers,
             agents: clients.iter().map(|agent| agent.name.clone()).collect(),
             data_dir: leader.info.debug_config.data_dir.clone(),
             gossip_addresses: survey
@@ -122,10 +129,12 @@ impl Checks<'_> {
         Ok(servers)
     }
 
+    /// Returns the ways to reach the HTTP APIs of Tribune's servers.
     fn new_routes(&self) -> Routes {
         Routes::new(self.tribune.client.clone(), self.flags)
     }
 
+    /// Compares the security settings of Consul's servers with those of Tribune's.
     async fn compare_security(&self, survey: &Survey, new_servers: &Servers) -> Vec<Finding> {
         let old_servers = survey.servers();
         let new_routes = self.new_routes();
@@ -152,7 +161,8 @@ impl Checks<'_> {
         let mut found = agents::unknown_names(self.flags, clients);
 
         let ports = reach::ports(new_servers, &survey.members);
-        let acl_leader = survey.token.is_some().then_some(&leader.client);
+        let has_acls = survey.token.is_some();
+        let acl_leader = has_acls.then_some(&leader.client);
         let mut port_tests = PortTests::through_apis(&agent_apis, &ports, acl_leader).await?;
         port_tests.add_own_machine(clients, new_servers).await;
         let has_named_agents = !self.flags.list("agent-addr").is_empty();
@@ -160,12 +170,14 @@ impl Checks<'_> {
 
         found.extend(gossip::check(&leader.client, new_servers, &server_apis).await?);
 
-        let identity = &leader.info.config;
-        if let Some(member) = survey
+        let leader_config = &leader.info.config;
+        let leader_member = survey
             .agents()
-            .find(|member| member.name == identity.node_name)
-        {
-            found.extend(tls::check(member, &identity.datacenter, new_servers, &server_apis).await);
+            .find(|member| member.name == leader_config.node_name);
+        if let Some(member) = leader_member {
+            found.extend(
+                tls::check(member, &leader_config.datacenter, new_servers, &server_apis).await,
+            );
         }
         Ok(found)
     }
@@ -204,6 +216,8 @@ fn judge_failed_rehearsal(error: &RehearsalError) -> Result<Finding, Failure> {
     }
 }
 
+/// Fails unless each server in Consul's Raft configuration is among `servers`, and each of
+/// `servers` accepts connections on its Raft port.
 async fn check_old_servers(servers: &Servers, survey: &Survey) -> Result<(), Failure> {
     let mut in_raft = survey.raft.servers.iter().map(|server| &server.node);
     if let Some(name) = in_raft.find(|name| !servers.contains_key(*name)) {
@@ -211,30 +225,30 @@ async fn check_old_servers(servers: &Servers, survey: &Survey) -> Result<(), Fai
     }
     // Every Raft port must accept connections now. Otherwise a firewall that rejects them would
     // later look like a stopped server.
-    let mut probed = servers::probe(servers, &[]).await;
-    probed.retain(|_, liveness| *liveness != Liveness::Running);
-    if probed.is_empty() {
+    let mut unreachable = servers::probe(servers, &[]).await;
+    unreachable.retain(|_, liveness| *liveness != Liveness::Running);
+    if unreachable.is_empty() {
         return Ok(());
     }
     Err(Failure::text(format!(
         "Cannot connect to the Raft port of {}. This command needs it to see a server stop. \
          {NO_JOURNAL}",
-        listed(probed.keys())
+        listed(unreachable.keys())
     )))
 }
 
 /// Fails if a Consul server that has failed in the pool may still be running. Tribune would refuse
 /// to serve in that case, and it is better to find that out before writes are interrupted.
 async fn check_failed_servers(report: &ModeReport, switched_off: &[String]) -> Result<(), Failure> {
-    let mut probed = servers::probe(&servers::failed_in_pool(report), switched_off).await;
-    probed.retain(|_, liveness| *liveness != Liveness::Stopped);
-    let Some(first) = probed.keys().next() else {
+    let mut maybe_running = servers::probe(&servers::failed_in_pool(report), switched_off).await;
+    maybe_running.retain(|_, liveness| *liveness != Liveness::Stopped);
+    let Some(first) = maybe_running.keys().next() else {
         return Ok(());
     };
     Err(Failure::text(format!(
         "Nothing was changed. These servers of Consul have failed in the gossip pool, but may \
          still run: {}. Stop them. If a machine is off, name it, as in -stopped={first}",
-        listed(probed.keys())
+        listed(maybe_running.keys())
     )))
 }
 

@@ -1,7 +1,8 @@
-//! What a client agent has in memory for DNS: its views, and the answers to other queries.
+//! Lets a client agent answer DNS queries from its memory, without asking a server.
 //!
-//! A query that no view can answer is "followed" once it is repeated: a blocking query keeps its
-//! answer up to date, until nobody has used the answer for some time.
+//! There are two sources. A *view* is a local copy of some data, which the servers' stream of
+//! changes keeps up to date. A query that no view can answer is *followed* once it is repeated: a
+//! blocking query keeps its answer up to date, until nobody has used the answer for some time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,7 @@ pub const RETRY_TIME: Duration = Duration::from_secs(1);
 
 /// Cluster data in the agent's memory from which a DNS query can be answered.
 pub enum CachedDnsAnswer {
+    /// An answer from a local copy that the servers' stream of changes keeps up to date.
     View(Found),
     /// An answer that a blocking query keeps up to date, and the time when it arrived. The time
     /// identifies the answer, since changed permissions can give a different answer at the same
@@ -37,20 +39,30 @@ pub enum CachedDnsAnswer {
 
 /// The cached answers for DNS that blocking queries keep up to date, by query and token. Each entry
 /// owns a `Task` that repeats its blocking query. Dropping the entry stops the task.
-pub struct DnsMemory<Task>(SortedMap<(Query, Caller), FollowedQuery<Task>>);
+pub struct DnsMemory<Task> {
+    queries: SortedMap<(Query, Caller), FollowedQuery<Task>>,
+}
 
 struct FollowedQuery<Task> {
-    /// The rows of the last answer, their index, and when they arrived.
-    answer: Option<(Arc<Body>, Index, Duration)>,
+    /// The last answer. `None` before the first one, and after a failure has made it unusable.
+    answer: Option<StoredAnswer>,
     /// The permissions that the caller had when the answer was stored.
     permissions: Option<Permissions>,
     used_at: Duration,
     _task: Task,
 }
 
+struct StoredAnswer {
+    body: Arc<Body>,
+    index: Index,
+    arrived_at: Duration,
+}
+
 impl<Task> Default for DnsMemory<Task> {
     fn default() -> Self {
-        DnsMemory(SortedMap::new())
+        DnsMemory {
+            queries: SortedMap::new(),
+        }
     }
 }
 
@@ -71,12 +83,13 @@ impl<Task> DnsMemory<Task> {
             }
             return Some(CachedDnsAnswer::View(found));
         }
-        let followed = self.0.get_mut(&(query.clone(), caller.clone()))?;
+        let followed = self.queries.get_mut(&(query.clone(), caller.clone()))?;
         followed.used_at = context.now;
-        followed
-            .answer
-            .clone()
-            .map(|(body, _, at)| CachedDnsAnswer::Followed(body, at))
+        let stored = followed.answer.as_ref()?;
+        Some(CachedDnsAnswer::Followed(
+            stored.body.clone(),
+            stored.arrived_at,
+        ))
     }
 
     /// Handles a cache miss. If the same query was answered before, this starts keeping its result
@@ -100,7 +113,7 @@ impl<Task> DnsMemory<Task> {
             cache.views.want(now, topic, caller);
             return;
         }
-        if self.0.contains_key(&key) {
+        if self.queries.contains_key(&key) {
             return;
         }
         let has_room = self.make_room(now);
@@ -108,6 +121,7 @@ impl<Task> DnsMemory<Task> {
             return;
         }
 
+        // Return from each blocking query before the token's cached permissions expire.
         let wait = cache.permissions.ttl().map_or(WAIT_TIME, |ttl| ttl / 2);
         let followed = FollowedQuery {
             answer: None,
@@ -115,12 +129,13 @@ impl<Task> DnsMemory<Task> {
             used_at: now,
             _task: follow(wait.clamp(RETRY_TIME, WAIT_TIME)),
         };
-        self.0.insert(key, followed);
+        self.queries.insert(key, followed);
     }
 
     /// Stores the result of a blocking query that keeps a cached answer up to date. `permissions`
-    /// are those of the query's token, looked up after the query returned. Returns the index to
-    /// block on next, or `None` if the answer is not needed any more.
+    /// are those of the query's token, looked up after the query returned. `answer` is `None` if
+    /// the query failed. Returns the index to block on next, or `None` if the answer is not needed
+    /// any more.
     pub fn update(
         &mut self,
         cache: &ClientCache,
@@ -130,35 +145,40 @@ impl<Task> DnsMemory<Task> {
         is_denied: bool,
         permissions: Option<Permissions>,
     ) -> Option<Index> {
-        let followed = self.0.get_mut(key)?;
-        if answer.is_some()
-            || is_denied
-            || !cache
+        let followed = self.queries.get_mut(key)?;
+        // If the servers did not answer, the old answer stays as long as the token may still see
+        // it.
+        let is_unanswered = answer.is_none() && !is_denied;
+        let keeps_old_answer = is_unanswered
+            && cache
                 .permissions
-                .keeps_answer(permissions == followed.permissions)
-        {
+                .keeps_answer(permissions == followed.permissions);
+        if !keeps_old_answer {
             if followed.used_at + IDLE_MAX < now {
-                self.0.remove(key);
+                self.queries.remove(key);
                 return None;
             }
-            followed.answer = answer.map(|answer| (Arc::new(answer.body), answer.index, now));
+            followed.answer = answer.map(|answer| StoredAnswer {
+                body: Arc::new(answer.body),
+                index: answer.index,
+                arrived_at: now,
+            });
             followed.permissions = permissions;
         }
-        Some(
-            followed
-                .answer
-                .as_ref()
-                .map_or(Index(0), |(_, index, _)| *index),
-        )
+        match &followed.answer {
+            Some(stored) => Some(stored.index),
+            // A query with index 0 returns at once.
+            None => Some(Index(0)),
+        }
     }
 
     /// Evicts the least recently used query if the limit is reached. Returns false if there is no
     /// room because all queries are in use.
     fn make_room(&mut self, now: Duration) -> bool {
-        if self.0.len() < FOLLOWED_MAX {
+        if self.queries.len() < FOLLOWED_MAX {
             return true;
         }
-        let oldest = self.0.iter().min_by_key(|(_, entry)| entry.used_at);
+        let oldest = self.queries.iter().min_by_key(|(_, entry)| entry.used_at);
         let Some((key, entry)) = oldest else {
             return false;
         };
@@ -166,7 +186,7 @@ impl<Task> DnsMemory<Task> {
             return false;
         }
         let key = key.clone();
-        self.0.remove(&key).is_some()
+        self.queries.remove(&key).is_some()
     }
 }
 

@@ -33,18 +33,19 @@ pub(crate) fn on_update(state: &mut State, update: TtlUpdate) -> Result<(), Requ
             id.as_str(),
         )));
     };
-    let limit = check.plan.output_bytes_max;
-    let bytes = update.output.len();
-    let full = update.output;
-    let output = if bytes > limit {
-        messages::ttl_output_cut(&cut(full, limit), limit, bytes)
+    let bytes_max = check.plan.output_bytes_max;
+    let sent_bytes = update.output.len();
+    let output = if sent_bytes > bytes_max {
+        let truncated = cut(update.output, bytes_max);
+        messages::ttl_output_cut(&truncated, bytes_max, sent_bytes)
     } else {
-        full
+        update.output
     };
     state
         .schedule
         .timers
         .set(Timer::Ttl(id.clone()), state.now + ttl);
+    // Include the check's new status in the next save to disk.
     state.journal.put_state(&id);
     on_report(state, &id, update.status, output);
     Ok(())

@@ -1,4 +1,11 @@
 //! Compiles a discovery chain by following a service's configuration entries to all its targets.
+//!
+//! A call passes through three stages. The service's router picks a route. Splitters divide the
+//! route's traffic into *splits*. For each split, resolvers follow redirects to a *target* (a
+//! service, a subset and a datacenter) and add its failover targets.
+//!
+//! Entries can refer to each other in cycles, and nested splitters multiply, so `Compiler` limits
+//! the depth, the number of steps and the memory of a chain.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +20,7 @@ use tribune_mesh_model::{EntryTables, Protocol, WILDCARD, size};
 use tribune_sorted::SortedMap;
 
 use super::{Chain, ChainError, ChainRequest, ChainRoute, ChainSplit, ChainTarget};
-use crate::or;
+use crate::or as or_if_empty;
 
 const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
 /// The maximum number of resolvers or splitters that a chain may pass through in a row.
@@ -65,8 +72,8 @@ pub(crate) fn compile_within(
         None
     };
     if router.is_some() {
-        compiler.note_protocol(service)?;
-        compiler.reserve(router.heap_bytes())?;
+        compiler.visit_service(service)?;
+        compiler.count_bytes(router.heap_bytes())?;
     }
 
     let mut routes = Vec::new();
@@ -74,25 +81,7 @@ pub(crate) fn compile_within(
         .iter()
         .flat_map(|router| router.routes.iter().cloned());
     for definition in definitions.chain([default_route(service)]) {
-        let target = match &definition.destination {
-            Some(destination) => moved(&start, &destination.service, &destination.subset),
-            None => start.clone(),
-        };
-        let splitter = compiler
-            .splitter_of(&target, &[])
-            .map(|_| target.service.clone());
-        let splits = compiler.splits(target, &[])?;
-        // A proxy's configuration stores the route's header changes in each of its splits, so count
-        // them against the memory limit once per split.
-        let header_bytes = (definition.destination.as_ref()).map_or(0, |to| {
-            to.request_headers.heap_bytes() + to.response_headers.heap_bytes()
-        });
-        compiler.reserve(size::of_field(&definition) + splits.len() * header_bytes)?;
-        routes.push(ChainRoute {
-            definition,
-            splitter,
-            splits,
-        });
+        routes.push(compiler.route(&start, definition)?);
     }
 
     let protocol = compiler.protocol.unwrap_or_default();
@@ -103,19 +92,16 @@ pub(crate) fn compile_within(
             protocol,
         });
     }
+    let caller_protocol = request.overrides.protocol.or(protocol.into());
     Ok(Chain {
-        protocol: request
-            .overrides
-            .protocol
-            .or(protocol.into())
-            .known()
-            .unwrap_or_default(),
+        protocol: caller_protocol.known().unwrap_or_default(),
         has_router: router.is_some(),
         routes,
         targets: compiler.targets,
     })
 }
 
+/// Returns the last route of every chain, which sends all remaining requests to `service` itself.
 fn default_route(service: &str) -> ServiceRoute {
     let http = HttpMatch {
         path_prefix: "/".to_owned(),
@@ -136,13 +122,17 @@ fn default_route(service: &str) -> ServiceRoute {
 struct Compiler<'a> {
     entries: &'a EntryTables,
     request: &'a ChainRequest<'a>,
+    /// The protocol from the `proxy-defaults` entry.
     global_protocol: Keyword<Protocol>,
     /// A cache of the decoded entries by service name, so that each entry is decoded only once.
     decoded: SortedMap<String, Arc<ServiceEntries>>,
     /// The protocol of the services visited so far. All services in a chain must have the same one.
     protocol: Option<Protocol>,
+    /// The targets that have been reached so far, by id.
     targets: BTreeMap<String, ChainTarget>,
+    /// The number of visits to services so far, which `STEPS_MAX` limits.
     steps: usize,
+    /// The estimated memory that the chain takes so far.
     bytes: usize,
     bytes_max: usize,
 }
@@ -169,7 +159,7 @@ impl<'a> Compiler<'a> {
     }
 
     /// Adds `bytes` to the chain's memory use, and fails if the total exceeds the limit.
-    fn reserve(&mut self, bytes: usize) -> Result<(), ChainError> {
+    fn count_bytes(&mut self, bytes: usize) -> Result<(), ChainError> {
         self.bytes += bytes;
         if self.bytes > self.bytes_max {
             return Err(ChainError::TooLarge(self.request.service.to_owned()));
@@ -178,7 +168,7 @@ impl<'a> Compiler<'a> {
     }
 
     /// Returns the decoded entries of a service. Their memory is counted on first use, and the next
-    /// call of `reserve` checks it against the limit.
+    /// call of `count_bytes` checks it against the limit.
     fn entries_of(&mut self, service: &str) -> Arc<ServiceEntries> {
         let decoded = self.decoded.entry(service.to_owned()).or_insert_with(|| {
             let defaults: Option<ServiceDefaults> = self.entries.find(service);
@@ -204,7 +194,7 @@ impl<'a> Compiler<'a> {
 
     /// Checks that `service` has the same protocol as the rest of the discovery chain. Each call
     /// also counts towards `STEPS_MAX`, the limit on the chain's size.
-    fn note_protocol(&mut self, service: &str) -> Result<(), ChainError> {
+    fn visit_service(&mut self, service: &str) -> Result<(), ChainError> {
         // In a chain, a `service-defaults` entry without a protocol hides the protocol from
         // `proxy-defaults`, so the service counts as TCP.
         let entries = self.entries_of(service);
@@ -233,6 +223,34 @@ impl<'a> Compiler<'a> {
         }
     }
 
+    /// Compiles one route of the service `start`, down to its splits and their targets.
+    fn route(
+        &mut self,
+        start: &ChainTarget,
+        definition: ServiceRoute,
+    ) -> Result<ChainRoute, ChainError> {
+        let target = match &definition.destination {
+            Some(destination) => next_target(start, &destination.service, &destination.subset),
+            None => start.clone(),
+        };
+        let outer_splitters: &[&str] = &[];
+        let splitter = self
+            .splitter_of(&target, outer_splitters)
+            .map(|_| target.service.clone());
+        let splits = self.splits(target, outer_splitters)?;
+        // A proxy's configuration stores the route's header changes in each of its splits, so count
+        // them against the memory limit once per split.
+        let header_bytes = definition.destination.as_ref().map_or(0, |to| {
+            to.request_headers.heap_bytes() + to.response_headers.heap_bytes()
+        });
+        self.count_bytes(size::of_field(&definition) + splits.len() * header_bytes)?;
+        Ok(ChainRoute {
+            definition,
+            splitter,
+            splits,
+        })
+    }
+
     /// Returns the splitter that applies to `target`, if any. `outer` lists the services of the
     /// splitters that lead here. A split to the splitter's own service goes on to its resolver.
     fn splitter_of(
@@ -240,9 +258,8 @@ impl<'a> Compiler<'a> {
         target: &ChainTarget,
         outer: &[&str],
     ) -> Option<Arc<ServiceSplitter>> {
-        let applies = self.caller_speaks_http()
-            && target.subset.is_empty()
-            && outer.last() != Some(&&*target.service);
+        let is_split_to_itself = outer.last().copied() == Some(target.service.as_str());
+        let applies = self.caller_speaks_http() && target.subset.is_empty() && !is_split_to_itself;
         let entries = self.entries_of(&target.service);
         if applies {
             entries.splitter.clone()
@@ -251,14 +268,15 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// Follows the splitters from `target`, and flattens them into a single list of splits.
+    /// Follows the splitters from `target`, and flattens them into a single list of splits. `outer`
+    /// lists the services of the splitters that lead here.
     fn splits(
         &mut self,
         target: ChainTarget,
         outer: &[&str],
     ) -> Result<Vec<ChainSplit>, ChainError> {
         let Some(splitter) = self.splitter_of(&target, outer) else {
-            let targets = self.with_failover(target)?;
+            let targets = self.resolve_with_failover(target)?;
             return Ok(vec![ChainSplit {
                 definitions: Vec::new(),
                 percent: 100.0,
@@ -266,21 +284,21 @@ impl<'a> Compiler<'a> {
             }]);
         };
         let path = [outer, &[&target.service]].concat();
-        if outer.contains(&&*target.service) {
+        if outer.contains(&target.service.as_str()) {
             return Err(ChainError::SplitterCycle(
                 path.into_iter().map(str::to_owned).collect(),
             ));
         } else if path.len() > DEPTH_MAX {
             return Err(ChainError::TooDeep(self.request.service.to_owned()));
         }
-        self.reserve(target.service.len())?;
+        self.count_bytes(target.service.len())?;
 
         let mut splits = Vec::new();
         for definition in splitter.splits.iter() {
-            let next = moved(&target, &definition.service, &definition.subset);
+            let next = next_target(&target, &definition.service, &definition.subset);
             for mut split in self.splits(next, &path)? {
                 split.percent *= definition.weight.as_f64() / 100.0;
-                self.reserve(size::of_field(definition))?;
+                self.count_bytes(size::of_field(definition))?;
                 split.definitions.insert(0, definition.clone());
                 splits.push(split);
             }
@@ -289,7 +307,7 @@ impl<'a> Compiler<'a> {
     }
 
     /// Resolves a target, and returns its id followed by the ids of its failover targets.
-    fn with_failover(&mut self, target: ChainTarget) -> Result<Vec<String>, ChainError> {
+    fn resolve_with_failover(&mut self, target: ChainTarget) -> Result<Vec<String>, ChainError> {
         let target = self.resolve(target)?;
         let mut ids = vec![target.id()];
         let failovers = &target.resolver.failover;
@@ -325,15 +343,18 @@ impl<'a> Compiler<'a> {
             .subsets
             .get(&target.subset)
             .map_or(0, Subset::heap_bytes);
-        self.reserve(4 * id_bytes + filter_bytes + resolver.load_balancer.heap_bytes())?;
+        // The target's names are stored several times, which is estimated as four times its id.
+        self.count_bytes(4 * id_bytes + filter_bytes + resolver.load_balancer.heap_bytes())?;
         self.targets.insert(target.id(), target.clone());
         Ok(target)
     }
 
+    /// Follows the redirects from `target` until they end or lead to a peer cluster. At their end,
+    /// the target gets its resolver and, if it has no subset, the resolver's default subset.
     fn follow_redirects(&mut self, mut target: ChainTarget) -> Result<ChainTarget, ChainError> {
         let mut path = Vec::new();
         while target.peer.is_empty() {
-            self.note_protocol(&target.service)?;
+            self.visit_service(&target.service)?;
             let is_cycle = path.contains(&target.id());
             path.push(target.id());
             if is_cycle {
@@ -341,14 +362,14 @@ impl<'a> Compiler<'a> {
             } else if path.len() > DEPTH_MAX {
                 return Err(ChainError::TooDeep(self.request.service.to_owned()));
             }
-            self.reserve(target.service.len())?;
+            self.count_bytes(target.service.len())?;
 
             let resolver = self.entries_of(&target.service).resolver.clone();
             let next = resolver.redirect.as_ref().map(|to| redirected(&target, to));
             match next.filter(|next| next.id() != target.id()) {
                 Some(next) => target = next,
                 None => {
-                    let subset = or(&target.subset, &resolver.default_subset).to_owned();
+                    let subset = or_if_empty(&target.subset, &resolver.default_subset).to_owned();
                     return Ok(ChainTarget {
                         subset,
                         resolver,
@@ -361,6 +382,8 @@ impl<'a> Compiler<'a> {
     }
 }
 
+/// Fails if the target's subset is not defined, or if an external service (one with `ExternalSNI`)
+/// has redirects, subsets or failover.
 fn check_target(
     target: &ChainTarget,
     defaults: Option<&ServiceDefaults>,
@@ -401,7 +424,7 @@ fn failover_targets(
     target: &ChainTarget,
     failover: &Failover,
 ) -> impl Iterator<Item = ChainTarget> {
-    let named = || moved(target, &failover.service, &failover.subset);
+    let named = || next_target(target, &failover.service, &failover.subset);
     let listed = failover.targets.iter().map(|to| redirected(target, to));
     let in_datacenters = failover.datacenters.iter().map(move |name| ChainTarget {
         datacenter: name.clone(),
@@ -414,8 +437,8 @@ fn failover_targets(
 
 /// Returns the target to which a route or a split sends the traffic for `from`. An empty `service`
 /// keeps the current service. An empty `subset` keeps the current subset if the service stays.
-fn moved(from: &ChainTarget, service: &str, subset: &str) -> ChainTarget {
-    let service = or(service, &from.service);
+fn next_target(from: &ChainTarget, service: &str, subset: &str) -> ChainTarget {
+    let service = or_if_empty(service, &from.service);
     let inherited_subset = if service == from.service {
         &*from.subset
     } else {
@@ -423,7 +446,7 @@ fn moved(from: &ChainTarget, service: &str, subset: &str) -> ChainTarget {
     };
     ChainTarget {
         service: service.to_owned(),
-        subset: or(subset, inherited_subset).to_owned(),
+        subset: or_if_empty(subset, inherited_subset).to_owned(),
         datacenter: from.datacenter.clone(),
         ..ChainTarget::default()
     }
@@ -431,8 +454,8 @@ fn moved(from: &ChainTarget, service: &str, subset: &str) -> ChainTarget {
 
 fn redirected(from: &ChainTarget, to: &Redirect) -> ChainTarget {
     ChainTarget {
-        datacenter: or(&to.datacenter, &from.datacenter).to_owned(),
+        datacenter: or_if_empty(&to.datacenter, &from.datacenter).to_owned(),
         peer: to.peer.clone(),
-        ..moved(from, &to.service, &to.subset)
+        ..next_target(from, &to.service, &to.subset)
     }
 }

@@ -1,4 +1,7 @@
 //! Changes one intention within the `service-intentions` entry of its destination.
+//!
+//! The entry has one *source* for each intention. A write identifies its intention either by the
+//! name of the source or, in the older API, by an id. The `legacy_*` fields belong to that API.
 
 use tribune_mesh_model::entry::{Entry, IntentionSource, ServiceIntentions, read_row};
 use tribune_mesh_model::intention::ApiIntention;
@@ -34,25 +37,28 @@ pub(crate) fn changed(
 ) -> Result<Option<Entry>, WriteError> {
     // If the stored entry has a field from a later version, parsing fails and the write is refused.
     // Otherwise, rewriting the entry would drop that field.
-    let old = entries
+    let stored = entries
         .get(kind::INTENTIONS, destination)
-        .map(|row| Entry::parse(row.json.expose()));
-    let mut entry = match old.transpose()? {
+        .map(|row| Entry::parse(row.json.expose()))
+        .transpose()?;
+    let mut entry = match stored {
         Some(Entry::ServiceIntentions(entry)) => *entry,
         _ => ServiceIntentions::new(destination, Vec::new()),
     };
-    if write != IntentionWrite::Delete {
-        check(&sent, destination)?;
+    let is_delete = write == IntentionWrite::Delete;
+    if !is_delete {
+        validate(&sent, destination)?;
     }
 
     let mut new = sent.into_source();
     let sources = entry.sources.to_mut();
-    let position = sources.iter().position(|old| is_same(old, &new));
+    let position = sources.iter().position(|old| is_same_intention(old, &new));
     if let Some(position) = position {
         let old = sources.remove(position);
         inherit(&mut new, old);
     }
-    if write != IntentionWrite::Delete {
+    if !is_delete {
+        // A replacement takes the place of the old intention, and a new intention goes last.
         sources.insert(position.unwrap_or(sources.len()), new);
     }
 
@@ -62,7 +68,8 @@ pub(crate) fn changed(
     Ok(Some(Entry::from(entry).with_defaults()))
 }
 
-fn is_same(old: &IntentionSource, new: &IntentionSource) -> bool {
+/// Compares by id if `new` has one, and otherwise by the source's name and peer.
+fn is_same_intention(old: &IntentionSource, new: &IntentionSource) -> bool {
     if new.legacy_id.is_empty() {
         old.name == new.name && old.peer == new.peer
     } else {
@@ -81,8 +88,10 @@ fn inherit(new: &mut IntentionSource, old: IntentionSource) {
     }
 }
 
-fn check(sent: &ApiIntention, destination: &str) -> Result<(), InvalidEntry> {
-    if sent.id.is_empty() {
+/// Validates an intention that is created or updated.
+fn validate(sent: &ApiIntention, destination: &str) -> Result<(), InvalidEntry> {
+    let is_write_by_name = sent.id.is_empty();
+    if is_write_by_name {
         require!(
             sent.meta.values().all(String::is_empty),
             "Meta must not be specified"

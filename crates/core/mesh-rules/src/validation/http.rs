@@ -24,16 +24,18 @@ const FRAMING_HEADERS: [&str; 4] = [
     "upgrade",
 ];
 
+// The ways to test a header or a query parameter, as error messages list them.
 const HEADER_TESTS: &str = "Present, Exact, Prefix, Suffix, or Regex";
 const PARAMETER_TESTS: &str = "Present, Exact, or Regex";
 
+/// Validates the condition of a route. `place` names it in error messages.
 pub(super) fn route_match(http: &HttpMatch, place: String) -> Result<(), InvalidEntry> {
-    let place = ConditionPath {
+    let validator = ConditionValidator {
         field_prefix: format!("{place} "),
         whole: place,
     };
-    place.paths(&http.path_exact, &http.path_prefix, &http.path_regex)?;
-    for (at, header) in http.headers.iter().enumerate() {
+    validator.check_paths(&http.path_exact, &http.path_prefix, &http.path_regex)?;
+    for (position, header) in http.headers.iter().enumerate() {
         let tests: [&dyn Field; 5] = [
             &header.present,
             &header.exact,
@@ -41,27 +43,33 @@ pub(super) fn route_match(http: &HttpMatch, place: String) -> Result<(), Invalid
             &header.suffix,
             &header.regex,
         ];
-        place.named(&format!("Header[{at}]"), &header.name, &tests, HEADER_TESTS)?;
+        validator.check_named(
+            &format!("Header[{position}]"),
+            &header.name,
+            &tests,
+            HEADER_TESTS,
+        )?;
     }
-    for (at, parameter) in http.parameters.iter().enumerate() {
+    for (position, parameter) in http.parameters.iter().enumerate() {
         let tests: [&dyn Field; 3] = [&parameter.present, &parameter.exact, &parameter.regex];
-        place.named(
-            &format!("QueryParam[{at}]"),
+        validator.check_named(
+            &format!("QueryParam[{position}]"),
             &parameter.name,
             &tests,
             PARAMETER_TESTS,
         )?;
     }
-    place.methods_and_patterns(&http.condition())
+    validator.check_methods_and_patterns(&http.condition())
 }
 
+/// Validates the condition of an intention's permission. `place` names it in error messages.
 pub(super) fn permission(http: &HttpPermission, place: String) -> Result<(), InvalidEntry> {
-    let place = ConditionPath {
+    let validator = ConditionValidator {
         field_prefix: format!("{place}."),
         whole: place,
     };
-    place.paths(&http.path_exact, &http.path_prefix, &http.path_regex)?;
-    for (at, header) in http.headers.iter().enumerate() {
+    validator.check_paths(&http.path_exact, &http.path_prefix, &http.path_regex)?;
+    for (position, header) in http.headers.iter().enumerate() {
         let tests: [&dyn Field; 6] = [
             &header.present,
             &header.exact,
@@ -70,21 +78,26 @@ pub(super) fn permission(http: &HttpPermission, place: String) -> Result<(), Inv
             &header.contains,
             &header.regex,
         ];
-        place.named(&format!("Header[{at}]"), &header.name, &tests, HEADER_TESTS)?;
+        validator.check_named(
+            &format!("Header[{position}]"),
+            &header.name,
+            &tests,
+            HEADER_TESTS,
+        )?;
     }
-    place.methods_and_patterns(&http.condition())
+    validator.check_methods_and_patterns(&http.condition())
 }
 
-/// Names the condition that is being validated, for error messages. `whole` refers to the condition
-/// itself, and `field_prefix` is put before the name of one of its fields.
-struct ConditionPath {
+/// Validates the parts of one condition, and names the condition in error messages. `whole` refers
+/// to the condition itself, and `field_prefix` is put before the name of one of its fields.
+struct ConditionValidator {
     whole: String,
     field_prefix: String,
 }
 
-impl ConditionPath {
-    fn paths(&self, exact: &str, prefix: &str, regex: &str) -> Result<(), InvalidEntry> {
-        let ConditionPath {
+impl ConditionValidator {
+    fn check_paths(&self, exact: &str, prefix: &str, regex: &str) -> Result<(), InvalidEntry> {
+        let ConditionValidator {
             whole,
             field_prefix,
         } = self;
@@ -107,7 +120,7 @@ impl ConditionPath {
 
     /// Checks that a condition on a header or query parameter has a name, and exactly one
     /// of `tests`.
-    fn named(
+    fn check_named(
         &self,
         item: &str,
         name: &str,
@@ -126,8 +139,8 @@ impl ConditionPath {
         Ok(())
     }
 
-    fn methods_and_patterns(&self, condition: &RequestCondition) -> Result<(), InvalidEntry> {
-        let ConditionPath {
+    fn check_methods_and_patterns(&self, condition: &RequestCondition) -> Result<(), InvalidEntry> {
+        let ConditionValidator {
             whole,
             field_prefix,
         } = self;
@@ -152,22 +165,23 @@ impl ConditionPath {
 }
 
 pub(super) fn header_edits(given: &Option<HeaderEdits>) -> Result<(), InvalidEntry> {
-    if let Some(edits) = given {
-        for (name, value) in edits.add.iter().chain(&edits.set) {
-            header_name(name)?;
-            require!(
-                !value.contains(char::is_control),
-                "the header {name} contains a control character"
-            );
-        }
-        for name in &edits.remove {
-            header_name(name)?;
-        }
+    let Some(edits) = given else {
+        return Ok(());
+    };
+    for (name, value) in edits.add.iter().chain(&edits.set) {
+        check_header_name(name)?;
+        require!(
+            !value.contains(char::is_control),
+            "the header {name} contains a control character"
+        );
+    }
+    for name in &edits.remove {
+        check_header_name(name)?;
     }
     Ok(())
 }
 
-fn header_name(name: &str) -> Result<(), InvalidEntry> {
+fn check_header_name(name: &str) -> Result<(), InvalidEntry> {
     let is_token_byte =
         |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     require!(
@@ -175,7 +189,7 @@ fn header_name(name: &str) -> Result<(), InvalidEntry> {
         "{name:?} is not the name of a header"
     );
     require!(
-        !FRAMING_HEADERS.contains(&&*name.to_lowercase()),
+        !FRAMING_HEADERS.contains(&name.to_lowercase().as_str()),
         "the header {name} cannot be changed"
     );
     Ok(())

@@ -1,5 +1,6 @@
 //! Detects that the state of a server differs from that of the others.
 //!
+//! A server's *chain hash* is a running hash of all log entries that it has applied.
 //! Each heartbeat of the leader carries the index of an entry and the leader's chain hash after
 //! that entry. A follower responds with its own hash after the same entry, and a majority decides
 //! which hash is right. A server with a different state has damaged memory or has hit a bug, and
@@ -27,15 +28,21 @@ const DECIDE_AFTER: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(crate) struct ChainCheck {
     /// On a follower, the hash of the leader's state, as sent in its latest heartbeat.
-    leader: Option<StateHash>,
+    leader_hash: Option<StateHash>,
     /// On a follower, the hash of its own state at the log index that the leader's heartbeat names.
-    own: Option<StateHash>,
-    /// On the leader, its own state hash at the log index that all servers currently compare, and
-    /// the time when that comparison began.
-    round: Option<(StateHash, Duration)>,
+    follower_hash: Option<StateHash>,
+    /// On the leader, the comparison that is under way.
+    round: Option<Round>,
     /// On the leader, the state hash that each follower has reported for the log index in `round`,
     /// by Raft id.
     answers: SortedMap<u64, u64>,
+}
+
+/// One comparison of all servers' hashes, at one log index.
+#[derive(Clone, Copy, Debug)]
+struct Round {
+    leader_hash: StateHash,
+    started_at: Duration,
 }
 
 impl ChainCheck {
@@ -46,16 +53,16 @@ impl ChainCheck {
     /// Fails if the hashes differ and the leader has declared its own hash correct. The leader does
     /// so once a majority has confirmed its hash, or after a timeout.
     pub fn verify(&mut self, own_hash: StateHash) -> Result<(), Fatal> {
-        let Some(leader) = self.leader else {
+        let Some(leader) = self.leader_hash else {
             return Ok(());
         };
         if own_hash.index == leader.index {
-            self.own = Some(own_hash);
+            self.follower_hash = Some(own_hash);
         }
-        match self.own {
-            Some(own_hash) if leader.is_decided && own_hash.chain != leader.chain => {
+        match self.follower_hash {
+            Some(compared) if leader.is_decided && compared.chain != leader.chain => {
                 Err(Fatal::StateDiffers {
-                    index: own_hash.index,
+                    index: compared.index,
                 })
             }
             _ => Ok(()),
@@ -72,19 +79,23 @@ impl ChainCheck {
         message: &RaftMessage,
         members: &Members,
     ) -> Result<(), Fatal> {
-        let Some(state) = message.state else {
+        let Some(received) = message.state else {
             return Ok(());
         };
         if message.kind == MessageKind::Heartbeat {
-            self.own.take_if(|hash| hash.index != state.index);
-            self.leader = Some(state);
-        } else if let Some((own_hash, _)) = self.round
-            && own_hash.index == state.index
+            // Forget this follower's hash if the leader has moved on to another index.
+            self.follower_hash
+                .take_if(|hash| hash.index != received.index);
+            self.leader_hash = Some(received);
+        } else if let Some(Round { leader_hash, .. }) = self.round
+            && leader_hash.index == received.index
         {
-            self.answers.insert(from, state.chain);
-            if state.chain != own_hash.chain && self.is_majority(state.chain, 0, members) {
+            self.answers.insert(from, received.chain);
+            let is_outvoted = received.chain != leader_hash.chain
+                && is_majority(self.followers_with(received.chain, members), members);
+            if is_outvoted {
                 return Err(Fatal::StateDiffers {
-                    index: own_hash.index,
+                    index: leader_hash.index,
                 });
             }
         }
@@ -109,7 +120,7 @@ impl ChainCheck {
                 MessageKind::Heartbeat => {
                     raft.state = Some(self.heartbeat_hash(own_hash, members, now))
                 }
-                MessageKind::HeartbeatResponse => raft.state = self.own,
+                MessageKind::HeartbeatResponse => raft.state = self.follower_hash,
                 _ => {}
             }
         }
@@ -124,31 +135,41 @@ impl ChainCheck {
         members: &Members,
         now: Duration,
     ) -> StateHash {
-        if self
-            .round
-            .is_none_or(|(_, started_at)| now >= started_at + ROUND)
-        {
-            self.answers.clear();
-            self.round = None;
-        }
-        let (state, started_at) = *self.round.get_or_insert((own_hash, now));
-        let is_decided =
-            now >= started_at + DECIDE_AFTER || self.is_majority(state.chain, 1, members);
+        let round = match self.round {
+            Some(round) if now < round.started_at + ROUND => round,
+            _ => self.start_round(own_hash, now),
+        };
+        let leader_vote = 1;
+        let votes = leader_vote + self.followers_with(round.leader_hash.chain, members);
+        let is_decided = now >= round.started_at + DECIDE_AFTER || is_majority(votes, members);
         StateHash {
             is_decided,
-            ..state
+            ..round.leader_hash
         }
     }
 
-    /// True if a majority of the voters has reported the state hash `chain`. The leader passes 1 as
-    /// `extra_votes` to count itself in addition to the followers.
-    fn is_majority(&self, chain: u64, extra_votes: usize, members: &Members) -> bool {
-        let agreeing = members
+    fn start_round(&mut self, leader_hash: StateHash, now: Duration) -> Round {
+        let round = Round {
+            leader_hash,
+            started_at: now,
+        };
+        self.answers.clear();
+        self.round = Some(round);
+        round
+    }
+
+    /// Counts the voting followers that have reported the hash `chain` in the current comparison.
+    fn followers_with(&self, chain: u64, members: &Members) -> usize {
+        members
             .voters
             .iter()
-            .filter(|id| self.answers.get(id) == Some(&chain));
-        agreeing.count() + extra_votes > members.voters.len() / 2
+            .filter(|id| self.answers.get(id) == Some(&chain))
+            .count()
     }
+}
+
+fn is_majority(votes: usize, members: &Members) -> bool {
+    votes > members.voters.len() / 2
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
-//! A cluster's claim to serve the Consul agents in its pool. Each server stores the claim on disk
-//! and announces it in a tag from its start, so the claim does not depend on who serves right now.
+//! Decides which Tribune cluster acts as the servers of Consul's agents, if several share a gossip
+//! pool. Each cluster has a priority for that, its *claim*, and the strongest claim wins. Each
+//! server stores the claim on disk and announces it in a gossip tag from its start, so the claim
+//! does not depend on who serves right now.
 //!
 //! Invariant: a claim only grows stronger, until Consul's servers have taken the agents back.
 
@@ -15,9 +17,11 @@ use crate::consul_members::{ConsulQuorum, ServingPolicy};
 
 /// A cluster's priority for acting as the servers of the Consul agents in its gossip pool. If
 /// several Tribune clusters share the pool, only the one with the greatest value may do so. Between
-/// two values of the same variant, the one with the earlier timestamp is greater.
+/// two values of the same variant, the one with the earlier timestamp is greater, which is why the
+/// timestamps are wrapped in `Reverse`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Claim {
+    /// The cluster has not asked to act as the servers of Consul's agents.
     #[default]
     None,
     /// The cluster is waiting for a migration from Consul. Until then, it rejects writes and hides
@@ -33,12 +37,16 @@ pub enum Claim {
     Held(Reverse<u64>),
 }
 
+/// The highest possible priority, because no timestamp is earlier than 0.
+const STRONGEST_CLAIM: Claim = Claim::Held(Reverse(0));
+
 /// Whether a server may be used by Consul's agents, whether it advertises itself to them, and
 /// whether the pool has any Consul client agents. This is only determined once the server has
 /// caught up with the Raft log.
 #[derive(Clone, Copy, Debug)]
 pub struct ServingState {
     pub policy: ServingPolicy,
+    /// True if this server advertises itself to Consul's agents as one of their servers.
     pub is_offered: bool,
     pub has_consul_clients: bool,
 }
@@ -49,10 +57,10 @@ impl Claim {
     /// cluster announces, so that new servers inherit it.
     #[must_use]
     pub fn next(self, serving: ServingState, wall_ms: u64) -> Claim {
+        let consul_can_elect = serving.policy.consul_quorum == ConsulQuorum::Electable;
         let earned = match serving.policy.mode {
-            Some(Mode::Withdrawn) if serving.policy.consul_quorum == ConsulQuorum::Electable => {
-                return Claim::Reserved;
-            }
+            // Consul's servers have the agents again. Only here can the priority decrease.
+            Some(Mode::Withdrawn) if consul_can_elect => return Claim::Reserved,
             Some(Mode::Withdrawn) => Claim::Reserved,
             _ if serving.is_offered && serving.has_consul_clients => Claim::Held(Reverse(wall_ms)),
             None if !serving.is_offered => Claim::None,
@@ -84,15 +92,15 @@ impl ClaimTag {
             // of those servers already advertises itself to Consul's agents, give it the highest
             // priority, so that other clusters stand back.
             "1" if member.tags.get(ROLE) == Some(ROLE_SERVER) => ClaimTag {
-                claim: Claim::Held(Reverse(0)),
+                claim: STRONGEST_CLAIM,
                 awaited: None,
             },
             text => ClaimTag::parse(text),
         })
     }
 
-    /// Parses the value of the gossip tag `SERVES_CONSUL`. Unknown words are ignored, because newer
-    /// versions of Tribune may add some.
+    /// Parses the value of the gossip tag `SERVES_CONSUL`, such as `held=1700000000000`. Unknown
+    /// words are ignored, because newer versions of Tribune may add some.
     pub fn parse(text: &str) -> ClaimTag {
         let mut tag = ClaimTag::default();
         for word in text.split_whitespace() {

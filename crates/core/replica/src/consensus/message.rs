@@ -2,6 +2,8 @@
 //!
 //! The fields have the same meaning as in the `raft` crate. A snapshot offer does not contain the
 //! snapshot itself: the follower fetches the file separately.
+//!
+//! `SentEntries` drops the outgoing messages that only repeat recent ones.
 
 use std::collections::BTreeSet;
 
@@ -226,11 +228,20 @@ impl RaftMessage {
 /// really lost are still resent after the next heartbeat.
 #[derive(Debug, Default)]
 pub(super) struct SentEntries {
-    /// The recipient, term, preceding index and number of entries of each append that was sent.
-    appends: BTreeSet<(u64, u64, u64, usize)>,
+    /// The appends that this leader has sent.
+    appends: BTreeSet<AppendKey>,
     /// The term and index that this follower last acknowledged. They are used to drop the duplicate
     /// acknowledgement that Raft produces each time the leader announces a commit.
     acknowledged: Option<(u64, u64)>,
+}
+
+/// The fields in which two appends must agree to count as duplicates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct AppendKey {
+    recipient: u64,
+    term: u64,
+    preceding_index: u64,
+    entry_count: usize,
 }
 
 impl SentEntries {
@@ -247,13 +258,20 @@ impl SentEntries {
             return messages;
         }
         messages.retain(|message| !self.repeats_acknowledgement(message));
-        let mut sending = BTreeSet::new();
+
+        let mut batch_appends = BTreeSet::new();
+        // Go through the messages backwards, so that the last of several equal appends is kept.
         messages.reverse();
         messages.retain(|message| match &message.body {
             MessageBody::Raft(raft) if raft.kind == MessageKind::Append => {
-                let append = (message.to, raft.term, raft.index, raft.entries.len());
-                let is_first_in_batch = sending.insert(append);
-                is_first_in_batch && !self.appends.contains(&append)
+                let append = AppendKey {
+                    recipient: message.to,
+                    term: raft.term,
+                    preceding_index: raft.index,
+                    entry_count: raft.entries.len(),
+                };
+                let is_last_in_batch = batch_appends.insert(append);
+                is_last_in_batch && !self.appends.contains(&append)
             }
             _ => true,
         });
@@ -261,11 +279,16 @@ impl SentEntries {
 
         // Record the appends, so that duplicates are dropped until the next tick. Empty appends are
         // left out, because one that looks like a duplicate may carry a newer commit index.
-        self.appends
-            .extend(sending.into_iter().filter(|(.., count)| *count > 0));
+        self.appends.extend(
+            batch_appends
+                .into_iter()
+                .filter(|append| append.entry_count > 0),
+        );
         messages
     }
 
+    /// True if `message` acknowledges the same entry as the last acknowledgement. Also records it
+    /// for the next comparison.
     fn repeats_acknowledgement(&mut self, message: &ServerMessage) -> bool {
         let MessageBody::Raft(raft) = &message.body else {
             return false;

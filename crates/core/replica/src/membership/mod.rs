@@ -1,5 +1,6 @@
 //! The servers that this one knows: members of its cluster, and others that want to join.
 //!
+//! A server *introduces* itself with a `Hello` message, which has its address and its cluster id.
 //! A server without a cluster introduces itself until a leader adds it. Of several without a
 //! cluster, the one with the smallest Raft id starts the cluster alone, once all of them know the
 //! same servers, and [`crate::bootstrap`] has no objection. Then it adds the others.
@@ -45,7 +46,9 @@ pub(crate) struct Membership {
     own_hello: Option<Hello>,
     /// The `Hello` messages in which other servers have recently described themselves, by Raft id.
     others: SortedMap<u64, Introduction>,
+    /// The servers that were recently not allowed to join the cluster.
     pub refused: RefusedServers,
+    /// The last `Hello` message of other servers, including those of other clusters.
     pub met: MetServers,
     /// Tracks which process may send messages under each Raft id. Two processes use the same id if
     /// a data directory was copied.
@@ -54,6 +57,7 @@ pub(crate) struct Membership {
     pub refused_by: Option<Refusal>,
     /// When the cluster last reported that it refuses this server.
     pub refused_at: Duration,
+    /// What the driver, which does this server's I/O, was last told.
     pub published: DriverState,
     /// When this server last sent its `Hello` message, which describes it to the other servers.
     pub introduced_at: Duration,
@@ -65,6 +69,7 @@ pub(crate) struct Membership {
     pub is_removed: bool,
 }
 
+/// The latest `Hello` message of another server.
 #[derive(Debug)]
 struct Introduction {
     hello: Hello,
@@ -96,7 +101,7 @@ impl Membership {
         // Members are checked too, because a leader may have added a server before learning that it
         // belongs to another cluster.
         if let Some(own_cluster) = self.own_cluster()
-            && let Some(their_cluster) = self.known_cluster(id)
+            && let Some(their_cluster) = self.announced_cluster(id)
             && own_cluster != their_cluster
         {
             return true;
@@ -151,7 +156,7 @@ impl Membership {
     }
 
     /// Returns the cluster id that another server announced in its last `Hello` message, if any.
-    fn known_cluster(&self, id: u64) -> Option<Uuid> {
+    fn announced_cluster(&self, id: u64) -> Option<Uuid> {
         self.met
             .named_cluster(id)
             .filter(|cluster| !cluster.is_nil())
@@ -165,7 +170,7 @@ impl Membership {
     /// next leader. So while the leader is silent, only an id that the leader or a voter confirms
     /// is announced. Learners do not count, because they may have joined another cluster.
     pub fn cluster_to_name(&self, leader: u64, members: &Members, now: Duration) -> Option<Uuid> {
-        let cluster = self.known_cluster(leader).or(self.own_cluster())?;
+        let cluster = self.announced_cluster(leader).or(self.own_cluster())?;
         if self.is_alive(leader, now) {
             return Some(cluster);
         }
@@ -177,14 +182,14 @@ impl Membership {
     /// address or node id. If this is false, `new` may be the same server, restarted without its
     /// data.
     pub fn runs_beside(&self, member: u64, new: u64) -> bool {
-        let since = self
+        let new_appeared_at = self
             .others
             .get(&new)
             .map_or(Duration::ZERO, |other| other.first_received_at);
         // If no message has ever arrived from the member, it may be this server itself, which sends
         // no messages to itself. So it counts as running.
         self.heard_at(member)
-            .is_none_or(|at| at >= since + BOTH_RUN_AFTER)
+            .is_none_or(|heard_at| heard_at >= new_appeared_at + BOTH_RUN_AFTER)
     }
 
     /// When a server was last heard.
@@ -235,6 +240,8 @@ impl Membership {
         self.expire(now, view, members);
 
         let own_hello = self.own_hello.as_mut()?;
+        // The servers that could start a cluster together: this one, and the others that have no
+        // cluster and expect the same number of servers.
         let mut candidates = vec![own_hello.server.raft_id];
         for (id, Introduction { hello, .. }) in &self.others {
             if !hello.is_member && hello.bootstrap_expect == own_hello.bootstrap_expect {
@@ -249,19 +256,21 @@ impl Membership {
         };
         let is_member = !members.is_empty();
 
+        let has_same_candidates = own_hello.candidates.len() == candidates.len()
+            && candidates
+                .iter()
+                .all(|id| own_hello.candidates.contains(id));
         // Every field that is assigned below must be compared here.
         let is_unchanged = own_hello.cluster_id == cluster_id
             && own_hello.recoveries == system.recoveries
             && own_hello.has_leader == has_leader
             && own_hello.is_member == is_member
-            && own_hello.candidates.len() == candidates.len()
-            && candidates
-                .iter()
-                .all(|id| own_hello.candidates.contains(id));
+            && has_same_candidates;
         if is_unchanged && self.published.is_introduced {
             return None;
         }
 
+        // While this server is still joining the gossip pool, its `Hello` is updated but not sent.
         self.published.is_introduced = !wanted.is_joining;
         own_hello.cluster_id = cluster_id;
         own_hello.recoveries = system.recoveries.clone();
@@ -307,18 +316,19 @@ impl Membership {
             return false;
         };
         let expected = usize::try_from(own_hello.bootstrap_expect).unwrap_or(usize::MAX);
-        let agrees = |id: &u64| {
+        let knows_same_servers = |id: &u64| {
             *id == own_hello.server.raft_id
                 || self
                     .others
                     .get(id)
                     .is_some_and(|other| other.hello.candidates == own_hello.candidates)
         };
-        expected > 0
-            && own_hello.candidates.len() >= expected
-            && own_hello.candidates.first() == Some(&own_hello.server.raft_id)
+        let knows_enough_servers = expected > 0 && own_hello.candidates.len() >= expected;
+        let has_smallest_id = own_hello.candidates.first() == Some(&own_hello.server.raft_id);
+        knows_enough_servers
+            && has_smallest_id
             && !self.introduced().any(|other| other.is_member)
-            && own_hello.candidates.iter().all(agrees)
+            && own_hello.candidates.iter().all(knows_same_servers)
     }
 
     /// True once the cluster has as many voters as expected, or had them before.
@@ -356,17 +366,17 @@ impl Membership {
         members: &Members,
     ) -> Option<Vec<(u64, String)>> {
         let own_row = &self.own_hello.as_ref()?.server;
-        let mut wanted = self.addresses(now, view, members);
-        wanted.retain(|id, address| *id != own_row.raft_id || *address != own_row.address);
-        if self.published.is_connected_to(&wanted) {
+        let mut addresses = self.addresses(now, view, members);
+        addresses.retain(|id, address| *id != own_row.raft_id || *address != own_row.address);
+        if self.published.is_connected_to(&addresses) {
             return None;
         }
-        let wanted: Vec<_> = wanted
+        let connections: Vec<_> = addresses
             .into_iter()
             .map(|(id, address)| (id, address.to_owned()))
             .collect();
-        self.published.connected = wanted.clone();
-        Some(wanted)
+        self.published.connected = connections.clone();
+        Some(connections)
     }
 
     /// The address of each known server, by its Raft id.
@@ -383,9 +393,9 @@ impl Membership {
             }
         }
         // A removed server that still runs gets a connection, so that it can learn of its removal.
-        for left in view.left_servers() {
-            if self.is_alive(left.server.raft_id, now) {
-                addresses.insert(left.server.raft_id, left.server.address.as_str());
+        for removed in view.left_servers() {
+            if self.is_alive(removed.server.raft_id, now) {
+                addresses.insert(removed.server.raft_id, removed.server.address.as_str());
             }
         }
         for hello in self.introduced() {

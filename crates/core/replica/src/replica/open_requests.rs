@@ -16,6 +16,7 @@ use crate::message::{LeaderResponse, MessageBody};
 pub(super) struct OpenRequests {
     /// The requests (writes, session renewals and the like) that wait for the leader's answer.
     pub forwarding: Forwarding,
+    /// The reads that wait for a quorum to confirm the leader, or for the state to catch up.
     pub reads: Reads,
     /// Requests from other servers that arrived after this server was elected, but before it was
     /// ready to lead.
@@ -23,7 +24,8 @@ pub(super) struct OpenRequests {
 }
 
 impl OpenRequests {
-    /// True if another server leads and is ready: it has committed an entry of its term.
+    /// True if another server leads and is ready for requests. It counts as ready once this server
+    /// has applied an entry of its term, or once it has led for `READY_AFTER`.
     pub fn can_ask_leader(&self, now: Duration, log: &ReplicatedLog) -> bool {
         log.follows() && (log.applied_own_term() || self.forwarding.leader_age(now) >= READY_AFTER)
     }
@@ -33,8 +35,10 @@ impl OpenRequests {
     /// entries without the leader's disk.
     fn server_ahead(&self, now: Duration, log: &ReplicatedLog) -> Option<u64> {
         let consensus = &log.consensus;
-        if consensus.is_elected() && log.apply.at() < consensus.committed() {
-            return consensus.best_successor(|_| true);
+        let is_lagging_leader = consensus.is_elected() && log.apply.at() < consensus.committed();
+        if is_lagging_leader {
+            let any_voter = |_id: u64| true;
+            return consensus.best_successor(any_voter);
         }
         if !self.can_ask_leader(now, log) {
             return None;
@@ -43,7 +47,8 @@ impl OpenRequests {
     }
 
     /// Processes the leader's response to a forwarded request. Returns the reply for the client, if
-    /// this server has already applied the entry that the response depends on.
+    /// this server has already applied the entry that the response depends on. `applied` is the
+    /// position of the last entry that this server has applied.
     pub fn receive(
         &mut self,
         now: Duration,
@@ -71,10 +76,8 @@ impl OpenRequests {
                 }
             }
         }
-        answer_clients(
-            self.forwarding.tick(now, log.consensus.has_slow_disk()),
-            effects,
-        );
+        let answers = self.forwarding.tick(now, log.consensus.has_slow_disk());
+        answer_clients(answers, effects);
     }
 }
 

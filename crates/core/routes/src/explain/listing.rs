@@ -29,10 +29,13 @@ pub struct RouteRow {
     /// The listeners that the route is restricted to. Empty if it applies to all listeners.
     pub listeners: Vec<String>,
     pub hosts: Vec<String>,
+    /// Describes which requests match the route.
     pub condition: String,
+    /// Describes the steps that a request passes on this route, in order.
     pub steps: Vec<String>,
     pub action: String,
     pub backends: Vec<BackendRow>,
+    /// True if the route cannot be served safely, and so answers every request with 503.
     pub closed: bool,
     pub needs_client_certificate: bool,
 }
@@ -65,6 +68,8 @@ pub struct WarningRow {
     pub text: String,
 }
 
+/// Lists the routes and warnings of `table`. `left_out` supplies the names of the instances that
+/// each warning excludes from routing.
 pub fn listing(table: &Table, left_out: &LeftOutInstances) -> Listing {
     let mut entries: Vec<_> = table.entries().collect();
     entries.order_by(|one, other| one.rank().cmp(&other.rank()));

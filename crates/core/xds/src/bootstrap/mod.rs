@@ -1,4 +1,5 @@
-//! The files that tell Envoy and gRPC how to reach their agent.
+//! Builds *bootstrap* files, which Envoy and gRPC clients read when they start. A bootstrap tells
+//! them how to reach their agent, which sends the rest of their configuration over xDS.
 //!
 //! Source: Consul 2.1 documentation, "Envoy proxy configuration reference".
 
@@ -8,7 +9,7 @@ mod grpc_file;
 mod link;
 mod stats;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use tribune_mesh_model::Registration;
 use tribune_mesh_model::codec::Opaque;
@@ -43,6 +44,7 @@ pub enum BootstrapError {
 /// What a proxy's bootstrap needs besides its registration.
 pub struct ProxyOptions<'a> {
     pub datacenter: &'a str,
+    /// The address of Envoy's admin port.
     pub admin: &'a str,
     /// The path of the admin port's access log, or empty for no log.
     pub admin_log: &'a str,
@@ -52,6 +54,7 @@ pub struct ProxyOptions<'a> {
     /// serves its own metrics.
     pub metrics_backend_port: &'a str,
     pub metrics_path: &'a str,
+    /// True if metrics also get the older tags, whose names lack `destination`.
     pub has_deprecated_tags: bool,
     /// Reads an environment variable.
     pub variable: &'a dyn Fn(&str) -> Option<String>,
@@ -67,6 +70,7 @@ pub struct DirectNode<'a> {
 }
 
 impl DirectNode<'_> {
+    /// Returns the `node` section of the bootstrap, with which the client identifies itself.
     fn with_metadata(self, metadata: Option<NodeMetadata>) -> Node {
         let locality = Some(Locality {
             zone: self.zone.to_owned(),
@@ -108,8 +112,8 @@ pub fn for_proxy(
     options: &ProxyOptions<'_>,
     findings: &mut Findings,
 ) -> Result<EnvoyBootstrap, BootstrapError> {
-    let config =
-        ProxySettings::read(&proxy.proxy.config.clone().unwrap_or_default(), findings).config;
+    let raw_config = proxy.proxy.config.clone().unwrap_or_default();
+    let config = ProxySettings::read(&raw_config, findings).config;
     let metadata = Some(NodeMetadata::Proxy {
         namespace: "default",
         partition: "default",
@@ -122,6 +126,7 @@ pub fn for_proxy(
     };
     let admin = admin_address(options.admin)?;
     let mut file = for_envoy(link, node, admin);
+    // A mesh proxy also gets its listeners from the agent.
     file.dynamic_resources.lds_config = Some(FROM_AGENT);
     if !options.admin_log.is_empty() {
         let path = Path {
@@ -134,25 +139,26 @@ pub fn for_proxy(
 
     let resources = &mut file.static_resources;
     admin_listeners::add(resources, &config, admin, options)?;
-    let clusters = embedded(
+    let extra_clusters = embedded(
         "envoy_extra_static_clusters_json",
         &config.extra_clusters_json,
     )?;
     resources
         .clusters
-        .extend(clusters.into_iter().map(GeneratedOrCustom::Users));
-    let listeners = embedded(
+        .extend(extra_clusters.into_iter().map(GeneratedOrCustom::Users));
+    let extra_listeners = embedded(
         "envoy_extra_static_listeners_json",
         &config.extra_listeners_json,
     )?;
     resources
         .listeners
         .get_or_insert_default()
-        .extend(listeners.into_iter().map(GeneratedOrCustom::Users));
+        .extend(extra_listeners.into_iter().map(GeneratedOrCustom::Users));
     file.telemetry = Some(stats::telemetry(&proxy.service, &config, options)?);
     Ok(file)
 }
 
+/// Builds what every Envoy bootstrap has: the admin port, and the connection to the agent.
 fn for_envoy(link: &AgentLink, node: Node, admin: SocketAddr) -> EnvoyBootstrap {
     // Envoy is told to match a repeated header as one joined value, so that a second value cannot
     // get a request past a rule.
@@ -196,15 +202,16 @@ fn embedded(key: &'static str, text: &str) -> Result<Vec<Opaque>, BootstrapError
 /// no authentication.
 fn admin_address(text: &str) -> Result<SocketAddr, BootstrapError> {
     let port = text.trim_start_matches(':').parse::<u16>();
-    port.map(|port| ([127, 0, 0, 1], port).into())
+    port.map(|port| (Ipv4Addr::LOCALHOST, port).into())
         .or_else(|_| listen_address("-admin-bind", text))
 }
 
+/// Parses `host:port`, where an empty host means every address. `key` names the setting in errors.
 fn listen_address(key: &'static str, text: &str) -> Result<SocketAddr, BootstrapError> {
     let (host, port) = split_address(text);
     let ip: Option<IpAddr> = match host {
-        "" => Some([0; 4].into()),
-        "localhost" => Some([127, 0, 0, 1].into()),
+        "" => Some(Ipv4Addr::UNSPECIFIED.into()),
+        "localhost" => Some(Ipv4Addr::LOCALHOST.into()),
         host => host.parse().ok(),
     };
     // `split_address` also returns port 0 for a missing or invalid port.

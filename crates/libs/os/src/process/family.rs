@@ -1,5 +1,10 @@
 //! Signals and waits for a program together with all processes that it has started. The program
 //! alone is not enough: a shell may exit before its children, and does not forward signals to them.
+//!
+//! The processes are tracked in one of two ways. Usually the program gets a process group of its
+//! own, and if it reads the terminal, that group is moved to the foreground. On Linux, a program
+//! that reads the terminal instead stays in this process's group, and its processes are found as
+//! the descendants of this process.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
@@ -26,12 +31,13 @@ const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 
 /// A running program, together with all processes that it has started.
 pub struct Processes {
-    members: Members,
+    tracking: Tracking,
     /// True once this process has sent one of [`KEYBOARD_SIGNALS`] itself.
     has_sent_interrupt: AtomicBool,
 }
 
-enum Members {
+/// How the processes of the program are found.
+enum Tracking {
     /// The child program runs in process groups of its own. The `TerminalLoan` is present if this
     /// process lets the program use its terminal, as a shell does for a foreground job.
     Groups(FollowedGroups, Option<Box<TerminalLoan>>),
@@ -54,43 +60,45 @@ impl Processes {
             rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
             let _stops = StopFollower::start()?;
             let child = command.spawn()?;
-            return Ok((child, Processes::new(Members::Descendants { _stops })));
+            return Ok((child, Processes::new(Tracking::Descendants { _stops })));
         }
 
-        let needs_loan = reads_terminal && terminal::has_job_control();
-        let job_signals = if needs_loan {
+        let lends_terminal = reads_terminal && terminal::has_job_control();
+        let job_signals = if lends_terminal {
             Some(JobSignals::listen()?)
         } else {
             None
         };
         let child = command.process_group(0).spawn()?;
-        let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-        let group = group.ok_or_else(|| io::Error::other("the program has no process id"))?;
+        // The new process group has the same id as the child.
+        let child_id = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        let group = child_id.ok_or_else(|| io::Error::other("the program has no process id"))?;
         let groups = FollowedGroups::new(group);
         let loan = job_signals.map(|signals| TerminalLoan::start(group, &groups, signals).into());
-        Ok((child, Processes::new(Members::Groups(groups, loan))))
+        Ok((child, Processes::new(Tracking::Groups(groups, loan))))
     }
 
     /// Tracks the process group `group`, which another process in this session has started.
     /// Requires a tokio runtime.
     pub fn of_group(group: Pid) -> Processes {
-        Processes::new(Members::Groups(FollowedGroups::new(group), None))
+        Processes::new(Tracking::Groups(FollowedGroups::new(group), None))
     }
 
-    fn new(members: Members) -> Processes {
+    fn new(tracking: Tracking) -> Processes {
         Processes {
-            members,
+            tracking,
             has_sent_interrupt: AtomicBool::new(false),
         }
     }
 
-    /// From now on, the workers that have detached themselves also get signals and are waited for.
-    /// Call it only to stop the program: a daemon must survive a signal such as SIGUSR1.
+    /// From now on, the program's processes that have detached themselves, as daemons do, also get
+    /// signals and are waited for. Call it only to stop the program: a daemon must survive a signal
+    /// such as SIGUSR1.
     pub fn include_detached(&self, adoption: &Adoption) {
-        match &self.members {
-            Members::Groups(groups, _) => groups.include_detached(adoption),
+        match &self.tracking {
+            Tracking::Groups(groups, _) => groups.include_detached(adoption),
             #[cfg(linux_forms)]
-            Members::Descendants { .. } => {}
+            Tracking::Descendants { .. } => {}
         }
     }
 
@@ -110,12 +118,13 @@ impl Processes {
     /// has created is skipped if its parent process is alive and can forward the signal. Errors are
     /// ignored, because some processes may have exited already.
     pub fn send(&self, signal: Signal) {
-        self.has_sent_interrupt
-            .fetch_or(KEYBOARD_SIGNALS.contains(&signal), Ordering::Relaxed);
-        match &self.members {
-            Members::Groups(groups, _) => groups.send(signal),
+        if KEYBOARD_SIGNALS.contains(&signal) {
+            self.has_sent_interrupt.store(true, Ordering::Relaxed);
+        }
+        match &self.tracking {
+            Tracking::Groups(groups, _) => groups.send(signal),
             #[cfg(linux_forms)]
-            Members::Descendants { .. } => {
+            Tracking::Descendants { .. } => {
                 for id in process_table::descendants() {
                     let _ = rustix::process::kill_process(id, signal);
                 }
@@ -125,7 +134,7 @@ impl Processes {
 
     /// True if each Ctrl-C that reaches this process reaches the program too.
     pub fn shares_interrupts(&self) -> bool {
-        !matches!(self.members, Members::Groups(..))
+        !matches!(self.tracking, Tracking::Groups(..))
     }
 
     /// True if the child program may be in the terminal's foreground. Ctrl-C then reaches the child
@@ -161,10 +170,10 @@ impl Processes {
     }
 
     fn loan(&self) -> Option<&TerminalLoan> {
-        match &self.members {
-            Members::Groups(_, loan) => loan.as_deref(),
+        match &self.tracking {
+            Tracking::Groups(_, loan) => loan.as_deref(),
             #[cfg(linux_forms)]
-            Members::Descendants { .. } => None,
+            Tracking::Descendants { .. } => None,
         }
     }
 
@@ -172,14 +181,15 @@ impl Processes {
     /// or SIGTERM to each process group whose parent was expected to forward that signal, but has
     /// exited.
     fn poll(&self) -> bool {
-        match &self.members {
-            Members::Groups(groups, _) => groups.poll(),
+        match &self.tracking {
+            Tracking::Groups(groups, _) => groups.poll(),
             #[cfg(linux_forms)]
-            Members::Descendants { .. } => !process_table::descendants().is_empty(),
+            Tracking::Descendants { .. } => !process_table::descendants().is_empty(),
         }
     }
 }
 
+/// Returns the signal with this number, if it is that of Ctrl-C or Ctrl-\.
 fn keyboard_signal(number: i32) -> Option<Signal> {
     KEYBOARD_SIGNALS
         .into_iter()

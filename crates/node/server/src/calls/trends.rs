@@ -1,5 +1,5 @@
-//! Answers the calls for the trends of the last hour. The answers come from this server's memory,
-//! so they need no leader.
+//! Answers the calls for *trends*: the history of the cluster's metrics, or of a service's instance
+//! counts, over the last hour. The answers come from this server's memory, so they need no leader.
 
 use tribune_api::operator::trends::{ClusterTrend, ServiceTrend};
 use tribune_base::clock::wall_ms;
@@ -9,6 +9,7 @@ use tribune_metrics::Trends;
 use tribune_state::Permissions;
 use tribune_state::acl::Resource;
 
+/// Returns the trend of the cluster. `server` is the name of this server.
 pub(super) fn cluster(
     trends: &Trends,
     server: String,
@@ -18,7 +19,7 @@ pub(super) fn cluster(
     Ok(CallOutcome::ClusterTrend(ClusterTrend {
         server,
         points: trends.cluster(),
-        now: wall_ms() / 1000,
+        now: wall_seconds(),
     }))
 }
 
@@ -30,8 +31,9 @@ pub(super) fn service(
     permissions.require(Resource::Service.read(name))?;
     // The history of instance counts does not record the nodes of the instances, so it cannot be
     // filtered by node. A caller who may not read every node gets an empty history.
-    let is_filtered = !permissions.allows(Resource::Node.read("").and_below());
-    let now = wall_ms() / 1000;
+    let read_every_node = Resource::Node.read("").and_below();
+    let is_filtered = !permissions.allows(read_every_node);
+    let now = wall_seconds();
     let points = if is_filtered {
         Vec::new()
     } else {
@@ -41,4 +43,8 @@ pub(super) fn service(
         trend: ServiceTrend { now, points },
         is_filtered,
     })
+}
+
+fn wall_seconds() -> u64 {
+    wall_ms() / 1000
 }

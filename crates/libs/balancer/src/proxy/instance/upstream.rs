@@ -1,5 +1,6 @@
-//! One thread's connections to the instances. An HTTP/1.1 connection carries one request at a time
-//! and is kept for the next one, while an HTTP/2 connection carries many at once.
+//! One thread's connections to the service instances to which the proxy forwards requests. An
+//! HTTP/1.1 connection carries one request at a time and is kept for the next one, while an HTTP/2
+//! connection carries many at once.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,6 +16,9 @@ use crate::proxy::http1::{Http1, Http1Error};
 use crate::proxy::http2::{Http2, Http2Body, Pool};
 use crate::proxy::upload::RequestBody;
 
+/// Limits the idle HTTP/1.1 connections that one thread keeps to each instance.
+const IDLE_MAX: usize = 1024;
+
 /// The connections to all instances.
 pub struct Upstreams {
     dialer: Dialer,
@@ -29,6 +33,7 @@ struct Upstream {
     http2: Option<Rc<Pool>>,
 }
 
+/// An HTTP/1.1 connection that waits for its next request.
 struct Idle {
     connection: Box<Http1>,
     since: Instant,
@@ -64,13 +69,13 @@ impl Upstreams {
         // Prefer the most recently used connection. Skip any that is still uploading the body of
         // its previous request, which can outlast the response.
         let now = Instant::now();
-        let time_max = self.dialer.limits.instance_idle_timeout;
-        let usable = idle.iter().rposition(|idle| {
-            idle.connection.has_sent()
-                && now < idle.since + time_max
-                && !idle.connection.is_retired()
+        let idle_timeout = self.dialer.limits.instance_idle_timeout;
+        let position = idle.iter().rposition(|kept| {
+            kept.connection.has_sent()
+                && now < kept.since + idle_timeout
+                && !kept.connection.is_retired()
         })?;
-        Some(Connection::Http1(idle.remove(usable).connection))
+        Some(Connection::Http1(idle.remove(position).connection))
     }
 
     /// Connects to an instance.
@@ -89,7 +94,7 @@ impl Upstreams {
                 .await
                 .map(Connection::Http2);
         }
-        let stream = self.dialer.connect(address, false).await?;
+        let stream = self.dialer.connect(address, wants_http2).await?;
         Ok(Connection::Http1(Http1::new(
             address,
             stream,
@@ -115,6 +120,7 @@ impl Upstreams {
         let mut by_address = self.by_address.borrow_mut();
         match by_address.get_mut(&kept.connection.address) {
             Some(upstream) if upstream.idle.len() < IDLE_MAX => upstream.idle.push(kept),
+            // Enough connections are idle, so this one is dropped, which closes it.
             Some(_) => {}
             None => {
                 let address = kept.connection.address.clone();
@@ -132,12 +138,12 @@ impl Upstreams {
     /// Closes the idle connections that have expired, or whose address `is_known` rejects. Requests
     /// in progress finish normally.
     pub fn retain(&self, is_known: impl Fn(&str) -> bool) {
-        let time_max = self.dialer.limits.instance_idle_timeout;
+        let idle_timeout = self.dialer.limits.instance_idle_timeout;
         self.by_address
             .borrow_mut()
             .retain(|address, Upstream { idle, http2 }| {
-                idle.retain_mut(|idle| {
-                    idle.connection.is_open() && idle.since.elapsed() < time_max
+                idle.retain_mut(|kept| {
+                    kept.connection.is_open() && kept.since.elapsed() < idle_timeout
                 });
                 if let Some(pool) = http2 {
                     pool.close_unused();
@@ -149,7 +155,8 @@ impl Upstreams {
 }
 
 impl Connection {
-    /// Sends a request, and waits for the head of the response.
+    /// Sends a request, and waits for the head of the response. Any 1xx responses before it go to
+    /// `interim`.
     ///
     /// # Errors
     /// Fails if no valid response head arrives. The request's head is unchanged in that case.
@@ -179,6 +186,3 @@ impl Connection {
         }
     }
 }
-
-/// Limits the idle HTTP/1.1 connections that one pool keeps to each instance.
-const IDLE_MAX: usize = 1024;
