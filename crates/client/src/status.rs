@@ -1,4 +1,7 @@
 //! The status API, which reports the leader and its peers, and the API for operating the servers.
+//!
+//! Each method only builds a request, which is sent when the caller awaits it. The last argument of
+//! `Read::new` and `Write::new` (`json`, `list` or `nothing`) decodes the response.
 
 use tribune_api::operator::feature::{FeatureGate, FeatureGateChange, FeatureGateChanged};
 use tribune_api::operator::{
@@ -6,6 +9,12 @@ use tribune_api::operator::{
 };
 
 use crate::call::{Call, Read, Transport, Write, json, list, nothing};
+
+const PEER: &str = "/v1/operator/raft/peer";
+const FEATURE: &str = "/v1/operator/feature/";
+const AUTOPILOT: &str = "/v1/operator/autopilot/configuration";
+/// For a route whose path does not end with the name of an object.
+const NO_NAME: &str = "";
 
 /// The status API, which [`crate::Client::status`] returns.
 #[derive(Debug)]
@@ -20,7 +29,7 @@ impl Status<'_> {
     /// # Ok(()) }
     /// ```
     pub fn leader(&self) -> Read<String> {
-        Read::new(self.0, Call::new("GET", "/v1/status/leader", ""), json)
+        Read::new(self.0, Call::new("GET", "/v1/status/leader", NO_NAME), json)
     }
 
     /// The addresses of all voting servers.
@@ -31,7 +40,7 @@ impl Status<'_> {
     /// # Ok(()) }
     /// ```
     pub fn peers(&self) -> Read<Vec<String>> {
-        Read::new(self.0, Call::new("GET", "/v1/status/peers", ""), list)
+        Read::new(self.0, Call::new("GET", "/v1/status/peers", NO_NAME), list)
     }
 }
 
@@ -50,7 +59,7 @@ impl Operator<'_> {
     pub fn raft_configuration(&self) -> Read<RaftConfiguration> {
         Read::new(
             self.0,
-            Call::new("GET", "/v1/operator/raft/configuration", ""),
+            Call::new("GET", "/v1/operator/raft/configuration", NO_NAME),
             json,
         )
     }
@@ -65,7 +74,7 @@ impl Operator<'_> {
     pub fn remove_peer(&self, id: &str) -> Write<()> {
         Write::new(
             self.0,
-            Call::new("DELETE", PEER, "").with("id", id),
+            Call::new("DELETE", PEER, NO_NAME).with("id", id),
             nothing,
         )
     }
@@ -80,7 +89,7 @@ impl Operator<'_> {
     pub fn remove_peer_at(&self, address: &str) -> Write<()> {
         Write::new(
             self.0,
-            Call::new("DELETE", PEER, "").with("address", address),
+            Call::new("DELETE", PEER, NO_NAME).with("address", address),
             nothing,
         )
     }
@@ -94,7 +103,7 @@ impl Operator<'_> {
     /// # Ok(()) }
     /// ```
     pub fn transfer_leader(&self, id: Option<&str>) -> Write<TransferLeader> {
-        let call = Call::new("POST", "/v1/operator/raft/transfer-leader", "");
+        let call = Call::new("POST", "/v1/operator/raft/transfer-leader", NO_NAME);
         let call = if let Some(id) = id {
             call.with("id", id)
         } else {
@@ -111,7 +120,7 @@ impl Operator<'_> {
     /// # Ok(()) }
     /// ```
     pub fn autopilot(&self) -> Read<AutopilotConfiguration> {
-        Read::new(self.0, Call::new("GET", AUTOPILOT, ""), json)
+        Read::new(self.0, Call::new("GET", AUTOPILOT, NO_NAME), json)
     }
 
     /// Replaces the autopilot settings. Returns false and changes nothing if someone else has
@@ -125,7 +134,7 @@ impl Operator<'_> {
     /// # Ok(()) }
     /// ```
     pub fn set_autopilot(&self, settings: &AutopilotConfiguration) -> Write<bool> {
-        let call = Call::new("PUT", AUTOPILOT, "").with("cas", settings.modify_index);
+        let call = Call::new("PUT", AUTOPILOT, NO_NAME).with("cas", settings.modify_index);
         Write::new(self.0, call.with_json(settings), json)
     }
 
@@ -137,7 +146,11 @@ impl Operator<'_> {
     /// # Ok(()) }
     /// ```
     pub fn features(&self) -> Read<Vec<FeatureGate>> {
-        Read::new(self.0, Call::new("GET", "/v1/operator/features", ""), list)
+        Read::new(
+            self.0,
+            Call::new("GET", "/v1/operator/features", NO_NAME),
+            list,
+        )
     }
 
     /// Reads one feature gate by its name.
@@ -173,7 +186,11 @@ impl Operator<'_> {
     /// # Ok(()) }
     /// ```
     pub fn usage(&self) -> Read<Usage> {
-        Read::new(self.0, Call::new("GET", "/v1/operator/usage", ""), json)
+        Read::new(
+            self.0,
+            Call::new("GET", "/v1/operator/usage", NO_NAME),
+            json,
+        )
     }
 
     /// The health and the role of each server.
@@ -186,12 +203,8 @@ impl Operator<'_> {
     pub fn autopilot_state(&self) -> Read<AutopilotState> {
         Read::new(
             self.0,
-            Call::new("GET", "/v1/operator/autopilot/state", ""),
+            Call::new("GET", "/v1/operator/autopilot/state", NO_NAME),
             json,
         )
     }
 }
-
-const PEER: &str = "/v1/operator/raft/peer";
-const FEATURE: &str = "/v1/operator/feature/";
-const AUTOPILOT: &str = "/v1/operator/autopilot/configuration";

@@ -87,29 +87,29 @@ fn parse(text: &str) -> Option<Vec<AclRow>> {
 }
 
 /// Waits until access control is initialised, and deletes `acl.initial_file` if the cluster has
-/// stored its content. `view` returns the current state of this server.
+/// stored its content. `current_view` returns the current state of this server.
 pub async fn delete_when_stored(
-    view: impl Fn() -> View,
+    current_view: impl Fn() -> View,
     config: Arc<RuntimeConfig>,
     access: Arc<AgentAccess>,
 ) {
-    let rows = &access.resolver.settings.initial_rows;
-    if rows.is_empty() {
+    let initial_rows = &access.resolver.settings.initial_rows;
+    if initial_rows.is_empty() {
         return;
     }
     let Some(file) = &config.security.acl_initial_file else {
         return;
     };
-    while !view().acl().is_initialized() {
+    while !current_view().acl().is_initialized() {
         sleep(CHECK_INTERVAL).await;
     }
 
-    let view = view();
+    let view = current_view();
     let path = file.display();
-    if rows
+    let is_any_stored = initial_rows
         .iter()
-        .all(|row| view.acl().get(row.kind(), &row.id).is_none())
-    {
+        .any(|row| view.acl().get(row.kind(), &row.id).is_some());
+    if !is_any_stored {
         tracing::warn!(%path, "acl.initial_file belongs to another cluster: delete it");
     } else if let Err(error) = tokio::fs::remove_file(file).await {
         tracing::warn!(

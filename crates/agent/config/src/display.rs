@@ -11,7 +11,7 @@ use super::table::{KeyType, find};
 /// Returns the value to show for a key. A key that is not set shows its default if the agent uses
 /// the key, and yields `None` otherwise.
 pub fn setting(settings: &Settings, key: &str) -> Option<Json> {
-    let row = find(key)?;
+    let definition = find(key)?;
 
     // An unset key of a block such as `tls.https` inherits its value from `tls.defaults`.
     let tls_block_and_name = key
@@ -24,14 +24,14 @@ pub fn setting(settings: &Settings, key: &str) -> Option<Json> {
     {
         return setting(settings, &format!("tls.defaults.{name}"));
     }
-    if row.kind == KeyType::Secret {
+    if definition.kind == KeyType::Secret {
         return Some(HIDDEN.into());
     }
-    if !settings.is_set(key) && !row.used {
+    if !settings.is_set(key) && !definition.used {
         return None;
     }
     let value: Json = settings.get(key);
-    Some(match row.kind {
+    Some(match definition.kind {
         KeyType::Bool => value.as_bool().unwrap_or_default().into(),
         KeyType::Int | KeyType::Count | KeyType::Bytes => value.as_i64().unwrap_or_default().into(),
         KeyType::Float => number(value.as_f64()),
@@ -45,21 +45,20 @@ pub fn setting(settings: &Settings, key: &str) -> Option<Json> {
             .iter()
             .map(|entry| CloudJoin::shown(entry))
             .collect(),
-        KeyType::List | KeyType::Cidrs => list(value),
-        KeyType::Durations => {
-            let members = value.as_object().into_iter().flatten();
-            Json::Object(
-                members
-                    .map(|(name, value)| (name.clone(), duration(value)))
-                    .collect(),
-            )
-        }
+        KeyType::List | KeyType::Cidrs => list_or_empty(value),
+        KeyType::Durations => durations(&value),
         KeyType::Map if value.is_object() => value,
         KeyType::Object if value.is_object() => without_secrets(value),
         KeyType::Map | KeyType::Object => Map::new().into(),
-        KeyType::Objects if key.ends_with("_headers") => without_values(list(value)),
-        KeyType::Objects if key == "load_balancer" => without_logins(without_secrets(list(value))),
-        KeyType::Objects | KeyType::Services | KeyType::Checks => without_secrets(list(value)),
+        KeyType::Objects if key.ends_with("_headers") => {
+            without_header_values(list_or_empty(value))
+        }
+        KeyType::Objects if key == "load_balancer" => {
+            without_logins(without_secrets(list_or_empty(value)))
+        }
+        KeyType::Objects | KeyType::Services | KeyType::Checks => {
+            without_secrets(list_or_empty(value))
+        }
     })
 }
 
@@ -108,19 +107,20 @@ fn without_logins(value: Json) -> Json {
 /// hide. Whatever precedes the URL's `://` stays unchanged, unless it also contains a
 /// `user:password@`.
 fn without_login(text: &str) -> Option<String> {
-    let (start, rest) = text.split_once("://")?;
+    let (through_scheme, after_scheme) = text.split_once("://")?;
     let has_password = |word: &str| {
         word.rsplit_once('@')
             .is_some_and(|(login, _)| login.contains(':'))
     };
-    if start.split_whitespace().any(has_password) {
+    if through_scheme.split_whitespace().any(has_password) {
         return Some(replace_login(text, &format!("{HIDDEN}@")).into_owned());
     }
-    Some(format!("{start}://{HIDDEN}@{}", rest.rsplit_once('@')?.1))
+    let (_login, host_and_path) = after_scheme.rsplit_once('@')?;
+    Some(format!("{through_scheme}://{HIDDEN}@{host_and_path}"))
 }
 
 /// Hides everything but the name in a list of header objects, because a value may be a password.
-fn without_values(mut headers: Json) -> Json {
+fn without_header_values(mut headers: Json) -> Json {
     let header_objects = headers
         .as_array_mut()
         .into_iter()
@@ -134,7 +134,7 @@ fn without_values(mut headers: Json) -> Json {
     headers
 }
 
-fn list(value: Json) -> Json {
+fn list_or_empty(value: Json) -> Json {
     if value.is_array() {
         value
     } else {
@@ -147,6 +147,13 @@ fn duration(value: &Json) -> Json {
         .as_str()
         .and_then(|text| text.parse::<GoDuration>().ok());
     parsed.unwrap_or_default().to_string().into()
+}
+
+/// Formats an object whose members are all durations.
+fn durations(value: &Json) -> Json {
+    let members = value.as_object().into_iter().flatten();
+    let formatted = members.map(|(name, member)| (name.clone(), duration(member)));
+    Json::Object(formatted.collect())
 }
 
 /// Formats a float setting. A missing value or -1 means "no limit" and is shown as the largest

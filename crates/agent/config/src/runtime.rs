@@ -1,5 +1,5 @@
 //! The configuration as the agent uses it: typed, merged, and with all defaults. Plain values come
-//! straight from `table`; `rules` and `network` compute the others.
+//! straight from the module `table`. The modules `rules` and `network` compute the others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,6 +46,7 @@ pub struct RuntimeConfig {
     pub dns: DnsConfig,
     pub limits: LimitsConfig,
     pub checks: ChecksConfig,
+    /// How checks whose status keeps changing (flapping) are damped.
     pub flap: FlapConfig,
     pub security: SecurityConfig,
     pub ui: UiConfig,
@@ -58,10 +59,12 @@ pub struct RuntimeConfig {
     /// The services and checks that the configuration files define.
     pub declared: Secret<Declarations>,
     pub watches: Secret<Vec<Json>>,
+    /// The configuration entries in `config_entries.bootstrap`.
     pub bootstrap_entries: Secret<Vec<Json>>,
     /// The plain load balancers. Those with a routing table are in `front_doors`.
     pub load_balancers: Vec<LoadBalancer>,
     pub front_doors: Vec<FrontDoorConfig>,
+    /// The KV keys that the agent mirrors into local files.
     pub syncs: Vec<SyncSettings>,
     /// The merged settings from which this configuration was built, kept for display.
     pub settings: Settings,

@@ -1,5 +1,6 @@
-//! Follows the instances of configured backends and of backends in the service mesh, each with a
-//! query of its own. All other backends get their instances together with their routing tags.
+//! Keeps the load balancer's lists of instances up to date, for configured backends and backends in
+//! the service mesh. The proxy asks for each list with a `CatalogWatch`, and gets a task that runs
+//! a catalog query for it. All other backends get their instances together with their routing tags.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use crate::identity::Identity;
 use crate::instances::{self, InstanceSink};
 use crate::mesh_instances;
 
+/// The load balancer's current identity in the service mesh, or `None` if it has none.
 type Identities = watch::Receiver<Option<Arc<Identity>>>;
 
 /// Starts a task for each backend service whose instances the proxy (`edge`) needs. Each task
@@ -48,6 +50,8 @@ async fn follow(catalog_watch: &CatalogWatch, api: &dyn AgentApi, identities: Id
     }
 }
 
+/// Waits until the load balancer's current mesh identity has a certificate, or until there is no
+/// such identity.
 async fn wait_for_certificate(mut identities: Identities) {
     loop {
         let Some(identity) = identities.borrow_and_update().clone() else {
@@ -65,8 +69,8 @@ impl InstanceSink for CatalogWatch {
         CatalogWatch::missing_nodes(self, rows)
     }
 
-    fn set_rows(&self, rows: Vec<CheckServiceNode>, left: &BTreeSet<String>) -> bool {
-        CatalogWatch::set_rows(self, rows, left)
+    fn set_rows(&self, rows: Vec<CheckServiceNode>, departed_nodes: &BTreeSet<String>) -> bool {
+        CatalogWatch::set_rows(self, rows, departed_nodes)
     }
 
     fn hide(&self) -> bool {

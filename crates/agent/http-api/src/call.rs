@@ -11,7 +11,9 @@ use tribune_http_server::body::{RequestBody, too_large};
 use tribune_http_server::memory::Transfer;
 use tribune_http_server::params::Params;
 use tribune_send_sync::SendSync;
+use tribune_state::Caller;
 
+use crate::audit_notes::AuditNotes;
 use crate::error::{HttpError, undecodable};
 
 /// One request to a route.
@@ -27,9 +29,10 @@ pub struct Call {
     /// must add it there.
     pub headers: HeaderMap,
     /// The token of the request. If it has none, a handler sees the agent's default token here.
-    pub caller: tribune_state::Caller,
+    pub caller: Caller,
     pub body: RequestBody,
-    pub notes: crate::audit_notes::AuditNotes,
+    /// What the handler adds to the request's line in the audit log.
+    pub notes: AuditNotes,
     /// The request's connection: its client's address, and how fast that client sends and reads.
     pub transfer: Arc<Transfer>,
 }
@@ -38,8 +41,8 @@ impl Call {
     /// Creates an anonymous request that comes from within this process.
     pub fn in_process(method: Method, query: &str, body: Bytes) -> Call {
         Call {
-            notes: Default::default(),
-            caller: Default::default(),
+            notes: AuditNotes::default(),
+            caller: Caller::default(),
             method,
             rest: Vec::new(),
             query: query.to_owned(),
@@ -72,10 +75,11 @@ impl Call {
     /// # Errors
     /// 400 with the message `missing` if both are empty.
     pub fn name_or(&self, missing: &str) -> Result<String, HttpError> {
-        match self.params.get("name") {
-            name if self.rest.is_empty() && !name.is_empty() => Ok(name.to_owned()),
-            _ => self.rest_or(missing),
+        let name = self.params.get("name");
+        if self.rest.is_empty() && !name.is_empty() {
+            return Ok(name.to_owned());
         }
+        self.rest_or(missing)
     }
 }
 

@@ -26,8 +26,8 @@ pub struct Meta {
 impl Meta {
     /// Creates the metadata for an answer with this index. Only a stale read reports an age.
     pub fn new(index: u64, contact: Contact, consistency: Consistency) -> Meta {
-        let stale = consistency == Consistency::Stale;
-        let last_contact_ms = if stale { contact.last_contact_ms } else { 0 };
+        let is_stale = consistency == Consistency::Stale;
+        let last_contact_ms = if is_stale { contact.last_contact_ms } else { 0 };
         Meta {
             index,
             known_leader: contact.known_leader,
@@ -48,10 +48,13 @@ impl Meta {
 
     /// Adds the metadata headers to a reply.
     pub fn put(&self, mut reply: Reply) -> Reply {
-        let (known_leader, last_contact_ms) = if self.is_streamed && self.known_leader {
-            (false, 0)
+        // Consul's streaming cache reports no leader and no age, even if there is a leader.
+        let hides_leader = self.is_streamed && self.known_leader;
+        let known_leader = self.known_leader && !hides_leader;
+        let last_contact_ms = if hides_leader {
+            0
         } else {
-            (self.known_leader, self.last_contact_ms)
+            self.last_contact_ms
         };
         let backend = if self.is_streamed {
             "streaming"
@@ -104,6 +107,7 @@ pub const FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filte
 pub const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 pub const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
 pub const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
+/// The usual last contact. As a constant, it needs no formatting for each response.
 const ZERO: HeaderValue = HeaderValue::from_static("0");
 const BACKEND: HeaderName = HeaderName::from_static("x-consul-query-backend");
 const EFFECTIVE: HeaderName = HeaderName::from_static("x-consul-effective-consistency");

@@ -21,7 +21,8 @@ pub struct Slot {
 
 impl Clients {
     /// Takes a slot for one more connection from `client`. That succeeds if the client has fewer
-    /// than `per_client_max` connections (0 means no limit), and if `all` has a permit left.
+    /// than `per_client_max` connections (0 means no limit), and if `total_permits` has a permit
+    /// left.
     ///
     /// # Errors
     /// If a limit is reached. The error is the raw HTTP response that refuses the connection.
@@ -29,15 +30,16 @@ impl Clients {
         self: &Arc<Self>,
         client: IpAddr,
         per_client_max: usize,
-        all: &Arc<Semaphore>,
+        total_permits: &Arc<Semaphore>,
     ) -> Result<Slot, &'static str> {
-        let total_permit = all
+        let total_permit = total_permits
             .clone()
             .try_acquire_owned()
             .map_err(|_| TOO_MANY_IN_ALL)?;
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counts.entry(client).or_default();
-        if per_client_max != 0 && *count >= per_client_max {
+        let is_limited = per_client_max != 0;
+        if is_limited && *count >= per_client_max {
             return Err(TOO_MANY_CONNECTIONS);
         }
         *count += 1;

@@ -1,5 +1,7 @@
-//! Obtains the credentials for a request. Credential files are read again for each request, because
-//! they are rotated. The output of a plugin is cached until it expires or a request fails.
+//! Obtains the credentials for a request to the Kubernetes API, as a kubeconfig user specifies.
+//!
+//! Credential files are read again for each request, because they are rotated. A *plugin* is a
+//! program that prints credentials. Its output is cached until it expires or a request fails.
 
 use base64::prelude::*;
 use jiff::Timestamp;
@@ -96,6 +98,7 @@ impl Authenticator {
             password,
             ..
         } = &self.user;
+        // An unreadable token file is an error only if there is no inline token to fall back on.
         let file_token = match token_file.read() {
             Err(error) if token.is_empty() => return Err(error),
             result => self.skip_if_unreadable("tokenFile", result),
@@ -123,6 +126,7 @@ impl Authenticator {
     }
 
     /// Returns the credential. If it could not be read, logs a warning and returns an empty string.
+    /// `key` is the kubeconfig setting that the warning names.
     fn skip_if_unreadable(
         &self,
         key: &'static str,

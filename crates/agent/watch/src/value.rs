@@ -1,5 +1,7 @@
 //! Converts an API response to the value that a watch's handler receives, or that `watch` prints.
 //! The value has the fields of the objects in Consul's Go client, in the same order.
+//! A *template*, such as `NODE`, is a JSON object that lists those fields with their defaults, and
+//! `shown` reshapes a response to match one.
 //!
 //! Invariant: a value depends only on the response, so equal values mean that nothing has changed.
 //!
@@ -26,13 +28,16 @@ pub(super) fn value(plan: &WatchPlan, status: u16, body: &[u8], seen: u64) -> Re
     if status != 200 {
         return Err(Error::refusal(status, body));
     }
-    let refused = |cause: Cause| Error::Decode {
+    let decode_error = |cause: Cause| Error::Decode {
         path: plan.target.clone(),
         cause,
     };
-    let unexpected = || refused("not of the expected form".to_owned().into());
-    let mut answer: Value = serde_json::from_slice(body).map_err(|error| refused(error.into()))?;
-    let row: fn(&Value) -> Value = match plan.kind {
+    let unexpected = || decode_error("not of the expected form".to_owned().into());
+    let mut answer: Value =
+        serde_json::from_slice(body).map_err(|error| decode_error(error.into()))?;
+
+    // If the answer is a list, choose how to convert its rows. Any other answer is returned here.
+    let convert_row: fn(&Value) -> Value = match plan.kind {
         Kind::Key | Kind::KeyPrefix => |row| shown(&KV_PAIR, row),
         Kind::Nodes => |row| shown(&NODE, row),
         Kind::Service => instance,
@@ -55,20 +60,25 @@ pub(super) fn value(plan: &WatchPlan, status: u16, body: &[u8], seen: u64) -> Re
         Kind::Services => return Err(unexpected()),
     };
     let mut rows: Vec<Value> = match answer {
-        Value::Array(rows) => rows.iter().map(row).collect(),
+        Value::Array(rows) => rows.iter().map(convert_row).collect(),
         Value::Null => Vec::new(),
         _ => return Err(unexpected()),
     };
     match plan.kind {
         Kind::Key => return Ok(rows.into_iter().next().unwrap_or_default()),
-        Kind::Event => {
-            let index = |event: &Value| event["ID"].as_str().map(event_index);
-            let last = rows.iter().rposition(|event| index(event) == Some(seen));
-            rows.drain(..last.map_or(0, |position| position + 1));
-        }
+        Kind::Event => drop_delivered_events(&mut rows, seen),
         _ => {}
     }
     Ok(rows.into())
+}
+
+/// Removes the event with the index `seen`, and all events before it. If no event has that index,
+/// all are kept.
+fn drop_delivered_events(events: &mut Vec<Value>, seen: u64) {
+    let is_seen = |event: &Value| event["ID"].as_str().map(event_index) == Some(seen);
+    if let Some(position) = events.iter().rposition(is_seen) {
+        events.drain(..=position);
+    }
 }
 
 /// Reshapes `value` to have the fields of `template`, in the template's order. A missing field gets
@@ -79,10 +89,10 @@ fn shown(template: &Value, value: &Value) -> Value {
         (Value::Object(fields), Value::Null | Value::Object(_)) => {
             let mut object = serde_json::Map::new();
             for (name, default) in fields {
-                let optional_name = name.strip_suffix('?');
-                let name = optional_name.unwrap_or(name);
+                let is_optional = name.ends_with('?');
+                let name = name.strip_suffix('?').unwrap_or(name);
                 let field = shown(default, &value[name]);
-                if optional_name.is_none() || field != *default {
+                if !is_optional || field != *default {
                     object.insert(name.to_owned(), field);
                 }
             }
@@ -98,7 +108,7 @@ fn shown(template: &Value, value: &Value) -> Value {
             map
         }
         (Value::Array(_), Value::Null) => Value::Null,
-        (zero, Value::Null) => zero.clone(),
+        (default, Value::Null) => default.clone(),
         (_, other) => other.clone(),
     }
 }
@@ -120,19 +130,19 @@ fn service(value: &Value) -> Value {
     let Ok(service) = from_value::<AgentService>(value.clone(), Unknown::Ignore) else {
         return value.clone();
     };
-    let mut shown = json!(service);
+    let mut converted = json!(service);
     for name in ["Tags", "Meta"] {
         if value[name].is_null()
-            && let Some(field) = shown.get_mut(name)
+            && let Some(field) = converted.get_mut(name)
         {
             *field = Value::Null;
         }
     }
     // Go prints the free-form settings of a proxy sorted by key.
-    if let Some(config) = shown.pointer_mut("/Proxy/Config") {
+    if let Some(config) = converted.pointer_mut("/Proxy/Config") {
         config.sort_all_objects();
     }
-    let upstreams = shown
+    let upstreams = converted
         .pointer_mut("/Proxy/Upstreams")
         .and_then(Value::as_array_mut);
     for config in upstreams
@@ -142,7 +152,7 @@ fn service(value: &Value) -> Value {
     {
         config.sort_all_objects();
     }
-    shown
+    converted
 }
 
 static KV_PAIR: LazyLock<Value> = LazyLock::new(|| {

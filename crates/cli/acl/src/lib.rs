@@ -25,6 +25,7 @@ use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 
 use self::requests::{Noun, Requests};
 
+// Flags that several subcommands share.
 const ID: Flag = Flag::text("id", "The ID, or a unique prefix of it.");
 const NAME: Flag = Flag::text("name", "The name of the object.");
 const DESCRIPTION: Flag = Flag::text("description", "A human-readable description.");
@@ -78,7 +79,8 @@ fn bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         [file] => load_text(console, &format!("@{file}"), "the secret")?,
         _ => return Err(Failure::text("Too many arguments (expected at most 1)")),
     };
-    if !flags.words.is_empty() && secret.trim().is_empty() {
+    let is_file_given = !flags.words.is_empty();
+    if is_file_given && secret.trim().is_empty() {
         return Err(Failure::text(
             "The secret file is empty. Leave it out for a random one",
         ));
@@ -94,28 +96,28 @@ fn bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn set_agent_token(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (kind, word) = match flags.words.as_slice() {
+    let (kind, token_argument) = match flags.words.as_slice() {
         [] => return Err(Failure::text("Error! Missing TYPE and TOKEN arguments")),
         [_] => return Err(Failure::text("Error! Missing TOKEN argument")),
-        [kind, word] => (kind.as_str(), word),
+        [kind, token_argument] => (kind.as_str(), token_argument),
         _ => return Err(Failure::text("Error! Too many arguments (expected 2)")),
     };
-    let name = match kind {
+    let api_name = match kind {
         "recovery" | "agent_recovery" | "master" => "agent_recovery",
         "default" | "agent" | "dns" | "replication" | "config_file_service_registration" => kind,
         _ => return Err(Failure::text("Unknown token type")),
     };
-    let secret = load_text(console, word, "the token")?;
+    let secret = load_text(console, token_argument, "the token")?;
     // An empty secret removes the token. Require an explicit "" for that, because standard input is
     // also empty if the previous command in a pipeline has failed.
-    if !word.is_empty() && secret.trim().lines().count() != 1 {
+    if !token_argument.is_empty() && secret.trim().lines().count() != 1 {
         return Err(Failure::text(
             "The token must be one line. To remove it, pass \"\" as TOKEN",
         ));
     }
     let body = json!({ "Token": secret.trim() });
     let client = console.client(flags)?;
-    let request = tribune_client::raw::send(&client, "PUT", "/v1/agent/token/", name, &body);
+    let request = tribune_client::raw::send(&client, "PUT", "/v1/agent/token/", api_name, &body);
     console.wait(request, &format!("Failed to set ACL token {kind:?}"))?;
     console.line(&format!("ACL token {kind:?} set successfully"));
     Ok(())

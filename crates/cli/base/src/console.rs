@@ -33,6 +33,13 @@ const LINE_BREAKS: [char; 10] = [
     '\n', '\r', '\x0b', '\x0c', '\x1c', '\x1d', '\x1e', '\u{85}', '\u{2028}', '\u{2029}',
 ];
 
+// Escape sequences that control a terminal.
+const CLEAR_REST_OF_LINE: &str = "\x1b[K";
+const CLEAR_BELOW: &str = "\x1b[J";
+const CURSOR_UP: &str = "\x1b[A";
+const WRAP_OFF: &str = "\x1b[?7l";
+const WRAP_ON: &str = "\x1b[?7h";
+
 /// A function that looks up an environment variable by its name.
 type Variables = dyn Fn(&str) -> Option<OsString>;
 
@@ -148,9 +155,10 @@ impl Console {
     /// Writes `bytes` unchanged to a pipe or a file, but escapes them for a terminal.
     pub fn data(&mut self, bytes: &[u8]) {
         if self.out_is_terminal {
-            return self.write(visible::bytes(bytes).as_bytes());
+            self.write(visible::bytes(bytes).as_bytes());
+        } else {
+            self.write(bytes);
         }
-        self.write(bytes);
     }
 
     /// Writes `bytes` to standard output without any escaping.
@@ -182,7 +190,7 @@ impl Console {
     /// empty `text` clears the line.
     pub fn progress(&mut self, text: &str) {
         if self.out_is_terminal {
-            self.write(format!("\r{}\x1b[K", visible::line(text)).as_bytes());
+            self.write(format!("\r{}{CLEAR_REST_OF_LINE}", visible::line(text)).as_bytes());
         }
     }
 
@@ -190,11 +198,10 @@ impl Console {
     /// The terminal truncates long lines instead of wrapping them.
     pub fn live(&mut self, text: &str) {
         if self.out_is_terminal {
-            let cursor_up = "\x1b[A".repeat(text.matches('\n').count());
+            let to_first_line = CURSOR_UP.repeat(text.matches('\n').count());
             let text = visible::text(text);
-            // The escape sequences clear the screen below the cursor, turn line wrapping off while
-            // the text is written, and move the cursor back to the first line.
-            self.write(format!("\r\x1b[J\x1b[?7l{text}\x1b[?7h{cursor_up}\r").as_bytes());
+            let output = format!("\r{CLEAR_BELOW}{WRAP_OFF}{text}{WRAP_ON}{to_first_line}\r");
+            self.write(output.as_bytes());
         }
     }
 
@@ -213,6 +220,7 @@ impl Console {
         read_limited(&mut self.input)
     }
 
+    /// Creates an API client from the flags and the environment, and keeps it in `last_client`.
     pub fn client(&mut self, flags: &Parsed) -> Result<Client, Failure> {
         let client = http::client(self, flags)?;
         self.last_client = Some(client.clone());
@@ -267,7 +275,7 @@ fn wait_for<T, E: Display>(
     request: Pin<&mut dyn Future<Output = Result<T, E>>>,
     failure: &str,
 ) -> Result<T, Failure> {
-    match runtime()?.result_of(request) {
+    match runtime()?.block_on_erased(request) {
         Ok(answer) => Ok(answer),
         Err(error) => Err(Failure::of_error(failure, &error)),
     }
@@ -288,14 +296,16 @@ pub struct Runtime(tokio::runtime::Runtime);
 impl Runtime {
     pub fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
         let work = pin!(work);
-        self.result_of(work)
+        self.block_on_erased(work)
     }
 
+    /// Runs `work` to completion. Its result leaves through a local variable, so that tokio sees
+    /// the same type of future whatever `T` is.
     #[expect(
         clippy::expect_used,
         reason = "tokio returns only when the future is complete"
     )]
-    fn result_of<T>(&self, mut work: Pin<&mut dyn Future<Output = T>>) -> T {
+    fn block_on_erased<T>(&self, mut work: Pin<&mut dyn Future<Output = T>>) -> T {
         let mut result = None;
         self.poll_until_ready(&mut |context| {
             result = Some(ready!(work.as_mut().poll(context)));

@@ -101,12 +101,14 @@ pub struct Parsed {
 }
 
 impl Parsed {
+    /// Returns a copy in which the flag `name` is not set.
     pub fn without(&self, name: &str) -> Parsed {
         let mut others = self.clone();
         others.values.remove(name);
         others
     }
 
+    /// Returns a copy in which `value` is the only value of the flag `name`.
     pub fn with(&self, name: &'static str, value: &str) -> Parsed {
         let mut changed = self.clone();
         changed.values.insert(name, vec![value.to_owned()]);
@@ -127,6 +129,7 @@ impl Parsed {
         self.text(name).filter(|text| !text.is_empty())
     }
 
+    /// Fails if the command line has any positional arguments.
     pub fn no_words(&self) -> Result<(), Failure> {
         match self.words.len() {
             0 => Ok(()),
@@ -150,7 +153,7 @@ impl Parsed {
             return Ok(None);
         };
         let reason = match text.parse::<GoDuration>() {
-            Ok(time) if time.0 >= 0 => return Ok(Some(time.to_std())),
+            Ok(duration) if duration.0 >= 0 => return Ok(Some(duration.to_std())),
             Ok(_) => "it is negative".to_owned(),
             Err(error) => error.to_string(),
         };
@@ -168,6 +171,7 @@ impl Parsed {
     pub fn with_later_flags(mut self, flags: &[&'static Flag]) -> Result<Parsed, FlagError> {
         let mut words = Vec::new();
         while !self.words.is_empty() {
+            // Parsing stops at a positional argument. Set that aside, and parse what follows it.
             words.push(self.words.remove(0));
             let later = parse(flags, &self.words)?;
             for (name, values) in later.values {
@@ -207,8 +211,8 @@ fn is_known_flag(word: &str, flags: &[&Flag]) -> bool {
 pub fn parse(flags: &[&'static Flag], words: &[String]) -> Result<Parsed, FlagError> {
     let find = |name: &str| flags.iter().find(|flag| flag.name == name);
     let mut parsed = Parsed::default();
-    let is_bool = |name: &str| Some(find(name)?.kind == Kind::Bool);
-    let rest = scan(words, is_bool, |name, value| {
+    let is_bool = |name: &str| find(name).map(|flag| flag.kind == Kind::Bool);
+    let positional = scan(words, is_bool, |name, value| {
         let flag = find(name).ok_or_else(|| FlagError::Unknown(name.to_owned()))?;
         validate(flag, value)?;
         parsed
@@ -218,7 +222,7 @@ pub fn parse(flags: &[&'static Flag], words: &[String]) -> Result<Parsed, FlagEr
             .push(value.to_owned());
         Ok(())
     })?;
-    parsed.words = rest.to_vec();
+    parsed.words = positional.to_vec();
     Ok(parsed)
 }
 
@@ -240,9 +244,9 @@ fn validate(flag: &Flag, value: &str) -> Result<(), FlagError> {
             Err(invalid_value(flag, value, messages::not_a_u64(value)))
         }
         Kind::Count => Ok(()),
-        Kind::Port => match go_uint(value).map(u16::try_from) {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => {
+        Kind::Port => match go_uint(value) {
+            Ok(port) if u16::try_from(port).is_ok() => Ok(()),
+            Ok(_) => {
                 let reason = "a port must be at most 65535".to_string();
                 Err(invalid_value(flag, value, reason))
             }

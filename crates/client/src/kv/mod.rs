@@ -1,4 +1,7 @@
 //! The API of the key/value store. Locks and sessions have their own modules.
+//!
+//! Each method only builds a request, which is sent when the caller awaits it. The last argument of
+//! `Read::new` and `Write::new`, such as `json` or `first`, decodes the response.
 
 pub(crate) mod exact;
 mod history;
@@ -233,6 +236,7 @@ impl Kv<'_> {
     }
 }
 
+/// Builds the request that writes `value` to `key`.
 fn set(key: impl AsRef<[u8]>, value: Value) -> Call {
     let call = Call::new("PUT", ROUTE, key).with_body(value.bytes);
     if value.flags == 0 {

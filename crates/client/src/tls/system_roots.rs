@@ -36,7 +36,8 @@ pub(super) fn load() -> Result<RootCertStore, TlsError> {
     let is_overridden =
         env::var_os(FILE_VARIABLE).is_some() || env::var_os(DIRECTORIES_VARIABLE).is_some();
     if bundle.is_none() && !is_overridden {
-        static KEYCHAIN: Mutex<RootCache> = Mutex::new(RootCache(None));
+        // macOS keeps its roots in the keychain instead of a bundle.
+        static KEYCHAIN: Mutex<RootCache> = Mutex::new(RootCache::EMPTY);
         let mut cache = KEYCHAIN.lock().unwrap_or_else(PoisonError::into_inner);
         let roots = cache.roots(since_boot(), read_keychain);
         if !roots.is_empty() {
@@ -62,19 +63,25 @@ fn read_keychain() -> RootCertStore {
 }
 
 /// Caches the roots that were read last, together with the time at which they expire.
-struct RootCache(Option<(RootCertStore, Duration)>);
+struct RootCache {
+    roots_and_expiry: Option<(RootCertStore, Duration)>,
+}
 
 impl RootCache {
+    const EMPTY: RootCache = RootCache {
+        roots_and_expiry: None,
+    };
+
     /// Returns the cached roots, or calls `read` if they have expired. An empty result is not
     /// cached, because the keychain may be unavailable only for a moment.
     fn roots(&mut self, now: Duration, read: impl FnOnce() -> RootCertStore) -> RootCertStore {
-        if let Some((roots, expiry)) = &self.0
+        if let Some((roots, expiry)) = &self.roots_and_expiry
             && now < *expiry
         {
             return roots.clone();
         }
         let roots = read();
-        self.0 = if roots.is_empty() {
+        self.roots_and_expiry = if roots.is_empty() {
             None
         } else {
             Some((roots.clone(), now + KEYCHAIN_AGE_MAX))
@@ -96,10 +103,12 @@ fn find_bundle() -> Option<PathBuf> {
 /// Loads the roots from a bundle and from directories, and skips any that cannot be read. This
 /// fails only if a bundle is given and no usable root is found at all.
 fn load_from(bundle: Option<&Path>, directories: &[PathBuf]) -> Result<RootCertStore, TlsError> {
-    let from_bundle = load_certs_from_paths(bundle, None);
+    let no_directory = None;
+    let from_bundle = load_certs_from_paths(bundle, no_directory);
     let mut certificates = from_bundle.certs;
     for directory in directories {
-        certificates.extend(load_certs_from_paths(None, Some(directory)).certs);
+        let no_file = None;
+        certificates.extend(load_certs_from_paths(no_file, Some(directory)).certs);
     }
     // Remove duplicates, since the system's CA directories usually contain the same certificates as
     // its CA bundle file.
@@ -178,7 +187,7 @@ mod tests {
     #[test]
     fn the_roots_of_the_keychain_are_kept_until_they_expire_unless_there_are_none() {
         let bundle = tempfile::NamedTempFile::new().unwrap();
-        let mut cache = RootCache(None);
+        let mut cache = RootCache::EMPTY;
         let mut count_at = |now_s, in_keychain| {
             fs::write(
                 &bundle,

@@ -1,4 +1,5 @@
-//! The effects that the agent's core requests from its driver, which carries them out in order.
+//! The actions that the agent's core asks for. The core tracks a node's services and checks, but
+//! does no IO. Its caller, the *driver*, carries out these effects in order.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -63,19 +63,24 @@ fn unlisted<'a, T: Listed>(services: &'a [String], items: &[T]) -> Vec<&'a str> 
 /// Returns the services that a gateway's wildcard stands for. For an ingress gateway, these are the
 /// services in the mesh. For a terminating gateway, they are the services outside it.
 pub fn wildcard_services(gateway: ProxyKind, catalog: &[Instance]) -> Vec<String> {
-    let rows = || catalog.iter().map(|instance| &instance.service);
-    let mut in_mesh: Vec<_> = rows()
+    let services = || catalog.iter().map(|instance| &instance.service);
+    let mut in_mesh: Vec<_> = services()
         .filter_map(|row| Some(row.connect_destination()?.to_string()))
         .collect();
     in_mesh.order();
 
-    let plain = rows().filter(|row| row.kind.is_empty() && row.service.as_str() != SERVER_SERVICE);
-    let mut names: Vec<_> = plain.map(|row| row.service.to_string()).collect();
+    // Proxies and gateways have a kind, and ordinary services have none.
+    let ordinary =
+        services().filter(|row| row.kind.is_empty() && row.service.as_str() != SERVER_SERVICE);
+    let mut names: Vec<_> = ordinary.map(|row| row.service.to_string()).collect();
     names.order();
     names.dedup();
 
     let wants_mesh = gateway == ProxyKind::IngressGateway;
-    names.retain(|name| in_mesh.binary_search(&name.to_lowercase()).is_ok() == wants_mesh);
+    names.retain(|name| {
+        let is_in_mesh = in_mesh.binary_search(&name.to_lowercase()).is_ok();
+        is_in_mesh == wants_mesh
+    });
     names
 }
 
@@ -105,11 +110,11 @@ pub fn is_name_of_server(host: &str, domain: &str, datacenters: &BTreeSet<String
     /// to a service called `server`, and not to the servers of a datacenter called `service`.
     const LOOKUPS: [&str; 6] = ["ingress", "service", "connect", "virtual", "query", "node"];
     let suffix = format!(".{}", domain.trim_matches('.').to_lowercase());
-    let Some(start) = host.trim_end_matches('.').strip_suffix(&suffix) else {
+    let Some(subdomain) = host.trim_end_matches('.').strip_suffix(&suffix) else {
         return false;
     };
 
-    let mut labels = start.rsplit('.');
+    let mut labels = subdomain.rsplit('.');
     let Some(datacenter) = labels.next() else {
         return false;
     };
@@ -139,13 +144,15 @@ pub fn check_hosts(
     if new.kind != kind::INGRESS {
         return Ok(());
     }
-    let known = entries
+    let old_hosts = entries
         .get(kind::INGRESS, &new.name)
         .map(|old| host_names(&read_row(old)));
     for host in host_names(&read_row(new)) {
+        let was_listed = old_hosts
+            .as_ref()
+            .is_some_and(|hosts| hosts.contains(&host));
         require!(
-            !is_name_of_server(&host, domain, datacenters)
-                || known.iter().flatten().any(|old| *old == host),
+            was_listed || !is_name_of_server(&host, domain, datacenters),
             "Host {host:?} is the name of a server, which no gateway's certificate may have"
         );
     }
@@ -187,8 +194,9 @@ pub struct ServiceRef {
     pub name: String,
 }
 
-/// Returns the services of the gateway whose entry is `row`, sorted by name. `reserve` is called
-/// with the estimated size in bytes of each result, so that the caller can limit memory use.
+/// Returns the services of the gateway whose entry is `row`, sorted by name. `wildcard` lists the
+/// services that `*` stands for. `reserve` is called with the estimated size in bytes of each
+/// result, so that the caller can limit memory use.
 ///
 /// # Errors
 /// Returns the first error from `reserve`.
@@ -198,7 +206,7 @@ pub fn services<E>(
     wildcard: &[String],
     mut reserve: impl FnMut(usize) -> Result<(), E>,
 ) -> Result<Vec<GatewayService>, E> {
-    let link = |service: &str, item: &dyn Listed| GatewayService {
+    let common_fields = |service: &str, item: &dyn Listed| GatewayService {
         gateway: ServiceRef {
             name: row.name.clone(),
         },
@@ -212,44 +220,45 @@ pub fn services<E>(
         ..GatewayService::default()
     };
 
-    let mut all = Vec::new();
+    let mut services = Vec::new();
     if row.kind == kind::INGRESS {
-        let linked = row
+        let named_in_entry = row
             .links
             .iter()
             .map(|link| link.to_ascii_lowercase())
             .collect_set();
         for listener in read_row::<IngressGateway>(row).listeners.iter() {
             for (service, item) in expand(&listener.services, wildcard) {
-                let is_linked = linked.contains(&service.to_ascii_lowercase());
-                if is_linked || listener.protocol == protocol_of(entries, service) {
-                    reserve(LINK_BYTES + item.hosts.heap_bytes())?;
-                    all.push(GatewayService {
+                // A service that only a wildcard selects must use the listener's protocol.
+                let is_named = named_in_entry.contains(&service.to_ascii_lowercase());
+                if is_named || listener.protocol == protocol_of(entries, service) {
+                    reserve(GATEWAY_SERVICE_BYTES + item.hosts.heap_bytes())?;
+                    services.push(GatewayService {
                         port: listener.port,
                         protocol: listener.protocol.to_string(),
                         hosts: item.hosts.to_vec(),
-                        ..link(service, item)
+                        ..common_fields(service, item)
                     });
                 }
             }
         }
     } else {
         for (service, item) in expand(&read_row::<TerminatingGateway>(row).services, wildcard) {
-            reserve(LINK_BYTES + item.heap_bytes())?;
-            all.push(GatewayService {
+            reserve(GATEWAY_SERVICE_BYTES + item.heap_bytes())?;
+            services.push(GatewayService {
                 ca_file: item.ca_file.clone(),
                 cert_file: item.cert_file.clone(),
                 key_file: item.key_file.clone(),
                 sni: item.sni.clone(),
                 auto_host_rewrite: !item.disable_auto_host_rewrite,
-                ..link(service, item)
+                ..common_fields(service, item)
             });
         }
     }
-    all.order_by(|one, other| one.service.name.cmp(&other.service.name));
-    Ok(all)
+    services.order_by(|one, other| one.service.name.cmp(&other.service.name));
+    Ok(services)
 }
 
 /// The estimated memory of one [`GatewayService`], including its names and the spare capacity of
 /// the list that holds it.
-const LINK_BYTES: usize = 1 << 10;
+const GATEWAY_SERVICE_BYTES: usize = 1 << 10;

@@ -1,4 +1,4 @@
-//! The result of applying an entry.
+//! The result of applying one command from the Raft log, and the reasons for refusing a command.
 
 use serde::{Deserialize, Serialize};
 use tribune_positional::DeserializePositional;
@@ -12,6 +12,7 @@ use crate::txn::TxnOutcome;
 #[derive(Clone, Debug, PartialEq, Hash, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub enum Outcome {
+    /// The command succeeded, and has nothing to report.
     Done,
     /// The result of a conditional write: true if its condition held.
     Flag(bool),
@@ -24,10 +25,7 @@ pub enum Outcome {
     /// An ACL object, such as a token or a policy, was written.
     Acl(Box<crate::acl::AclRow>),
     /// A push (a write of many keys) or an undo changed `keys` keys at `index`.
-    Written {
-        index: Index,
-        keys: u64,
-    },
+    Written { index: Index, keys: u64 },
 }
 
 crate::codec::compile_once!(Outcome);

@@ -61,6 +61,7 @@ pub struct ClientAgentConfig {
     pub access: Arc<PortAccess>,
     pub metrics: Registry,
     pub permissions: PermissionCache,
+    /// The settings for the agent's cached copies of server data, which are called views.
     pub views: ViewsConfig,
 }
 
@@ -80,7 +81,8 @@ impl ClientAgent {
         config: ClientAgentConfig,
         own_cluster: watch::Receiver<OwnCluster>,
     ) -> (ClientAgent, Task) {
-        ClientAgent::start_link(config, own_cluster, None)
+        let no_remote_datacenter = None;
+        ClientAgent::start_link(config, own_cluster, no_remote_datacenter)
     }
 
     /// Starts an agent that uses the servers of another datacenter.
@@ -210,15 +212,17 @@ impl ClientAgent {
         write: Write,
         origin: Option<Origin>,
     ) -> Result<Outcome, ClusterError> {
-        let work = |command, write| AgentWork::WriteIfOwner(origin, command, write);
+        let write_if_owner = |command, write| AgentWork::WriteIfOwner(origin, command, write);
         let mut outcome =
-            cluster::write_command(&self.link, command.clone(), write.clone(), work).await;
+            cluster::write_command(&self.link, command.clone(), write.clone(), write_if_owner)
+                .await;
         // A server of an earlier version does not know `WriteIfOwner`, so fall back to `WriteOf`.
         if let (Err(ClusterError::UnknownRequest), Some(origin)) = (&outcome, origin) {
-            let work = |command, write| AgentWork::WriteOf(origin, command, write);
+            let write_of = |command, write| AgentWork::WriteOf(origin, command, write);
             outcome =
-                cluster::write_command(&self.link, command.clone(), write.clone(), work).await;
+                cluster::write_command(&self.link, command.clone(), write.clone(), write_of).await;
         }
+        // As a last resort for an old server, send an ordinary write, which omits `origin`.
         match outcome {
             Err(ClusterError::UnknownRequest) => self.propose(command, write).await,
             outcome => outcome,
@@ -226,6 +230,7 @@ impl ClientAgent {
     }
 }
 
+/// Reports how many cached copies the agent has, and how many services it holds for other agents.
 fn register_gauges(reader: &Arc<Reader>, registry: &Registry) {
     let reader = Arc::downgrade(reader);
     registry.compute(move |gauges| {

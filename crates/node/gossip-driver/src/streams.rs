@@ -1,4 +1,8 @@
-//! The TCP connections of the pool. Each connection carries one request and at most one answer.
+//! The TCP connections between the agents of a gossip pool. Each connection carries one request and
+//! at most one answer.
+//!
+//! Two semaphores bound what other agents can use. `slots` has a permit for each connection, and
+//! `inbox` has a permit for each byte of the buffers into which messages are read.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
@@ -47,28 +51,21 @@ pub(super) async fn serve(listener: std::net::TcpListener, requests: mpsc::Sende
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let inbox = Arc::new(Semaphore::new(INBOX_BYTES_MAX));
     let mut connections = TaskSet::<IpAddr>::default();
-    let mut open: HashMap<IpAddr, usize> = HashMap::new();
+    let mut open_by_ip: HashMap<IpAddr, usize> = HashMap::new();
     while let Ok(slot) = slots.clone().acquire_owned().await {
         let accepted = listener
             .accept()
             .await
             .map(|(stream, from)| (stream, canonical(from)));
 
-        while let Some(finished) = connections.try_join_next() {
-            if let Ok(ip) = finished
-                && let Some(count) = open.get_mut(&ip)
-            {
-                *count -= 1;
-            }
-        }
-        open.retain(|_, count| *count > 0);
+        uncount_finished(&mut connections, &mut open_by_ip);
 
         match accepted {
-            Ok((_, from)) if open.get(&from.ip()) >= Some(&CONNECTIONS_PER_ADDRESS_MAX) => {
+            Ok((_, from)) if is_at_limit(&open_by_ip, from.ip()) => {
                 debug!(%from, "refused a gossip connection: this address has too many");
             }
             Ok((stream, from)) => {
-                *open.entry(from.ip()).or_default() += 1;
+                *open_by_ip.entry(from.ip()).or_default() += 1;
                 let requests = requests.clone();
                 let inbox = inbox.clone();
                 connections.spawn(boxed(async move {
@@ -90,6 +87,24 @@ pub(super) async fn serve(listener: std::net::TcpListener, requests: mpsc::Sende
     }
 }
 
+/// Subtracts the connections whose tasks have finished from the counts of their IP addresses.
+fn uncount_finished(connections: &mut TaskSet<IpAddr>, open_by_ip: &mut HashMap<IpAddr, usize>) {
+    while let Some(finished) = connections.try_join_next() {
+        if let Ok(ip) = finished
+            && let Some(count) = open_by_ip.get_mut(&ip)
+        {
+            *count -= 1;
+        }
+    }
+    open_by_ip.retain(|_, count| *count > 0);
+}
+
+fn is_at_limit(open_by_ip: &HashMap<IpAddr, usize>, ip: IpAddr) -> bool {
+    open_by_ip
+        .get(&ip)
+        .is_some_and(|count| *count >= CONNECTIONS_PER_ADDRESS_MAX)
+}
+
 /// Reads one request from an incoming connection, passes it to the pool, and writes the answer.
 async fn receive(
     mut stream: TcpStream,
@@ -98,14 +113,14 @@ async fn receive(
     inbox: &Arc<Semaphore>,
 ) -> io::Result<()> {
     let (bytes, _permit) = read_message(&mut stream, inbox).await?;
-    let (answer, answered) = oneshot::channel();
+    let (answer_sender, answer_receiver) = oneshot::channel();
     let request = StreamRequest {
         from,
         bytes,
-        answer,
+        answer: answer_sender,
     };
     requests.send(request).await.map_err(io::Error::other)?;
-    if let Some(answer) = answered.await.map_err(io::Error::other)? {
+    if let Some(answer) = answer_receiver.await.map_err(io::Error::other)? {
         stream.write_all(&answer).await?;
         stream.shutdown().await?;
     }
@@ -143,7 +158,8 @@ pub(super) async fn exchange(
             SocketAddr::V6(_) => TcpSocket::new_v6()?,
         };
         if !from.is_unspecified() && from.is_ipv4() == to.is_ipv4() {
-            socket.bind(SocketAddr::new(from, 0))?;
+            let any_port = 0;
+            socket.bind(SocketAddr::new(from, any_port))?;
         }
         let mut stream = socket.connect(to).await?;
         stream.write_all(request).await?;
@@ -165,7 +181,7 @@ async fn read_message(
     inbox: &Arc<Semaphore>,
 ) -> io::Result<(Vec<u8>, OwnedSemaphorePermit)> {
     let mut bytes = Vec::new();
-    let mut end = MessageEnd::default();
+    let mut message_end = MessageEnd::default();
     let mut permit = reserve(&mut bytes, inbox).await?;
     loop {
         if bytes.len() == bytes.capacity() {
@@ -179,8 +195,10 @@ async fn read_message(
         if read_bytes == 0 {
             return Err(ErrorKind::UnexpectedEof.into());
         }
-        let found = end.find(&bytes);
-        if let Some(len) = found.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))? {
+        let complete_len = message_end
+            .find(&bytes)
+            .map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
+        if let Some(len) = complete_len {
             bytes.truncate(len);
             return Ok((bytes, permit));
         }

@@ -12,12 +12,19 @@ pub enum TlsFault {
     NoCertificate = 2,
     OtherCa = 3,
     Expired = 4,
+    /// The certificate lacks the name that servers must have.
     NotServer = 5,
+    /// The certificate was rejected for a reason that no other variant covers.
     Unusable = 6,
+    /// A client agent asks for a certificate, but the servers do not issue any.
     NoAutoEncrypt = 7,
+    /// The agents share no TLS version, cipher suite or curve.
     NoCommonSettings = 8,
+    /// The certificate's extended key usages do not cover both clients and servers.
     Usage = 9,
+    /// The certificate violates the constraints of one of its CAs.
     Constraints = 10,
+    /// A key or a signature is weak or not supported.
     Algorithm = 11,
 }
 
@@ -25,7 +32,7 @@ impl TlsFault {
     /// Decodes a fault that a peer has sent. An unknown number becomes `Unusable`.
     pub fn of_number(number: u8) -> TlsFault {
         use TlsFault::*;
-        let all = [
+        let specific_faults = [
             NoTls,
             NoCertificate,
             OtherCa,
@@ -37,7 +44,8 @@ impl TlsFault {
             Constraints,
             Algorithm,
         ];
-        all.into_iter()
+        specific_faults
+            .into_iter()
             .find(|fault| *fault as u8 == number)
             .unwrap_or(Unusable)
     }
@@ -50,6 +58,7 @@ impl TlsFault {
             Some(ChainError::WeakKey) => return Some(TlsFault::Algorithm),
             _ => {}
         }
+        // `AlertReceived` means that the peer found the problem. Otherwise this agent found it.
         Some(match error {
             Error::InvalidCertificate(
                 UnsupportedSignatureAlgorithmContext { .. }
@@ -80,6 +89,7 @@ impl TlsFault {
     /// Describes the cause and the remedy. `who` is the agent at fault, and `server_name` is the
     /// name that the servers of its datacenter have in their certificates.
     pub fn explain(self, who: &str, server_name: &str) -> String {
+        // The name has the form `server.<datacenter>.<domain>`.
         let mut labels = server_name.splitn(3, '.').skip(1);
         let datacenter = labels.next().unwrap_or("");
         let domain = labels.next().unwrap_or("");

@@ -31,6 +31,7 @@ pub(super) fn write(
     origin: Option<Origin>,
     sender: WriteSender,
 ) -> impl Future<Output = Result<Outcome, ClusterError>> {
+    // Only the future of a routed write is boxed, so that a local write needs no allocation here.
     if writes::needs_route(server, &command, &write.caller) {
         Either::Left(Box::pin(writes::write(
             server, command, write, origin, sender,
@@ -61,7 +62,14 @@ async fn route_read(
 
 impl Cluster for Server {
     fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome> {
-        Box::pin(self::write(self, command, write, None, WriteSender::Client))
+        let no_origin = None;
+        Box::pin(self::write(
+            self,
+            command,
+            write,
+            no_origin,
+            WriteSender::Client,
+        ))
     }
 
     fn ask(&self, query: Query, read: Read) -> PendingResult<'_, Arc<SharedAnswer>> {
@@ -126,15 +134,14 @@ impl Cluster for Server {
         Box::pin(backup_export::begin(self, read))
     }
 
+    /// Gives direct access to this server's current state, with the permissions of `caller`.
+    /// `NoMemory` means that there is no such access.
     fn memory(&self, caller: &Caller) -> Arc<dyn Memory> {
         let Some(view) = current_view(&*self.shared) else {
             return Arc::new(NoMemory);
         };
-        match self
-            .shared
-            .acl()
-            .permissions(&view, caller, || self.shared.wall_ms())
-        {
+        let wall_ms = || self.shared.wall_ms();
+        match self.shared.acl().permissions(&view, caller, wall_ms) {
             Ok(permissions) => Arc::new((view, permissions)),
             Err(_) => Arc::new(NoMemory),
         }

@@ -1,11 +1,11 @@
 //! Orders and renews the certificates of load balancers by ACME (RFC 8555). See ADR 39.
 //!
-//! Balancers share the account, the certificates, the challenges and the back-off as keys of the
-//! cluster. Each runs the same tasks, and a lock for each name decides which of them orders.
+//! Balancers share the account, the certificates, the challenges and the back-off in the cluster's
+//! KV store. Each runs the same tasks, and a lock for each host name decides which of them orders.
 //!
 //! Invariants: a certificate is served until a newer one replaces it or it has expired and has
-//! no route, whatever happens to the cluster or the CA. A private key is written only where the
-//! history is off or to a private file, and is part of no error, log line or status.
+//! no route, whatever happens to the cluster or the CA. A private key is written only to a private
+//! file or to a KV key that keeps no old values, and is part of no error, log line or status.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]

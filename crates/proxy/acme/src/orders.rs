@@ -1,4 +1,8 @@
-//! Carries out the steps that the schedule plans, a few at a time.
+//! Orders, renews and deletes certificates, a few host names at a time.
+//!
+//! The load balancers share their ACME state as KV keys, and a `Snapshot` is one read of those
+//! keys. From the newest snapshot, `plan` derives the *step* that is due for each host name. Each
+//! step runs as a `Job` in a task of its own, and a host name has at most one job at a time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,10 +32,10 @@ const STEPS_AT_ONCE_MAX: usize = 4;
 /// Plans the next steps whenever something changes, and starts those that are due. Never returns.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut snapshots = shared.snapshot.subscribe();
-    let mut names = shared.names.subscribe();
-    let mut key_statuses = shared.presence.status();
+    let mut host_names = shared.names.subscribe();
+    let mut presence_status = shared.presence.status();
     let mut running = TaskSet::default();
-    let mut busy = BTreeSet::<String>::new();
+    let mut busy_names = BTreeSet::<String>::new();
     let clock = Clock::start();
     let mut observations = Observations {
         ports: shared.config.ports.clone(),
@@ -39,7 +43,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     };
     loop {
         let snapshot = snapshots.borrow_and_update().clone();
-        let session = key_statuses
+        // The session with which this load balancer takes KV locks, once it has one.
+        let session = presence_status
             .borrow_and_update()
             .session()
             .map(str::to_owned);
@@ -61,18 +66,19 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             };
             let plan = plan(&input, now_ms);
             for (step, name) in plan.steps {
-                if busy.len() >= STEPS_AT_ONCE_MAX || busy.contains(name) {
+                if busy_names.len() >= STEPS_AT_ONCE_MAX || busy_names.contains(name) {
                     continue;
                 }
-                busy.insert(name.to_owned());
+                busy_names.insert(name.to_owned());
                 let record = snapshot.names.get(name);
-                let early = record.and_then(|record| observations.early_retry(name, &record.value));
+                let early_retry =
+                    record.and_then(|record| observations.early_retry(name, &record.value));
                 let job = Job {
                     step,
                     name: name.to_owned(),
                     snapshot: snapshot.clone(),
                     session: session.clone(),
-                    early,
+                    early_retry,
                 };
                 running.spawn(boxed(job.run(shared.clone())));
             }
@@ -82,10 +88,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         }
         tokio::select! {
             () = sleep(pause) => {}
-            Some(Ok(name)) = running.join_next() => drop(busy.remove(&name)),
+            Some(Ok(finished_name)) = running.join_next() => {
+                busy_names.remove(&finished_name);
+            }
             _ = snapshots.changed() => {}
-            _ = names.changed() => {}
-            _ = key_statuses.changed() => {}
+            _ = host_names.changed() => {}
+            _ = presence_status.changed() => {}
             () = shared.store.visits.first_visit() => {}
         }
     }
@@ -101,6 +109,21 @@ fn awaiting_visits(snapshot: &Snapshot) -> BTreeSet<&str> {
     waiting.map(|(name, _)| name.as_str()).collect_set()
 }
 
+/// Stores the error of a certificate order for the status report if only an operator can resolve
+/// it, and otherwise clears the stored error. Only the first of a series of such errors is logged.
+fn publish_blocking_error(shared: &Shared, outcome: &Result<(), AcmeError>) {
+    let blocking_error = match outcome {
+        Err(error @ (AcmeError::Denied(_) | AcmeError::History { .. })) => Some(error.clone()),
+        _ => None,
+    };
+    let previous_error = shared.blocking_error.send_replace(blocking_error.clone());
+    if previous_error.is_none()
+        && let Some(error) = blocking_error
+    {
+        tracing::error!(%error, "a load balancer cannot order certificates");
+    }
+}
+
 /// An action for one host name, such as renewing its certificate. `snapshot` holds the shared KV
 /// keys from which the action was planned. The action's first write fails if the keys that it
 /// depends on have changed since then.
@@ -111,7 +134,7 @@ struct Job {
     session: String,
     /// Set if this is a retry before the end of the back-off. That happens when the CA could not
     /// reach the host name in the last attempt, but there are signs that it can now.
-    early: Option<EarlyRetry>,
+    early_retry: Option<EarlyRetry>,
 }
 
 impl Job {
@@ -126,26 +149,15 @@ impl Job {
             .unwrap_or_default();
         let outcome = match self.step {
             Step::Renew | Step::Order => {
-                attempt::run(&shared, &self.name, record, self.early, &self.session).await
+                attempt::run(&shared, &self.name, record, self.early_retry, &self.session).await
             }
-            Step::Ask => self.ask(&shared, record).await,
+            Step::Ask => self.ask_when_to_renew(&shared, record).await,
             Step::Unlock => self.unlock(&shared).await,
             Step::Forget => self.forget(&shared, record).await,
         };
 
         if matches!(self.step, Step::Renew | Step::Order) {
-            let blocking_error = match &outcome {
-                Err(error @ (AcmeError::Denied(_) | AcmeError::History { .. })) => {
-                    Some(error.clone())
-                }
-                _ => None,
-            };
-            let earlier = shared.blocking_error.send_replace(blocking_error.clone());
-            if earlier.is_none()
-                && let Some(error) = blocking_error
-            {
-                tracing::error!(%error, "a load balancer cannot order certificates");
-            }
+            publish_blocking_error(&shared, &outcome);
         }
 
         match outcome {
@@ -170,7 +182,11 @@ impl Job {
     /// Asks the CA when to renew the certificate. All balancers would ask at the same time, so each
     /// first tries to store the date for asking again, with a check-and-set in the KV store. Only
     /// the one that succeeds asks.
-    async fn ask(&self, shared: &Shared, record: Versioned<NameRecord>) -> Result<(), AcmeError> {
+    async fn ask_when_to_renew(
+        &self,
+        shared: &Shared,
+        record: Versioned<NameRecord>,
+    ) -> Result<(), AcmeError> {
         let key = shared.config.keys.name(&self.name);
         let Versioned {
             value: mut record,
@@ -182,7 +198,8 @@ impl Job {
         let Some(id) = issued.renewal_id.clone() else {
             return Ok(());
         };
-        issued.schedule_renewal_info(None, wall_ms());
+        let no_retry_after = None;
+        issued.schedule_renewal_info(no_retry_after, wall_ms());
         shared
             .cluster
             .commit(&[txn::cas(&key, to_json(&record), index)])
@@ -193,6 +210,8 @@ impl Job {
         let Some(window_ms) = renewal_window(&transport, directory, &id).await? else {
             return Ok(());
         };
+
+        // Read the record again, because it has changed at least by the write above.
         let pair = shared.cluster.read(&key, Consistency::Newest).await?;
         let Versioned::<NameRecord> {
             value: mut record,
@@ -214,6 +233,7 @@ impl Job {
             .await
     }
 
+    /// Releases the KV lock on the host name's order, which an interrupted attempt has left behind.
     async fn unlock(&self, shared: &Shared) -> Result<(), AcmeError> {
         let key = shared.config.keys.order(&self.name);
         let index = self
@@ -227,6 +247,8 @@ impl Job {
             .await
     }
 
+    /// Deletes the KV keys of a host name that no longer needs a certificate. The name then no
+    /// longer counts against the weekly limit on new names.
     async fn forget(
         &self,
         shared: &Shared,

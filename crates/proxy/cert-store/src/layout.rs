@@ -28,6 +28,7 @@ pub(crate) fn list(directory: &Path) -> io::Result<Listing> {
     for subdirectory in subdirectories {
         match add_pairs(&subdirectory, &mut listing.pairs, &mut entries_left) {
             Ok(_) => {}
+            // Reaching the limit on entries fails the whole listing.
             Err(error) if entries_left == 0 => return Err(error),
             Err(error) => listing.unreadable.push((subdirectory, error)),
         }
@@ -85,7 +86,8 @@ fn from_latin1(characters: &str) -> OsString {
 }
 
 /// Returns the name of the key file that belongs to the file `name`, although that key file may not
-/// exist. Returns `None` if `name` does not look like a server certificate.
+/// exist. Returns `None` if `name` does not look like a server certificate. `neighbours` holds the
+/// names of all files in the same directory.
 fn key_of(name: &str, neighbours: &BTreeSet<String>) -> Option<String> {
     let (stem, extension) = name.rsplit_once('.')?;
     let is_ca = ["ca", "chain"].contains(&stem) || stem.ends_with(".issuer");
@@ -101,11 +103,10 @@ fn key_of(name: &str, neighbours: &BTreeSet<String>) -> Option<String> {
         (_, "crt") => Some(format!("{stem}.key")),
         (_, "pem") => {
             let base = stem.strip_suffix("-cert").unwrap_or(stem);
-            let mut keys = [format!("{base}-key.pem"), format!("{stem}.key")].into_iter();
-            Some(
-                keys.find(|key| neighbours.contains(key))
-                    .unwrap_or_else(|| name.to_owned()),
-            )
+            let candidates = [format!("{base}-key.pem"), format!("{stem}.key")];
+            let key_file = candidates.into_iter().find(|key| neighbours.contains(key));
+            // Without a separate key file, the key must be in the certificate's own file.
+            Some(key_file.unwrap_or_else(|| name.to_owned()))
         }
         _ => None,
     }

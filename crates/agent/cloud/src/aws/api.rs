@@ -49,16 +49,12 @@ impl Service {
         let suffix = if needs_suffix { "-fips" } else { "" };
         let partition = PARTITIONS
             .iter()
-            .find(|partition| region.starts_with(partition.prefix));
-        let Partition {
-            domain,
-            dual_stack_domain,
-            ..
-        } = partition.unwrap_or(&COMMERCIAL);
+            .find(|partition| region.starts_with(partition.prefix))
+            .unwrap_or(&COMMERCIAL);
         let domain = if is_dual_stack {
-            dual_stack_domain
+            partition.dual_stack_domain
         } else {
-            domain
+            partition.domain
         };
         format!("{}{suffix}.{region}.{domain}", self.name())
     }
@@ -69,9 +65,11 @@ struct Partition {
     /// The prefix that the names of the partition's regions share.
     prefix: &'static str,
     domain: &'static str,
+    /// The domain of the endpoints that accept both IPv4 and IPv6.
     dual_stack_domain: &'static str,
 }
 
+/// The partition of every region that matches none of `PARTITIONS`.
 const COMMERCIAL: Partition = Partition {
     prefix: "",
     domain: "amazonaws.com",
@@ -114,6 +112,7 @@ const PARTITIONS: [Partition; 6] = [
 pub(super) struct Api {
     pub url: String,
     pub signer: Signer,
+    /// The root certificates that the endpoint's certificate is verified against.
     pub trusted: Arc<Credentials>,
 }
 

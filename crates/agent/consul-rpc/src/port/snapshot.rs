@@ -25,8 +25,10 @@ use super::Port;
 use crate::route::{RouteRequest, RouteResponse};
 use crate::{Peer, dispatch};
 
+// The values of `SnapshotRequest::op`.
 const SAVE: u8 = 0;
 const RESTORE: u8 = 1;
+
 const PATH: &str = "/v1/snapshot";
 /// The maximum number of received chunks of an archive that may be queued for unpacking.
 const PARTS_WAITING_MAX: usize = 16;
@@ -49,6 +51,7 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
     let (input, mut writer) = tokio::io::split(stream);
     let budget = port.handle.api().budgets.bodies.clone();
     let mut reader = MessageReader::new(input, budget, peer.address);
+    // A request that is refused, for example for its size, is passed on as an `Err` and answered.
     let request = reader.value(BODY_BYTES_FREE).await?;
 
     let (header, archive) = match answer(&port, peer, request, &mut reader).await {
@@ -68,10 +71,10 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
         ),
     };
 
-    write(&mut writer, &msgpack::encode(&header).map_err(invalid)?).await?;
+    write_in_time(&mut writer, &msgpack::encode(&header).map_err(invalid)?).await?;
     if let Some(mut archive) = archive {
         while let Some(frame) = archive.frame().await {
-            write(&mut writer, &frame?.into_data().unwrap_or_default()).await?;
+            write_in_time(&mut writer, &frame?.into_data().unwrap_or_default()).await?;
         }
     }
     timeout(SILENCE_MAX, writer.shutdown()).await??;
@@ -85,6 +88,8 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
     timeout(SILENCE_MAX, discard).await?
 }
 
+/// Carries out a save or a restore by calling the HTTP route. For a restore, `reader` supplies the
+/// archive.
 async fn answer(
     port: &Port,
     peer: Arc<Peer>,
@@ -92,10 +97,11 @@ async fn answer(
     reader: &mut MessageReader<impl AsyncRead + Unpin>,
 ) -> Result<RouteResponse, RpcError> {
     let request = request?;
-    let home = port.handle.api();
+    let local_api = port.handle.api();
     let SnapshotRequest { op } = msgpack::decode(&request)?;
-    dispatch::wait_until_serving(&home).await?;
-    let context = dispatch::context(home, peer, "Snapshot", CallOptions::of(&request)?).await?;
+    dispatch::wait_until_serving(&local_api).await?;
+    let context =
+        dispatch::context(local_api, peer, "Snapshot", CallOptions::of(&request)?).await?;
     let response = match op {
         SAVE => RouteRequest::get(&context, PATH).send().await,
         RESTORE => {
@@ -131,6 +137,7 @@ async fn forward_archive<T>(
     std::future::pending().await
 }
 
-async fn write(writer: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+/// Writes `bytes`, and fails if the agent does not take them within `SILENCE_MAX`.
+async fn write_in_time(writer: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
     timeout(SILENCE_MAX, writer.write_all(bytes)).await?
 }

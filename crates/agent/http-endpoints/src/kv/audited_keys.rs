@@ -9,7 +9,9 @@ use tribune_http_api::audit_notes::AuditNotes;
 use tribune_ordering::CollectOrdered as _;
 use tribune_state::{Caller, Index, Key, Source, query};
 
+/// Finds the keys that one write changes. Call `before` ahead of the write, and `name` after it.
 pub(crate) struct ChangedKeys {
+    /// The additions to the request's line in the audit log.
     notes: AuditNotes,
     caller: Caller,
     prefix: Key,
@@ -19,6 +21,7 @@ pub(crate) struct ChangedKeys {
 }
 
 impl ChangedKeys {
+    /// Remembers the state of the keys under `prefix`, if the audit log is on.
     pub async fn before(
         api: &Api,
         notes: &AuditNotes,
@@ -32,7 +35,7 @@ impl ChangedKeys {
             before: None,
         };
         if api.security.audit.is_on() {
-            keys.before = Box::pin(keys.indexes(api)).await;
+            keys.before = Box::pin(keys.read_modify_indexes(api)).await;
         }
         keys
     }
@@ -41,7 +44,7 @@ impl ChangedKeys {
     /// the audit log. Call this once the write has completed.
     pub async fn name(self, api: &Api) {
         let Some(before) = &self.before else { return };
-        let Some(after) = Box::pin(self.indexes(api)).await else {
+        let Some(after) = Box::pin(self.read_modify_indexes(api)).await else {
             return;
         };
         for key in before.keys() {
@@ -56,7 +59,9 @@ impl ChangedKeys {
         }
     }
 
-    async fn indexes(&self, api: &Api) -> Option<BTreeMap<Key, Index>> {
+    /// Reads the modify index of each key under the prefix. If the read fails, tells the audit log
+    /// that the changed keys are unknown, and returns `None`.
+    async fn read_modify_indexes(&self, api: &Api) -> Option<BTreeMap<Key, Index>> {
         let read = Read {
             source: Source::Agent,
             ..Read::of(&self.caller)

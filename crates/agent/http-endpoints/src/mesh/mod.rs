@@ -49,6 +49,7 @@ const WRITE_COPIES: usize = 4;
 struct Entries {
     rows: Vec<Arc<EntryRow>>,
     meta: Meta,
+    /// Whether the `X-Cache` header reports a hit or a miss, or is left out.
     cached: Cached,
     /// Accounts for the memory of the rows, and of everything that the request builds from them.
     memory: AnswerMemory,
@@ -63,7 +64,8 @@ impl Entries {
         Box::pin(async move {
             let options = Options::parse(call, &api.config)?;
             let cached = if options.cached {
-                api.caches.reads.note(&(&which, &call.caller), false)
+                let revalidates = false;
+                api.caches.reads.note(&(&which, &call.caller), revalidates)
             } else {
                 Cached::No
             };
@@ -74,9 +76,9 @@ impl Entries {
             let mut memory = AnswerMemory::new(api, call);
             // On a server, the rows are shared with the replicated state and take no extra memory.
             let is_copy = !api.config.role.server || api.membership.is_remote;
-            let bytes =
+            let row_bytes =
                 |row: &Arc<EntryRow>| size_of_val(row) + if is_copy { row.bytes() } else { 0 };
-            memory.add(rows.iter().map(bytes).sum())?;
+            memory.add(rows.iter().map(row_bytes).sum())?;
             let meta = api.meta(rows.shared(), &options);
             Ok(Entries {
                 rows: rows.to_vec(),
@@ -97,7 +99,8 @@ impl Entries {
         make: impl FnOnce(&[Arc<EntryRow>], AnswerMemory) -> Result<Reply, HttpError>,
     ) -> Result<Reply, HttpError> {
         let reply = make(&self.rows, self.memory)?;
-        Ok(self.cached.put(self.meta.put(reply), 0))
+        let age_s = 0;
+        Ok(self.cached.put(self.meta.put(reply), age_s))
     }
 }
 
@@ -115,14 +118,14 @@ async fn write(api: &Api, call: &Call, write: EntryWrite) -> Result<bool, HttpEr
         EntryWrite::Intention(_, json) => memory.add(WRITE_COPIES * json.len())?,
         EntryWrite::Delete { .. } | EntryWrite::Addresses(..) => {}
     }
-    let MeshOutcome::Written(keys) = api
+    let MeshOutcome::Written(changed_keys) = api
         .mesh()
         .call(&call.caller, MeshCall::Write(write))
         .await?
     else {
         return Ok(false);
     };
-    for key in &keys {
+    for key in &changed_keys {
         call.notes
             .name("changed", &format!("{}/{}", key.kind, key.name));
     }
@@ -131,7 +134,8 @@ async fn write(api: &Api, call: &Call, write: EntryWrite) -> Result<bool, HttpEr
 
 /// Reads the request body as JSON. The message of a parse error starts with `prefix`.
 fn body(call: &mut Call, prefix: &'static str) -> BoxFuture<'static, Result<Value, HttpError>> {
-    let body = std::mem::replace(&mut call.body, RequestBody::Whole(Default::default()));
+    let empty_body = RequestBody::Whole(Default::default());
+    let body = std::mem::replace(&mut call.body, empty_body);
     Box::pin(async move {
         let json = body.read(BODY_BYTES_MAX, too_large).await?;
         if size::count_values(&json) > VALUES_MAX {

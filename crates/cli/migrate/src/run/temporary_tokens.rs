@@ -1,8 +1,8 @@
 //! Temporary tokens in Consul, each of which lets its holder manage one client agent. The agent
 //! sees the token, but gains no permission on anything other than itself.
 //!
-//! Invariant: they are deleted before the snapshot. If the command is killed, the tokens expire,
-//! and the next run deletes whatever is left.
+//! Invariant: they are deleted before the migration takes its snapshot of Consul. If the command is
+//! killed, the tokens expire, and the next run deletes whatever is left.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -59,13 +59,14 @@ struct ListedToken {
 }
 
 impl TemporaryPolicy {
+    /// Creates a policy that grants `agent:write` for the node named `agent`, and nothing else.
     pub async fn create(leader: &Client, agent: &str) -> Result<TemporaryPolicy, Error> {
         let policy = NewPolicy {
             name: format!("{POLICY_PREFIX}{}", uuid::Uuid::new_v4()),
             description: DESCRIPTION,
             rules: json!({ "agent": { agent: { "policy": "write" } } }).to_string(),
         };
-        create(leader, "/v1/acl/policy", &policy).await
+        put_json(leader, "/v1/acl/policy", &policy).await
     }
 
     pub async fn create_token(&self, leader: &Client) -> Result<Token, Error> {
@@ -76,12 +77,13 @@ impl TemporaryPolicy {
             }],
             expiration_ttl: TOKEN_TTL,
         };
-        let created: CreatedToken = create(leader, "/v1/acl/token", &token).await?;
+        let created: CreatedToken = put_json(leader, "/v1/acl/token", &token).await?;
         Ok(Token::new(created.secret))
     }
 }
 
-async fn create<T: DeserializeOwned>(
+/// Sends `request` to Consul as JSON, and decodes the object that Consul has created.
+async fn put_json<T: DeserializeOwned>(
     leader: &Client,
     path: &str,
     request: &impl Serialize,

@@ -16,6 +16,8 @@ pub use self::held::{HeldKeys, LostKey};
 /// The wait before a failed update is retried. Each further failure doubles it, up to the maximum.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
+/// Enough doublings to reach `RETRY_AFTER_MAX`, but too few to overflow.
+const DOUBLINGS_MAX: u32 = 8;
 /// The maximum length of an error in a status report. A longer error loses its middle, because the
 /// end of a program's output usually says what is wrong.
 pub const ERROR_BYTES_MAX: usize = 1024;
@@ -44,6 +46,7 @@ pub struct Updater {
     /// True if new files were renamed into place, but the program that uses them has not
     /// successfully reloaded them yet.
     owes_reload: bool,
+    /// The number of failures since the last successful update.
     failures: u32,
 }
 
@@ -58,7 +61,7 @@ impl Updater {
         };
         Updater {
             status,
-            update: Default::default(),
+            update: (KeysVersion::default(), String::new()),
             owes_reload,
             failures: 0,
         }
@@ -74,8 +77,8 @@ impl Updater {
 
     /// How long to wait before retrying a failed update, or `None` if the last update did not fail.
     pub fn retry_after(&self) -> Option<Duration> {
-        let doublings = self.failures.checked_sub(1)?.min(u8::BITS);
-        Some((RETRY_AFTER * (1 << doublings)).min(RETRY_AFTER_MAX))
+        let doublings = self.failures.checked_sub(1)?.min(DOUBLINGS_MAX);
+        Some((RETRY_AFTER * 2_u32.pow(doublings)).min(RETRY_AFTER_MAX))
     }
 
     /// Begins to update the files to `version` of the KV keys. `hash` is the hash of the new
@@ -97,21 +100,27 @@ impl Updater {
             self.status.hash.clear();
         }
         match (done, result) {
-            (_, Err(error)) => self.fail(Some(self.update.0.clone()), &error),
+            (_, Err(error)) => {
+                let (version, _hash) = &self.update;
+                self.fail(Some(version.clone()), &error);
+            }
             (Step::Stage, Ok(true)) => return Some(Step::Check),
             (Step::Check, _) => return Some(Step::Rename),
             (Step::Stage | Step::Rename, _) if self.owes_reload => return Some(Step::Reload),
-            (Step::Stage | Step::Rename | Step::Reload, _) => {
-                let (version, hash) = self.update.clone();
-                self.status.applied = Some(version);
-                self.status.hash = hash;
-                self.status.failed = None;
-                self.owes_reload = false;
-                self.failures = 0;
-                self.status.error.clear();
-            }
+            (Step::Stage | Step::Rename | Step::Reload, _) => self.succeed(),
         }
         None
+    }
+
+    /// Records that the files match the update in progress, and that no reload is outstanding.
+    fn succeed(&mut self) {
+        let (version, hash) = self.update.clone();
+        self.status.applied = Some(version);
+        self.status.hash = hash;
+        self.status.failed = None;
+        self.owes_reload = false;
+        self.failures = 0;
+        self.status.error.clear();
     }
 
     /// Records that the files could not be updated. `version` is the version of the KV keys that

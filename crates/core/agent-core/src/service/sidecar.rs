@@ -34,23 +34,25 @@ pub(crate) fn expand(
     if definition.id.is_empty() {
         definition.id.clone_from(&definition.name);
     }
-    let desired = definition
+    let partial_sidecar = definition
         .connect
         .as_mut()
         .and_then(|connect| connect.sidecar_service.take());
-    let sidecar = desired
-        .map(|desired| fill_in(state, &definition, *desired, ports))
+    let sidecar = partial_sidecar
+        .map(|partial| fill_in(state, &definition, *partial, ports))
         .transpose()?;
     let service_id = ServiceId::from(definition.id.as_str());
-    let mut all = vec![split(definition, None)];
+    let not_a_sidecar = None;
+    let mut services = vec![split(definition, not_a_sidecar)];
     if let Some(sidecar) = sidecar {
         validate::service(&sidecar)?;
-        all.push(split(sidecar, Some(service_id)));
+        services.push(split(sidecar, Some(service_id)));
     }
-    Ok(all)
+    Ok(services)
 }
 
-/// Separates a definition from its checks.
+/// Separates a definition from its checks. If it defines a sidecar, `sidecar_of` is the id of the
+/// service that the sidecar belongs to.
 fn split(
     mut definition: ServiceDefinition,
     sidecar_of: Option<ServiceId>,
@@ -116,6 +118,8 @@ fn fill_in(
     Ok(sidecar)
 }
 
+/// Returns the checks of a sidecar that defines none: one tests that it listens, and one mirrors
+/// the health of its service.
 fn default_checks(
     service: &ServiceDefinition,
     sidecar: &ServiceDefinition,

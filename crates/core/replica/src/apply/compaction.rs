@@ -18,15 +18,16 @@ use crate::leader::disk_space::DiskSpace;
 /// The growth of the log since the last snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct Compaction {
+    /// The index of the last log entry that the last snapshot includes.
     snapshot_index: u64,
     /// The length of the last snapshot, which is about the size of the state.
     snapshot_bytes: u64,
     /// The index up to which the log has been allowed to drop its entries.
     compacted_index: u64,
     /// The bytes of the entries since the last snapshot, or since the one being written.
-    bytes: u64,
-    /// The value that `bytes` had when the current snapshot write began. It is added back to
-    /// `bytes` if the write fails.
+    log_bytes: u64,
+    /// The value that `log_bytes` had when the current snapshot write began. It is added back to
+    /// `log_bytes` if the write fails.
     covered_bytes: u64,
     /// The number of changes since the last snapshot was started, not counting changes to the KV
     /// store. They are tracked because they take much longer to replay than KV writes.
@@ -35,7 +36,7 @@ pub(crate) struct Compaction {
     /// `slow_changes` if the write fails.
     covered_slow_changes: u64,
     /// True while a snapshot is being written.
-    is_running: bool,
+    is_writing: bool,
     /// True while a backup is being restored. The log may then grow larger before a snapshot is
     /// due. A snapshot would not speed up the next start, because replaying the restored rows from
     /// the log is as fast as loading them from a snapshot.
@@ -74,7 +75,7 @@ impl Compaction {
 
     /// Counts an applied entry of this length.
     pub fn applied(&mut self, bytes: usize) {
-        self.bytes += bytes as u64;
+        self.log_bytes += bytes as u64;
     }
 
     /// Counts the changes that are slow to replay, which are those outside the KV store. `entries`
@@ -86,6 +87,7 @@ impl Compaction {
         for event in events {
             self.slow_changes += match event {
                 Event::Kv { .. } | Event::JournalTurned => 0,
+                // A reset stands for more changes than can be listed.
                 Event::Reset => EVENTS_MAX as u64,
                 _ => 1,
             };
@@ -103,12 +105,31 @@ impl Compaction {
         is_wanted: bool,
     ) -> bool {
         let new_entries = applied.saturating_sub(self.snapshot_index);
-        let cannot_write = self.is_running || disk == DiskSpace::Unwritable;
+        let cannot_write = self.is_writing || disk == DiskSpace::Unwritable;
         if cannot_write || now < self.not_before || new_entries == 0 {
             return false;
         }
 
-        let bytes_max = if self.is_restoring {
+        let bytes_max = self.log_bytes_max(config);
+        let slow_changes_max = config
+            .snapshot_entries
+            .max(self.snapshot_bytes / SLOW_CHANGE_BYTES);
+        let speeds_up_start =
+            self.log_bytes >= self.snapshot_bytes / 2 || self.slow_changes >= slow_changes_max;
+        let is_worthwhile = new_entries >= config.snapshot_entries && speeds_up_start;
+        let is_due = is_wanted || disk.is_short() || is_worthwhile || self.log_bytes >= bytes_max;
+
+        if is_due {
+            self.is_writing = true;
+            self.covered_slow_changes = std::mem::take(&mut self.slow_changes);
+            self.covered_bytes = std::mem::take(&mut self.log_bytes);
+        }
+        is_due
+    }
+
+    /// Returns how much the log may grow before a snapshot is due, however few entries it has.
+    fn log_bytes_max(&self, config: &ReplicaConfig) -> u64 {
+        if self.is_restoring {
             config
                 .snapshot_bytes
                 .saturating_mul(RESTORE_FACTOR)
@@ -117,42 +138,28 @@ impl Compaction {
             (self.snapshot_bytes / 2)
                 .max(LOG_BYTES_MIN)
                 .min(config.snapshot_bytes)
-        };
-        let slow_changes_max = config
-            .snapshot_entries
-            .max(self.snapshot_bytes / SLOW_CHANGE_BYTES);
-        let saves_time =
-            self.bytes >= self.snapshot_bytes / 2 || self.slow_changes >= slow_changes_max;
-        let is_worthwhile = new_entries >= config.snapshot_entries && saves_time;
-        let is_due = is_wanted || disk.is_short() || is_worthwhile || self.bytes >= bytes_max;
-
-        if is_due {
-            self.is_running = true;
-            self.covered_slow_changes = std::mem::take(&mut self.slow_changes);
-            self.covered_bytes = std::mem::take(&mut self.bytes);
         }
-        is_due
     }
 
     /// Records that a snapshot up to `index` is durable, and returns the index up to which the log
     /// may be dropped. That is normally the end of the previous snapshot, which must remain usable
     /// in case the new one turns out to be damaged. On a full disk it is the end of the new one.
     pub fn saved(&mut self, now: Duration, index: u64, bytes: u64, disk: DiskSpace) -> Option<u64> {
-        self.is_running = false;
+        self.is_writing = false;
         self.snapshot_bytes = bytes;
         let previous_index = std::mem::replace(&mut self.snapshot_index, index);
         if disk == DiskSpace::Ample {
-            return self.compact(previous_index);
+            return self.allow_drop_through(previous_index);
         }
         self.not_before = now + RETRY_AFTER;
-        self.compact(index)
+        self.allow_drop_through(index)
     }
 
     /// Records that writing a snapshot failed. If the disk was full, returns the index up to which
     /// the log may be dropped to free space.
     pub fn failed(&mut self, now: Duration, is_disk_full: bool) -> Option<u64> {
-        self.is_running = false;
-        self.bytes += self.covered_bytes;
+        self.is_writing = false;
+        self.log_bytes += self.covered_bytes;
         self.slow_changes += self.covered_slow_changes;
         let through = if is_disk_full { self.make_room() } else { None };
         if through.is_none() {
@@ -163,10 +170,12 @@ impl Compaction {
 
     /// On a full disk, returns the index up to which the log may be dropped at once, if any.
     pub fn make_room(&mut self) -> Option<u64> {
-        self.compact(self.snapshot_index)
+        self.allow_drop_through(self.snapshot_index)
     }
 
-    fn compact(&mut self, through: u64) -> Option<u64> {
+    /// Records that the log may drop its entries up to `through`, and returns that index. Returns
+    /// `None` if that was already allowed.
+    fn allow_drop_through(&mut self, through: u64) -> Option<u64> {
         if through <= self.compacted_index {
             return None;
         }

@@ -1,7 +1,8 @@
-//! Servers of other clusters in a pool that Consul's agents share.
+//! Decides which Tribune cluster serves Consul's agents, if several clusters share a gossip pool.
 //!
-//! Those agents use every server that offers itself, whatever its cluster, so two clusters could
-//! grant the same lock. Only the cluster with the strongest [`Claim`] may offer itself.
+//! Those agents use every server that advertises itself, whatever its cluster, so two clusters
+//! could grant the same lock. Each server therefore announces its cluster's priority, a [`Claim`],
+//! in a gossip tag. Only the cluster with the strongest claim may advertise itself.
 //! Invariant: servers that see the same members choose the same cluster.
 
 use std::collections::BTreeSet;
@@ -46,11 +47,13 @@ pub struct OtherServers {
 #[derive(Debug, Default)]
 struct Contender {
     claim: Claim,
-    is_established: bool,
+    /// True if the cluster stores its data on disk. This breaks a tie between equal claims.
+    is_durable: bool,
     servers: BTreeSet<String>,
 }
 
 impl OtherServers {
+    /// Evaluates the members of the gossip pool, from the view of the server `own_name`.
     pub fn of(members: &Members, datacenter: &str, own_name: &str) -> OtherServers {
         let own_cluster = members.get(own_name).and_then(cluster_id_of);
         let own_tag = members
@@ -65,18 +68,19 @@ impl OtherServers {
         let mut contenders = SortedMap::<Uuid, Contender>::new();
         for member in members.values().filter(|member| is_of(member, datacenter)) {
             found.lists_consul_server |= Program::of(member).is_consul_server();
-            let claimant =
-                ClaimTag::of(member).and_then(|tag| Some((cluster_id_of(member)?, tag.claim)));
-            if claimant.is_some_and(|(id, _)| found.awaited == Some(id)) {
+            let cluster_and_claim = cluster_and_claim_of(member);
+            let is_awaited = cluster_and_claim.is_some_and(|(id, _)| found.awaited == Some(id));
+            if is_awaited {
                 found.awaited = None;
             }
             if status(member) == PoolStatus::Left {
                 continue;
             }
-            if member.tags.get(MET_SERVERS).is_some() {
+            let has_met_other_servers = member.tags.get(MET_SERVERS).is_some();
+            if has_met_other_servers {
                 found.were_met |= cluster_id_of(member).is_none_or(|id| Some(id) == own_cluster);
             }
-            if let Some((id, claim)) = claimant {
+            if let Some((id, claim)) = cluster_and_claim {
                 contenders.entry(id).or_default().add(member, claim);
             }
         }
@@ -85,10 +89,10 @@ impl OtherServers {
             .and_then(|id| contenders.get(&id))
             .map(|contender| contender.claim);
         found.own_claim = own_claim.unwrap_or(own_tag.claim);
-        let strongest = contenders
+        let first_ranked = contenders
             .into_iter()
-            .max_by_key(|(id, contender)| (contender.claim, contender.is_established, *id));
-        if let Some((id, strongest)) = strongest
+            .max_by_key(|(id, contender)| (contender.claim, contender.is_durable, *id));
+        if let Some((id, strongest)) = first_ranked
             && Some(id) != own_cluster
             && own_claim.is_some_and(|own_claim| must_yield(own_claim, strongest.claim))
         {
@@ -112,6 +116,12 @@ impl OtherServers {
     }
 }
 
+/// Returns the cluster id and the claim that a server announces, if it announces both.
+fn cluster_and_claim_of(member: &Member) -> Option<(Uuid, Claim)> {
+    let tag = ClaimTag::of(member)?;
+    Some((cluster_id_of(member)?, tag.claim))
+}
+
 /// True if this cluster must let another cluster act as the servers of Consul's agents. `own_claim`
 /// is this cluster's priority, and `strongest_claim` is that of the other cluster, which ranks
 /// first in the pool.
@@ -119,14 +129,14 @@ impl OtherServers {
 /// If the priorities are equal, this cluster yields too, unless neither cluster is ready for
 /// Consul's agents yet.
 fn must_yield(own_claim: Claim, strongest_claim: Claim) -> bool {
-    strongest_claim > own_claim || own_claim > Claim::Reserved
+    let is_ready = own_claim > Claim::Reserved;
+    strongest_claim > own_claim || is_ready
 }
 
 impl Contender {
     fn add(&mut self, server: &Member, claim: Claim) {
         self.claim = self.claim.max(claim);
-        self.is_established |=
-            matches!(ClusterTag::of(server), ClusterTag::Of(id) if !id.is_temporary);
+        self.is_durable |= matches!(ClusterTag::of(server), ClusterTag::Of(id) if !id.is_temporary);
         self.servers.insert(server.name.to_string());
     }
 }

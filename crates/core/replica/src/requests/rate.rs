@@ -12,6 +12,9 @@ use std::time::Duration;
 
 use tribune_sorted::SortedMap;
 
+/// The `debt_max` of a request that may not borrow from an empty bucket.
+const NO_DEBT: f64 = 0.0;
+
 /// What happens to requests above a limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LimitMode {
@@ -62,13 +65,13 @@ impl RateLimit {
     /// takes nothing from the bucket.
     pub fn allows(&mut self, now: Duration) -> bool {
         self.refill(now);
-        self.take(0.0)
+        self.take(NO_DEBT)
     }
 
     fn refill(&mut self, now: Duration) {
-        let passed = now.saturating_sub(self.refilled_at);
+        let elapsed = now.saturating_sub(self.refilled_at);
         self.refilled_at = self.refilled_at.max(now);
-        self.available = (self.available + passed.as_secs_f64() * self.per_s).min(self.burst);
+        self.available = (self.available + elapsed.as_secs_f64() * self.per_s).min(self.burst);
     }
 
     /// Takes one request from the bucket. Returns false, and takes nothing, if that would overdraw
@@ -101,6 +104,7 @@ const SHARES_MAX: usize = 1 << 14;
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Shares<K> {
     by_holder: SortedMap<K, RateLimit>,
+    /// When the shares of idle holders were last removed.
     cleaned_at: Duration,
 }
 
@@ -115,12 +119,13 @@ impl<K: Ord> Shares<K> {
         }
 
         let is_new_holder = !self.by_holder.contains_key(&holder);
-        let count = self.by_holder.len() + usize::from(is_new_holder);
-        if count > SHARES_MAX {
+        let holder_count = self.by_holder.len() + usize::from(is_new_holder);
+        if holder_count > SHARES_MAX {
             return None;
         }
-        let per_s = whole.per_s / f64::from(u16::try_from(count).ok()?);
-        let new_share = RateLimit::new(per_s, per_s / 2.0)?;
+        let per_s = whole.per_s / f64::from(u16::try_from(holder_count).ok()?);
+        let half_second_burst = per_s / 2.0;
+        let new_share = RateLimit::new(per_s, half_second_burst)?;
         let burst = new_share.burst;
 
         // Update the rate of an existing bucket too, because the number of clients that divide the
@@ -133,13 +138,17 @@ impl<K: Ord> Shares<K> {
     }
 }
 
+/// The accessor id of a sender's ACL token, or else its address. At most one of the two is set.
+type AccessorOrAddress = (Option<String>, Option<IpAddr>);
+
 /// A rate limit that is divided fairly between ACL tokens and between addresses.
 #[derive(Clone, Debug, PartialEq)]
 struct FairLimit {
+    /// The limit on all senders together.
     whole: RateLimit,
     /// Each ACL token's equal part of `whole`. A request without a known token is counted under its
     /// address instead.
-    tokens: Shares<(Option<String>, Option<IpAddr>)>,
+    tokens: Shares<AccessorOrAddress>,
     addresses: Shares<Option<IpAddr>>,
 }
 
@@ -169,18 +178,20 @@ impl FairLimit {
 
         let debt_max = match (&token_share, &address_share) {
             (Some(token), Some(address)) if may_borrow(whole, token, address) => whole.burst / 2.0,
-            _ => 0.0,
+            _ => NO_DEBT,
         };
         whole.refill(now);
         let is_within = whole.take(debt_max);
         if !is_within {
             return false;
         }
+
+        // The shares never refuse a request. They only decide whether later ones may borrow.
         if let Some(share) = token_share {
-            share.take(0.0);
+            share.take(NO_DEBT);
         }
         if let Some(share) = address_share {
-            share.take(0.0);
+            share.take(NO_DEBT);
         }
         true
     }

@@ -1,4 +1,7 @@
 //! Reads of network coordinates, and sorting by distance. Every answer has the whole table's index.
+//!
+//! A coordinate places a node so that its distance from another estimates their round-trip time. A
+//! node has one for each network segment that it belongs to.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -23,11 +26,11 @@ pub(crate) fn answer(
     tables: &CoordinateTables,
     query: &CoordinateQuery,
 ) -> (Index, Vec<Arc<CoordinateRow>>) {
-    let (rows, segment): (Vec<&Arc<CoordinateRow>>, _) = match query {
+    let (candidates, segment): (Vec<&Arc<CoordinateRow>>, _) = match query {
         CoordinateQuery::Nodes(segment) => (tables.iter().collect(), segment),
         CoordinateQuery::Node(node, segment) => (tables.of(node).collect(), segment),
     };
-    let rows = rows
+    let rows = candidates
         .into_iter()
         .filter(|row| segment.as_ref().is_none_or(|name| *name == row.segment))
         .cloned()

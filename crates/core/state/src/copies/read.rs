@@ -1,5 +1,11 @@
 //! Answers a datacenter that copies from this one, with the rows that have changed since the last
 //! answer. If those are not known, the answer contains all rows.
+//!
+//! The asking datacenter sends the *position* that it has reached: a log index with its *epoch*. An
+//! epoch is a stretch of the log that begins with an election, a restore or a recovery. Rows belong
+//! to a *family* (KV keys, ACL objects or configuration entries). Each family has a *line*, which
+//! records its epochs and its recently changed rows. Every answer starts with a *head*, which holds
+//! this datacenter's own position and says where its data comes from.
 
 use std::sync::Arc;
 
@@ -14,7 +20,7 @@ use crate::config_entry::{self, EntryQuery};
 use crate::feed::{FeedTopic, Position, Row};
 use crate::history::KeyOrPrefix;
 use crate::secret::HIDDEN;
-use crate::{Body, Index, Permissions, View};
+use crate::{Body, Index, Key, Permissions, View};
 
 pub(crate) fn may_ask(permissions: &Permissions, query: &CopyQuery) -> Result<(), Denial> {
     if query.detail == CopyDetail::OwnToken {
@@ -34,29 +40,33 @@ pub(crate) fn may_ask(permissions: &Permissions, query: &CopyQuery) -> Result<()
 /// blocking query returns. This holds even if a restore or lost writes have made the two indexes
 /// incomparable.
 pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) -> (Index, Body) {
-    let waits_on = query.after.map_or(Index(0), |after| after.index);
+    let asked_index = query.after.map_or(Index(0), |after| after.index);
+    let next_index = Index(asked_index.0.saturating_add(1));
     if !view.copies().has_begun() {
-        return (Index(waits_on.0.saturating_add(1)), Body::Copies(None));
+        return (next_index, Body::Copies(None));
     }
 
     let head = head(view, &query.scope);
     let epochs = &view.copies().lines.of(query.scope.family()).epochs;
+    // A position from before a restore or lost writes is ignored, so that all rows are sent.
     let after = query.after.filter(|after| epochs.continues_from(*after));
     // Another server may have given the asking datacenter newer data than this server has applied
     // yet. In that case, the blocking query must keep waiting.
     let is_behind = after.is_some_and(|after| after.index > head.position.index);
-    let changed = match after {
+    let changed_ids = match after {
         Some(after) if !is_behind => changed_rows(view, &query.scope, after.index),
         _ => None,
     };
-    let has_news = match (&changed, after) {
-        (Some(ids), Some(after)) => !ids.is_empty() || has_moved(view, query, &head, after),
+    let has_news = match (&changed_ids, after) {
+        (Some(ids), Some(after)) => {
+            !ids.is_empty() || has_position_moved(view, query, &head, after)
+        }
         _ => true,
     };
     let index = if has_news && !is_behind {
-        head.position.index.max(Index(waits_on.0.saturating_add(1)))
+        head.position.index.max(next_index)
     } else {
-        waits_on
+        asked_index
     };
 
     let mut changes = SourceChanges {
@@ -70,7 +80,7 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
         purges: Vec::new(),
         history_off: Vec::new(),
     };
-    match (query.detail, changed) {
+    match (query.detail, changed_ids) {
         (CopyDetail::OwnToken, _) => {
             if let Some(token) =
                 view.copied_row(&RowId::acl(AclKind::Token, permissions.accessor()))
@@ -84,7 +94,9 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
         _ => add_all(view, &query.scope, &mut changes),
     }
 
-    if query.detail != CopyDetail::OwnToken && !permissions.allows(Resource::Acl.write("")) {
+    let may_see_secrets =
+        query.detail == CopyDetail::OwnToken || permissions.allows(Resource::Acl.write(""));
+    if !may_see_secrets {
         for versioned in &mut changes.rows {
             hide_secret(&mut versioned.row);
         }
@@ -92,6 +104,7 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
     (index, Body::Copies(Some(changes.into())))
 }
 
+/// Describes how far this datacenter's rows in `scope` have advanced, and where they come from.
 fn head(view: &View, scope: &CopyScope) -> SourceHead {
     let tables = view.copies();
     let family = scope.family();
@@ -110,16 +123,19 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
     let position_index = match family {
         RowFamily::Keys => view.index(),
         RowFamily::Access | RowFamily::Entries => {
-            let changed = last_write
+            let epoch_start = line.epochs.present_start();
+            last_write
                 .max(line.log.floor)
-                .max(view.tables().index_min());
-            changed.max(line.epochs.present_start())
+                .max(view.tables().index_min())
+                .max(epoch_start)
         }
     };
 
+    // The datacenters from which this one copies rows of `scope`, directly or through others.
     let mut upstream = Vec::new();
-    for (copied, stream) in &tables.streams {
-        if copied.shared_with(scope).is_some() {
+    for (copied_scope, stream) in &tables.streams {
+        let overlaps = copied_scope.shared_with(scope).is_some();
+        if overlaps {
             upstream.push(stream.settings.source.clone());
             upstream.extend_from_slice(&stream.upstream);
         }
@@ -153,12 +169,22 @@ fn origins(view: &View, family: RowFamily) -> Vec<String> {
 
 /// True if the replicating datacenter must update its record of how far it has replicated
 /// (`since`), although no row has changed. This happens after an election here, for example.
-fn has_moved(view: &View, query: &CopyQuery, head: &SourceHead, since: EpochIndex) -> bool {
+fn has_position_moved(
+    view: &View,
+    query: &CopyQuery,
+    head: &SourceHead,
+    since: EpochIndex,
+) -> bool {
     if since.epoch != head.position.epoch {
         return true;
     }
     match query.scope.family() {
-        RowFamily::Keys => view.journal().turned.max(view.copies().reconciled_at) > since.index,
+        RowFamily::Keys => {
+            // Subscribers are woken before their index drops out of the list of recent changes.
+            let subscribers_woken_at = view.journal().turned;
+            let replication_changed_at = view.copies().reconciled_at;
+            subscribers_woken_at.max(replication_changed_at) > since.index
+        }
         _ => head.position.index > since.index,
     }
 }
@@ -166,19 +192,24 @@ fn has_moved(view: &View, query: &CopyQuery, head: &SourceHead, since: EpochInde
 /// Returns the rows that have changed after `since`, each with the index of its last change.
 /// Returns `None` if this server does not remember its changes that far back.
 fn changed_rows(view: &View, scope: &CopyScope, since: Index) -> Option<SortedMap<RowId, Index>> {
-    let CopyScope::Keys(prefix) = scope else {
-        let log = &view.copies().lines.of(scope.family()).log;
-        if since < log.floor {
-            return None;
-        }
-        let ids = log
-            .rows
-            .after(since)
-            .filter(|(_, id)| scope.has(id))
-            .map(|(index, id)| (id.clone(), *index));
-        return Some(ids.collect());
-    };
+    if let CopyScope::Keys(prefix) = scope {
+        return changed_keys(view, prefix, since);
+    }
+    let log = &view.copies().lines.of(scope.family()).log;
+    if since < log.floor {
+        return None;
+    }
+    let ids = log
+        .rows
+        .after(since)
+        .filter(|(_, id)| scope.has(id))
+        .map(|(index, id)| (id.clone(), *index));
+    Some(ids.collect())
+}
 
+/// Returns the KV keys under `prefix` that have changed after `since`, or `None` if the list of
+/// recent changes does not reach that far back.
+fn changed_keys(view: &View, prefix: &Key, since: Index) -> Option<SortedMap<RowId, Index>> {
     let journal = view.journal();
     let position = Position::at(since);
     if !journal.reaches(position, view.index()) {
@@ -196,6 +227,7 @@ fn changed_rows(view: &View, scope: &CopyScope, since: Index) -> Option<SortedMa
     Some(ids)
 }
 
+/// Adds each row in `ids` to the reply, or its deletion if the row no longer exists.
 fn add_rows(view: &View, ids: SortedMap<RowId, Index>, changes: &mut SourceChanges) {
     for (id, index) in ids {
         let deletion = view.copies().lines.of(id.family()).epochs.write_at(index);
@@ -232,9 +264,15 @@ fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
         }
     }
 
-    let CopyScope::Keys(prefix) = scope else {
-        return;
-    };
+    if let CopyScope::Keys(prefix) = scope {
+        add_purges(view, prefix, changes);
+        add_prefixes_without_history(view, prefix, changes);
+    }
+}
+
+/// Adds the recent purges of old values under `prefix` to the reply.
+fn add_purges(view: &View, prefix: &Key, changes: &mut SourceChanges) {
+    let line = view.copies().lines.of(RowFamily::Keys);
     for (target, index) in view.copies().purges.iter() {
         if target.overlaps(prefix) {
             // Report only the part of the purged range that lies within the replicated prefix. The
@@ -244,7 +282,10 @@ fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
             changes.purges.push((KeyOrPrefix { key, ..*target }, write));
         }
     }
+}
 
+/// Adds the parts of `prefix` whose keys keep no old values to the reply.
+fn add_prefixes_without_history(view: &View, prefix: &Key, changes: &mut SourceChanges) {
     if view.history().is_off(&prefix.0) {
         changes.history_off.push(prefix.clone());
     }

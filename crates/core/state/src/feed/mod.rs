@@ -1,9 +1,11 @@
-//! The feed: what changed, row by row and in order. A blocking query says that something changed
-//! and sends everything again. A reader of the feed gets all rows once, and then only differences.
+//! The feed sends a subscriber (also called a reader) all rows of a *topic* once, and then only the
+//! rows that change, in order. A blocking query, in contrast, sends everything again each time.
 //!
-//! Every server keeps the same recent changes (`journal`), so a [`Position`] means the same on all
-//! of them. A read of the feed is a query like any other (`read`), and waits like one. A reader
-//! that applies its batches to [`TopicRows`] has the rows of the state at their index.
+//! A subscriber sends a `FeedQuery` with the [`Position`] that it has reached, and the query blocks
+//! until there is a `Batch` of changes. Applying the batches to [`TopicRows`] reproduces the rows
+//! on the server. Every server keeps the same recent changes, so a position is valid on all of
+//! them. A position also has an *epoch*, which changes if the cluster may have lost writes, and a
+//! *scope*, which identifies the cluster and the permissions with which the rows were read.
 
 mod journal;
 mod position;
@@ -143,6 +145,7 @@ pub enum Row {
 const ROW_FIXED_BYTES: usize = 128;
 
 impl Row {
+    /// True if the ACL token behind `filter` may read this row.
     pub fn is_shown(&self, filter: &RowFilter<'_>) -> bool {
         match self {
             Row::Key(row) => filter.shows(Resource::Key, row.key()),
@@ -197,6 +200,7 @@ impl Batch {
         self.snapshot.is_none() && self.changes.is_empty() && self.topic_index.is_none()
     }
 
+    /// Returns every row in this reply: the full set, if any, and both sides of each change.
     pub fn rows(&self) -> impl Iterator<Item = &Row> {
         let changed = self
             .changes
@@ -237,11 +241,16 @@ impl Batch {
             || self.end.epoch != reader.epoch
             || self.snapshot.is_some();
         let cluster = |position: Position| position.scope.map(|scope| scope.cluster);
-        if from == reader && from != self.end {
+        let received_through = reader.whole_index();
+        let advances_reader = from == reader && from != self.end;
+        let reader_has_all_changes =
+            self.end.index <= received_through && cluster(self.end) == cluster(reader);
+        let starts_after_reader = from.index > received_through;
+        if advances_reader {
             BatchReuse::Next
-        } else if self.end.index <= reader.whole_index() && cluster(self.end) == cluster(reader) {
+        } else if reader_has_all_changes {
             BatchReuse::Known
-        } else if is_incompatible || from.index > reader.whole_index() || reader_has_first_change {
+        } else if is_incompatible || starts_after_reader || reader_has_first_change {
             BatchReuse::Gap
         } else {
             BatchReuse::Next

@@ -85,7 +85,8 @@ impl Pattern {
             .nest_limit(depth_max())
             .build()
             .parse(&source);
-        let elements = parsed.map_or(u64::MAX, |parsed| count_elements(&parsed, |_| 1));
+        let one_per_class = |_: &Class| 1;
+        let elements = parsed.map_or(u64::MAX, |parsed| count_elements(&parsed, one_per_class));
         Ok(Pattern { regex, elements })
     }
 
@@ -121,10 +122,11 @@ impl Pattern {
     /// from `budget`, the work that the query may still do. If too little is left, this returns
     /// false without searching.
     pub fn is_match(&self, text: &str, budget: &Budget) -> bool {
-        let bytes = u64::try_from(text.len())
+        // A match can start at each byte, and at the end of the text.
+        let positions = u64::try_from(text.len())
             .unwrap_or(u64::MAX)
             .saturating_add(1);
-        budget.spend(self.elements.saturating_mul(bytes)) && self.regex.is_match(text)
+        budget.spend(self.elements.saturating_mul(positions)) && self.regex.is_match(text)
     }
 }
 
@@ -135,6 +137,18 @@ pub(super) fn depth_max() -> u32 {
 /// Checks the number of character classes in a client's expression, and translates the expression
 /// to the source that the regex compiler gets.
 pub(super) fn source_of(text: &str) -> Result<String, FilterError> {
+    if count_classes(text) > CLASSES_MAX {
+        return Err(FilterError::Limit {
+            what: "character classes in a regular expression",
+            limit: CLASSES_MAX,
+        });
+    }
+    Ok(with_ascii_classes(text))
+}
+
+/// Counts the character classes in an expression without parsing it: each unescaped `[`, and each
+/// escape such as `\d` or `\pL`.
+fn count_classes(text: &str) -> usize {
     let mut classes = 0;
     let mut bytes = text.bytes();
     while let Some(byte) = bytes.next() {
@@ -146,13 +160,7 @@ pub(super) fn source_of(text: &str) -> Result<String, FilterError> {
         };
         classes += usize::from(is_class);
     }
-    if classes > CLASSES_MAX {
-        return Err(FilterError::Limit {
-            what: "character classes in a regular expression",
-            limit: CLASSES_MAX,
-        });
-    }
-    Ok(with_ascii_classes(text))
+    classes
 }
 
 /// Rewrites `\d`, `\s`, `\w` and their negations to match only ASCII, as they do in Go. With all of
@@ -215,12 +223,13 @@ pub(super) fn to_filter_error(text: &str, error: &regex::Error) -> FilterError {
 /// says how many elements one class counts as.
 fn count_elements(parsed: &Hir, class_weight: fn(&Class) -> u64) -> u64 {
     let elements = |part| count_elements(part, class_weight);
-    let inner = match parsed.kind() {
+    let count = match parsed.kind() {
         HirKind::Empty | HirKind::Look(_) => 0,
         HirKind::Class(class) => class_weight(class),
         HirKind::Literal(literal) => u64::try_from(literal.0.len()).unwrap_or(u64::MAX),
         HirKind::Capture(capture) => elements(&capture.sub),
         HirKind::Repetition(repeated) => {
+            // A repetition without an upper bound, such as `a{3,}`, counts with its lower bound.
             let times = repeated
                 .max
                 .unwrap_or(repeated.min)
@@ -232,7 +241,7 @@ fn count_elements(parsed: &Hir, class_weight: fn(&Class) -> u64) -> u64 {
             parts.iter().map(elements).fold(0, u64::saturating_add)
         }
     };
-    inner.max(1)
+    count.max(1)
 }
 
 #[cfg(test)]

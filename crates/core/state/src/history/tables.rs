@@ -1,4 +1,10 @@
-//! Stores the changes of keys, and keeps them within their limits.
+//! Stores the past changes of KV keys, and drops the oldest ones to stay within limits.
+//!
+//! A *rule* sets the retention limits for a key prefix, and the longest matching prefix applies.
+//! Each rule has a *group*, which orders its keys by age, and a *floor*: the index up to which
+//! their history may be incomplete. A key's history has one of two forms. Usually it is a *list* of
+//! changes. If the key was written only once, it is a *creation note* (time and author) in the
+//! key's own row. A note is never erased: it counts only while the group holds the row.
 //!
 //! Invariant: what is dropped depends only on the rows and the entry, so all servers drop the same.
 
@@ -128,9 +134,9 @@ impl HistoryTables {
             }
 
             let row = kv.find(key);
-            let old = self.get(key, row);
-            let kept = old.as_ref().map_or(&[][..], |old| &old.changes);
-            let last = kept.last();
+            let history = self.get(key, row);
+            let recorded = history.as_ref().map_or(&[][..], |history| &history.changes);
+            let last = recorded.last();
             // A key gets only one change per log entry, even if the entry writes it several times.
             if last.is_some_and(|last| last.index == index) {
                 continue;
@@ -138,8 +144,8 @@ impl HistoryTables {
             let previous = last.map(|last| last.index).unwrap_or_default();
             let is_quick =
                 last.is_some_and(|last| pause_ms(last.wall_ms, wall_ms, has_age_clock) < QUICK_MS);
-            let mut changes = Changes::with_capacity(kept.len() + 1);
-            changes.extend(kept.iter().cloned());
+            let mut changes = Changes::with_capacity(recorded.len() + 1);
+            changes.extend(recorded.iter().cloned());
 
             if let Some(by) = pending_by.take() {
                 self.set_last_author(by);
@@ -157,7 +163,7 @@ impl HistoryTables {
             trim_changes(&mut changes, changes_max);
             self.store(key, row, changes);
         }
-        self.drop_oldest(wall_ms, ages);
+        self.enforce_limits(wall_ms, ages);
     }
 
     /// Stores `by` in `last_by`, and keeps the existing allocation if the authorship is the same.
@@ -170,7 +176,7 @@ impl HistoryTables {
     /// Drops the oldest changes until each configured key prefix is within its limits of size and
     /// age. Then drops more until the total size is within the overall limit, which is the one
     /// configured for the empty prefix.
-    fn drop_oldest(&mut self, wall_ms: u64, ages: Option<RowAges<'_>>) {
+    fn enforce_limits(&mut self, wall_ms: u64, ages: Option<RowAges<'_>>) {
         let age_ms = |(date_ms, index, _): Age<'_>| match ages {
             Some(ages) => ages.age_ms(index),
             None => wall_ms.saturating_sub(date_ms),
@@ -187,14 +193,15 @@ impl HistoryTables {
                     break;
                 }
                 dropped += 1;
-                self.drop_first(group_index);
+                self.drop_oldest_of_group(group_index);
             }
         }
 
-        while self.bytes() > self.rule_of(&[]).limits.bytes
+        let empty_prefix: &[u8] = &[];
+        while self.bytes() > self.rule_of(empty_prefix).limits.bytes
             && let Some(group_index) = self.group_with_oldest_change()
         {
-            self.drop_first(group_index);
+            self.drop_oldest_of_group(group_index);
         }
     }
 
@@ -210,7 +217,7 @@ impl HistoryTables {
 
     /// Drops the oldest change among the keys whose retention limits are in
     /// `self.groups[group_index]`.
-    fn drop_first(&mut self, group_index: usize) {
+    fn drop_oldest_of_group(&mut self, group_index: usize) {
         let Some(group) = Arc::make_mut(&mut self.groups).get_mut(group_index) else {
             return;
         };
@@ -235,12 +242,13 @@ impl HistoryTables {
         group.rule.floor = group.rule.floor.max(index);
     }
 
+    /// Stores a key's list of changes, in place of any earlier one, in `keys` and in its group.
     fn put(&mut self, list: ChangeList) {
         let Some(group) = group_of(&mut self.groups, &list.key) else {
             return;
         };
         let new = Arc::new(list);
-        let old = self.keys.insert(ByKey(new.clone())).map(|old| old.0);
+        let old = self.keys.insert(ByKey(new.clone())).map(|ByKey(old)| old);
         group.put(new, old);
     }
 
@@ -248,7 +256,7 @@ impl HistoryTables {
     /// creation, it is stored in the row itself where possible, which saves allocating a list.
     fn store(&mut self, key: &[u8], row: Option<&Arc<KvRow>>, changes: Changes) {
         if let (Some(row), [change]) = (row, &*changes) {
-            let is_noted = Self::note_creation(row, change);
+            let is_noted = Self::try_note_creation(row, change);
             if is_noted {
                 if let Some(group) = group_of(&mut self.groups, key) {
                     group.put_created(row);
@@ -256,7 +264,7 @@ impl HistoryTables {
                 return;
             }
         }
-        if let Some(row) = row.filter(|row| row.creation.0.get().is_some()) {
+        if let Some(row) = row.filter(|row| has_creation_note(row)) {
             self.notes_dropped_through = self.notes_dropped_through.max(row.modify_index);
             self.convert_to_list(row);
         }
@@ -269,7 +277,7 @@ impl HistoryTables {
     /// Tries to store the time and the author of `change` in `row` itself, and returns true on
     /// success. This works only if the change created this very row, and the author's explanation
     /// is at most `NOTE_REASON_BYTES_MAX` bytes long.
-    fn note_creation(row: &KvRow, change: &Change) -> bool {
+    fn try_note_creation(row: &KvRow, change: &Change) -> bool {
         let Change {
             index,
             previous: Index(0),
@@ -287,13 +295,15 @@ impl HistoryTables {
             wall_ms: change.wall_ms,
             by: change.by.clone(),
         };
-        *row.creation.0.get_or_init(|| creation.clone()) == creation
+        // A row's note can be set only once, so the row may already hold a different one.
+        let stored = row.creation.0.get_or_init(|| creation.clone());
+        *stored == creation
     }
 
     /// If the history of a key consists only of the creation time and author stored in `row`,
     /// copies them into a separate list, to which further changes can be added.
     pub fn convert_to_list(&mut self, row: &Arc<KvRow>) {
-        if self.is_created(row)
+        if self.has_live_note(row)
             && let Some(group) = group_of(&mut self.groups, row.key())
         {
             group.remove_created(row);
@@ -303,8 +313,8 @@ impl HistoryTables {
 
     /// Returns true if `row` stores the time and the author of its key's creation, and the history
     /// has not dropped that change or moved it into a list.
-    fn is_created(&self, row: &Arc<KvRow>) -> bool {
-        row.creation.0.get().is_some()
+    fn has_live_note(&self, row: &Arc<KvRow>) -> bool {
+        has_creation_note(row)
             && self
                 .group(row.key())
                 .is_some_and(|group| group.has_created(row))
@@ -316,7 +326,7 @@ impl HistoryTables {
         key: &[u8],
         row: Option<&'a Arc<KvRow>>,
     ) -> Option<KeyHistory<'a>> {
-        match row.filter(|row| self.is_created(row)) {
+        match row.filter(|row| self.has_live_note(row)) {
             Some(row) => Some(creation_of(row)),
             None => self.keys.get(key).map(|found| found.0.history()),
         }
@@ -329,9 +339,9 @@ impl HistoryTables {
         target: &'a KeyOrPrefix,
     ) -> impl Iterator<Item = KeyHistory<'a>> {
         let mut lists = self.lists(target).peekable();
-        let noted = target.rows(kv).filter(|row| row.creation.0.get().is_some());
+        let noted = target.rows(kv).filter(|row| has_creation_note(row));
         let mut created = noted
-            .filter(|row| row.modify_index > self.notes_dropped_through || self.is_created(row))
+            .filter(|row| row.modify_index > self.notes_dropped_through || self.has_live_note(row))
             .peekable();
         // Both iterators are sorted by key, so they are merged.
         std::iter::from_fn(move || {
@@ -420,6 +430,7 @@ impl HistoryTables {
         }
     }
 
+    /// True if `prefix` already has its own limits, or one more prefix may get its own.
     pub(super) fn has_room_for(&self, prefix: &Key) -> bool {
         self.groups.len() < RULES_MAX || self.rule_of(&prefix.0).prefix == *prefix
     }
@@ -457,30 +468,14 @@ impl HistoryTables {
     /// cannot be removed, and returns to the default limits instead.
     pub(super) fn set_rule(&mut self, index: Index, prefix: &Key, limits: Option<Limits>) {
         let earlier = self.rule_of(&prefix.0).clone();
-        let floor = if earlier.limits.changes == 0 {
-            index
-        } else {
-            earlier.floor
-        };
+        let was_off = earlier.limits.changes == 0;
+        let floor = if was_off { index } else { earlier.floor };
 
         // Changes are stored with the prefix whose limits apply to them. Take out those for which
         // that prefix may change, so that they can be inserted again below.
         let target = KeyOrPrefix::prefix(prefix.clone());
-        let is_moved = |history: &&ChangeList| self.rule_of(&history.key).prefix == earlier.prefix;
-        let moved: Vec<ChangeList> = self.lists(&target).filter(is_moved).cloned().collect();
-        for history in &moved {
-            let old = self.keys.remove(&*history.key);
-            if let Some((ByKey(old), group)) = old.zip(group_of(&mut self.groups, &history.key)) {
-                group.remove(old);
-            }
-        }
-        let mut created = Vec::new();
-        if let Some(group) = group_of(&mut self.groups, &prefix.0) {
-            created.extend(group.created().filter(|row| target.has(row.key())).cloned());
-            for row in &created {
-                group.remove_created(row);
-            }
-        }
+        let moved_lists = self.take_lists(&target, &earlier.prefix);
+        let moved_rows = self.take_noted_rows(&target, prefix);
 
         let limits = match limits {
             None if prefix.is_empty() => Some(Limits::default()),
@@ -503,22 +498,50 @@ impl HistoryTables {
         // update. If those limits allow no changes, discard them.
         let changes_max = self.rule_of(&prefix.0).limits.changes as usize;
         if changes_max == 0 {
-            for row in &created {
+            for row in &moved_rows {
                 self.notes_dropped_through = self.notes_dropped_through.max(row.modify_index);
             }
             return;
         }
         if let Some(group) = group_of(&mut self.groups, &prefix.0) {
-            for row in &created {
+            for row in &moved_rows {
                 group.put_created(row);
             }
         }
-        for mut history in moved {
-            history
-                .changes
-                .drain(..history.changes.len().saturating_sub(changes_max));
-            self.put(history);
+        for mut list in moved_lists {
+            keep_newest(&mut list.changes, changes_max);
+            self.put(list);
         }
+    }
+
+    /// Removes and returns the lists of changes of those keys of `target` to which the limits of
+    /// `rule_prefix` apply.
+    fn take_lists(&mut self, target: &KeyOrPrefix, rule_prefix: &Key) -> Vec<ChangeList> {
+        let lists: Vec<ChangeList> = self
+            .lists(target)
+            .filter(|list| self.rule_of(&list.key).prefix == *rule_prefix)
+            .cloned()
+            .collect();
+        for list in &lists {
+            let old = self.keys.remove(&*list.key);
+            if let Some((ByKey(old), group)) = old.zip(group_of(&mut self.groups, &list.key)) {
+                group.remove(old);
+            }
+        }
+        lists
+    }
+
+    /// Removes and returns the rows of those keys of `target` that were written only once. Only the
+    /// group whose limits apply to `prefix` is searched.
+    fn take_noted_rows(&mut self, target: &KeyOrPrefix, prefix: &Key) -> Vec<Arc<KvRow>> {
+        let mut rows: Vec<Arc<KvRow>> = Vec::new();
+        if let Some(group) = group_of(&mut self.groups, &prefix.0) {
+            rows.extend(group.created().filter(|row| target.has(row.key())).cloned());
+            for row in &rows {
+                group.remove_created(row);
+            }
+        }
+        rows
     }
 
     /// Remembers that the history under `prefix` may be incomplete up to the index `floor`, after
@@ -546,6 +569,7 @@ impl HistoryTables {
         }
     }
 
+    /// Inserts or replaces the rule of a prefix, without moving any changes between groups.
     fn load_rule(&mut self, rule: Rule) {
         let groups = Arc::make_mut(&mut self.groups);
         match groups.binary_search_by(|group| group.rule.prefix.cmp(&rule.prefix)) {
@@ -575,6 +599,7 @@ impl HistoryTables {
         self.gaps.len() + self.restores.len() + changes + rules_and_notes
     }
 
+    /// Returns the whole history as rows for a snapshot or a backup.
     pub fn rows(&self) -> impl Iterator<Item = HistoryRow> {
         let rules = self
             .groups
@@ -618,37 +643,45 @@ impl HistoryTables {
                 let is_next = self.groups.last().map_or(rule.prefix.is_empty(), |last| {
                     last.rule.prefix < rule.prefix && self.groups.len() < RULES_MAX
                 });
-                if !is_next || self.bytes() > 0 || rule.limits.changes > CHANGES_MAX {
+                // All rules must precede the first change.
+                let has_changes = self.bytes() > 0;
+                if !is_next || has_changes || rule.limits.changes > CHANGES_MAX {
                     return false;
                 }
                 self.load_rule(rule);
             }
             HistoryRow::Gap(prefix, floor) => self.add_gap(prefix, floor),
             HistoryRow::Restored(from, to) => self.add_restore(from, to),
-            HistoryRow::Change(key, mut change) => {
-                let row = kv.get(&key);
-                let old = self.get(&key.0, row);
-                let old = old.as_ref().map_or(&[][..], |old| &old.changes);
-                let is_full = old.len() >= self.rule_of(&key.0).limits.changes as usize;
-                let is_other_key =
-                    matches!(&change.before, PreviousState::Row(row) if row.key() != key.0);
-                let is_out_of_order = old.last().is_some_and(|last| last.index >= change.index);
-                if is_full || is_other_key || is_out_of_order {
-                    return false;
-                }
-
-                let mut changes = Changes::with_capacity(old.len() + 1);
-                changes.extend(old.iter().cloned());
-                if let Some(last_by) = &self.last_by
-                    && *last_by == change.by
-                {
-                    change.by = last_by.clone();
-                }
-                self.last_by = Some(change.by.clone());
-                changes.push(change);
-                self.store(&key.0, row, changes);
-            }
+            HistoryRow::Change(key, change) => return self.load_change(kv, &key, change),
         }
+        true
+    }
+
+    /// Appends a change from a snapshot or a backup to the history of `key`. Returns false if the
+    /// change is out of order, belongs to another key, or exceeds the key's limit.
+    fn load_change(&mut self, kv: &KvTables, key: &Key, mut change: Change) -> bool {
+        let row = kv.get(key);
+        let history = self.get(&key.0, row);
+        let recorded = history.as_ref().map_or(&[][..], |history| &history.changes);
+        let is_full = recorded.len() >= self.rule_of(&key.0).limits.changes as usize;
+        let is_other_key = matches!(&change.before, PreviousState::Row(row) if row.key() != key.0);
+        let is_out_of_order = recorded
+            .last()
+            .is_some_and(|last| last.index >= change.index);
+        if is_full || is_other_key || is_out_of_order {
+            return false;
+        }
+
+        let mut changes = Changes::with_capacity(recorded.len() + 1);
+        changes.extend(recorded.iter().cloned());
+        if let Some(last_by) = &self.last_by
+            && *last_by == change.by
+        {
+            change.by = last_by.clone();
+        }
+        self.last_by = Some(change.by.clone());
+        changes.push(change);
+        self.store(&key.0, row, changes);
         true
     }
 }
@@ -678,9 +711,20 @@ fn trim_changes(changes: &mut Changes, changes_max: usize) {
     if quick_count > QUICK_KEPT {
         changes.remove(changes.len() - 1 - QUICK_KEPT);
     }
+    keep_newest(changes, changes_max);
+}
+
+fn keep_newest(changes: &mut Changes, changes_max: usize) {
     changes.drain(..changes.len().saturating_sub(changes_max));
 }
 
+/// True if `row` stores the time and the author of its key's creation, whether or not the history
+/// has dropped that change.
+fn has_creation_note(row: &KvRow) -> bool {
+    row.creation.0.get().is_some()
+}
+
+/// Returns the group of the longest configured prefix that matches `key`, for modification.
 fn group_of<'a>(groups: &'a mut Arc<Vec<Group>>, key: &[u8]) -> Option<&'a mut Group> {
     Arc::make_mut(groups)
         .iter_mut()
@@ -693,6 +737,7 @@ pub(crate) fn is_same(one: Option<&Arc<KvRow>>, other: Option<&Arc<KvRow>>) -> b
     one.map(|row| (row.value(), row.flags())) == other.map(|row| (row.value(), row.flags()))
 }
 
+/// A list of changes that is ordered and looked up by its key alone.
 #[derive(Clone, Debug)]
 struct ByKey(Arc<ChangeList>);
 compare_by_key!(ByKey, |row| &*row.0.key);

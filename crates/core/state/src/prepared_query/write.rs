@@ -22,6 +22,7 @@ pub enum PreparedCommand {
     /// Creates a query. The row already contains its newly generated random id.
     Create(Box<PreparedRow>),
     Update(Box<PreparedRow>),
+    /// Deletes the query with this id.
     Delete(String),
 }
 
@@ -77,6 +78,7 @@ pub(super) fn replaced<'a>(
     }
 }
 
+/// The error message for a query id that is not a UUID.
 pub(super) const NOT_AN_ID: &str =
     "failed prepared query lookup: index error: UUID must be 36 characters";
 
@@ -85,6 +87,7 @@ pub(super) const NOT_AN_ID: &str =
 pub(super) fn check_fits(tables: &Tables, row: &PreparedRow) -> Result<(), QueryWriteError> {
     let PreparedRow { name, session, .. } = row;
     if tables.prepared.conflicting_row(row).is_some() {
+        // A template with an empty name matches every name, and there can be only one of those.
         if name.is_empty() {
             return Err(QueryWriteError::SecondCatchAll);
         }

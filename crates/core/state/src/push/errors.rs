@@ -1,5 +1,6 @@
-//! Hides and purges the errors of rollouts. Such an error may contain the output of a node's check,
-//! and thus any value that the node applies, so it is protected like those values.
+//! Hides and erases the error messages of rollouts. A *rollout* is a KV change that reaches the
+//! nodes in steps. Its error may contain the output of a node's check, and thus any value that the
+//! node applies, so it is protected like those values.
 //!
 //! Invariant: an error that comes from a node starts with that node's name.
 
@@ -17,8 +18,10 @@ pub const STOPPED_BY_HAND: &str = "it was stopped by hand";
 /// by a restore.
 pub(super) const RESTORED: &str = "a backup was restored";
 
+/// Replaces an error message that the caller's token may not read.
 const HIDDEN: &str =
     "a node has failed. Details are hidden: the token cannot read the node or some of its keys";
+/// Replaces a stored error message that has been erased.
 const PURGED: &str = "the error may contain values that are purged or have no history";
 
 /// Why a rollout (a KV change that reaches the nodes in steps) has ended. The log and the snapshots
@@ -76,14 +79,14 @@ pub fn has_failed(rollout: &Rollout) -> bool {
 /// caller. Node names that the caller's token may not read are removed. A node's error message is
 /// hidden unless the token may read the node and its keys.
 pub(super) fn filtered(rollout: &Rollout, filter: &RowFilter<'_>) -> Rollout {
-    let mut shown = rollout.clone();
+    let mut visible = rollout.clone();
     if !filter.shows_all(Resource::Node) {
-        for nodes in &mut Arc::make_mut(&mut shown.plan).steps {
+        for nodes in &mut Arc::make_mut(&mut visible.plan).steps {
             nodes.retain(|node| filter.shows(Resource::Node, node));
         }
     }
     if let Some(node) = failed_node(rollout)
-        && let Some(end) = &mut shown.end
+        && let Some(end) = &mut visible.end
     {
         let may_read_error =
             filter.shows(Resource::Node, node) && filter.shows_all_of(&scope(rollout));
@@ -91,13 +94,14 @@ pub(super) fn filtered(rollout: &Rollout, filter: &RowFilter<'_>) -> Rollout {
             HIDDEN.clone_into(&mut end.error);
         }
     }
-    shown
+    visible
 }
 
 /// Erases the stored error messages of failed rollouts (KV changes that reach the nodes in steps)
 /// if they may quote a value that must not be kept. This applies to the keys of `target`, and to
 /// keys that are configured to keep no old values.
 pub(crate) fn purge(tables: &mut Tables, target: Option<&KeyOrPrefix>) {
+    // Log entries from before the upgrade that introduced this erasure must replay unchanged.
     if !tables.has_safety_rules() {
         return;
     }
@@ -129,13 +133,15 @@ fn purged_error(node: &str) -> String {
 /// Returns true if `scope` contains a key that is configured to keep no old values. The key must
 /// either exist or be changed by `rollout`.
 fn applies_keys_without_history(tables: &Tables, rollout: &Rollout, scope: &KeyOrPrefix) -> bool {
-    tables.history.prefixes_off().any(|off| {
-        // Of two overlapping prefixes, the longer one sorts last.
-        let shared = off.max(&scope.key);
-        if !scope.overlaps(off) || !tables.history.is_off(&shared.0) {
+    tables.history.prefixes_off().any(|prefix_off| {
+        // If two prefixes overlap, the keys under both are those under the longer one, which sorts
+        // last.
+        let overlap = prefix_off.max(&scope.key);
+        if !scope.overlaps(prefix_off) || !tables.history.is_off(&overlap.0) {
             return false;
         }
-        rollout.concerns(&shared.0) || tables.kv.under(shared).next().is_some()
+        let has_stored_keys = || tables.kv.under(overlap).next().is_some();
+        rollout.concerns(&overlap.0) || has_stored_keys()
     })
 }
 

@@ -4,9 +4,9 @@
 /// The bytes of a file.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
-    /// The start of the file. All later bytes are zero.
-    start: Vec<u8>,
-    /// The length of the file, which is at least the length of `start`.
+    /// The first bytes of the file. All later bytes are zero.
+    prefix: Vec<u8>,
+    /// The length of the file, which is at least the length of `prefix`.
     len: usize,
 }
 
@@ -18,7 +18,7 @@ impl Content {
     /// Reads `len` bytes at `offset`, or fewer if the file ends earlier.
     pub fn read(&self, offset: usize, len: usize) -> Vec<u8> {
         let end = offset.saturating_add(len).min(self.len);
-        let stored = self.start.get(offset..end.min(self.start.len()));
+        let stored = self.prefix.get(offset..end.min(self.prefix.len()));
         let mut bytes = stored.unwrap_or_default().to_vec();
         pad_with_zeroes(&mut bytes, end.saturating_sub(offset));
         bytes
@@ -28,15 +28,15 @@ impl Content {
     pub fn write(&mut self, offset: usize, bytes: &[u8]) {
         let end = offset + bytes.len();
         self.len = self.len.max(end);
-        pad_with_zeroes(&mut self.start, end);
-        if let Some(target) = self.start.get_mut(offset..end) {
+        pad_with_zeroes(&mut self.prefix, end);
+        if let Some(target) = self.prefix.get_mut(offset..end) {
             target.copy_from_slice(bytes);
         }
     }
 
     /// Truncates the file, or extends it with zeroes.
     pub fn resize(&mut self, len: usize) {
-        self.start.truncate(len);
+        self.prefix.truncate(len);
         self.len = len;
     }
 }

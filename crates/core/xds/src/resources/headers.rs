@@ -1,4 +1,5 @@
-//! The changes that routers, splitters and gateways make to headers.
+//! Translates the edits that routers, splitters and gateways make to HTTP headers into Envoy's
+//! form. Setting a header becomes a removal followed by an addition.
 
 use tribune_mesh_model::entry::HeaderEdits;
 use tribune_mesh_rules::request::template;
@@ -17,27 +18,30 @@ pub(super) struct HeaderChanges {
 impl HeaderChanges {
     /// Combines several layers of edits, which apply in the given order.
     pub fn of<'a>(layers: impl Iterator<Item = &'a HeaderEdits>) -> HeaderChanges {
-        let mut all = HeaderChanges::default();
+        let mut changes = HeaderChanges::default();
         for edits in layers {
-            let removed = edits
-                .set
-                .keys()
-                .chain(&edits.remove)
-                .map(|name| name.to_lowercase());
-            for name in removed.filter(|name| is_plain(name)) {
-                all.added.retain(|added| {
-                    added
-                        .header
-                        .as_ref()
-                        .is_some_and(|header| header.key != name)
-                });
-                all.removed.push(name);
+            for name in edits.set.keys().chain(&edits.remove) {
+                changes.remove(name.to_lowercase());
             }
             for (name, value) in edits.set.iter().chain(&edits.add) {
-                all.add(name.to_lowercase(), value);
+                changes.add(name.to_lowercase(), value);
             }
         }
-        all
+        changes
+    }
+
+    /// Removes a header. Envoy adds headers last, so earlier additions of it are withdrawn here.
+    fn remove(&mut self, name: String) {
+        if !is_editable(&name) {
+            return;
+        }
+        self.added.retain(|added| {
+            added
+                .header
+                .as_ref()
+                .is_some_and(|header| header.key != name)
+        });
+        self.removed.push(name);
     }
 
     fn add(&mut self, key: String, value: &str) {
@@ -46,7 +50,7 @@ impl HeaderChanges {
         }
         if key == "host" {
             self.host = value.to_owned();
-        } else if is_plain(&key) {
+        } else if is_editable(&key) {
             let value = template::for_envoy(value);
             self.added.push(message!(HeaderOption {
                 header: message!(Header { key, value }),
@@ -58,7 +62,7 @@ impl HeaderChanges {
 
 /// Returns true if Envoy allows a route to change this header. It rejects the whole route table if
 /// a route changes `host`, a pseudo-header or a header with an invalid name.
-fn is_plain(name: &str) -> bool {
+fn is_editable(name: &str) -> bool {
     !["", "host"].contains(&name)
         && name
             .bytes()

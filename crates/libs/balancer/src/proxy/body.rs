@@ -1,4 +1,8 @@
 //! The body of a response, which is streamed through the balancer to the client.
+//!
+//! A body from an instance (a backend server) holds a `Lease`, which says who may reuse the
+//! instance's connection once the body is complete. A gRPC response must end with a status in its
+//! trailers, so the balancer supplies one if the instance does not.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -78,24 +82,20 @@ impl ResponseBody {
 
     /// Reads the whole body into memory. Returns `None` if it is longer than `bytes_max`.
     pub async fn collect(mut self, bytes_max: usize) -> Result<Option<Bytes>, BoxError> {
-        let mut all = Vec::new();
+        let mut collected = Vec::new();
         while let Some(frame) = poll_fn(|context| Pin::new(&mut self).poll_frame(context)).await {
-            all.extend_from_slice(&frame?.into_data().unwrap_or_default());
-            if all.len() > bytes_max {
+            collected.extend_from_slice(&frame?.into_data().unwrap_or_default());
+            if collected.len() > bytes_max {
                 return Ok(None);
             }
         }
-        Ok(Some(all.into()))
+        Ok(Some(collected.into()))
     }
 
     pub fn of_instance(body: InstanceBody, headers: &HeaderMap, lease: Lease) -> ResponseBody {
-        let is_open = matches!(&body, InstanceBody::Http2(body) if !body.inflow.is_end_stream());
-        let needs_status = is_open
-            && lease.is_grpc
-            && headers.get(CONTENT_TYPE).is_none_or(|content_type| {
-                content_type.as_bytes().starts_with(b"application/grpc")
-            })
-            && !headers.contains_key(GRPC_STATUS);
+        let can_have_trailers =
+            matches!(&body, InstanceBody::Http2(body) if !body.inflow.is_end_stream());
+        let needs_status = can_have_trailers && lease.is_grpc && awaits_grpc_status(headers);
         let mut body = ResponseBody::Instance {
             body,
             lease,
@@ -141,14 +141,14 @@ impl ResponseBody {
         let ResponseBody::Instance { body, lease, .. } = std::mem::take(self) else {
             return;
         };
-        let is_cut = lease.refused.is_some_and(|request| !request.is_complete());
+        let aborts_upload = lease.refused.is_some_and(|request| !request.is_complete());
         match (body, lease.owner) {
-            (InstanceBody::Http1(connection), _) if is_cut => connection.abort_upload(),
+            (InstanceBody::Http1(connection), _) if aborts_upload => connection.abort_upload(),
             (InstanceBody::Http1(connection), Owner::Everybody(pool)) => pool.keep(connection),
             (InstanceBody::Http1(connection), Owner::Client(logins, service)) => {
                 logins.keep(service, connection);
             }
-            (InstanceBody::Http2(body), _) if !is_cut => body.continue_upload(),
+            (InstanceBody::Http2(body), _) if !aborts_upload => body.continue_upload(),
             _ => {}
         }
     }
@@ -179,15 +179,18 @@ impl Body for WatchedBody<'_> {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let polled = Pin::new(&mut *self.body).poll_frame(context);
         if let (Some(exchange), Poll::Ready(Some(frame))) = (self.exchange, &polled) {
-            match frame
-                .as_ref()
-                .map(|frame| (frame.data_ref(), frame.trailers_ref()))
-            {
-                Ok((Some(data), _)) => exchange.note_sent(data.len()),
-                _ if self.has_client_closed => {}
-                Ok((_, Some(trailers))) => exchange.note_trailers(trailers),
-                Err(error) if !is_cancellation(error) => exchange.fail(Failure::Broken),
-                Ok(_) | Err(_) => {}
+            match frame {
+                Ok(frame) => {
+                    if let Some(data) = frame.data_ref() {
+                        exchange.note_sent(data.len());
+                    } else if let Some(trailers) = frame.trailers_ref()
+                        && !self.has_client_closed
+                    {
+                        exchange.note_trailers(trailers);
+                    }
+                }
+                Err(error) if self.has_client_closed || is_cancellation(error) => {}
+                Err(_) => exchange.fail(Failure::Broken),
             }
         }
         polled
@@ -227,6 +230,14 @@ pub(super) fn pass_on(
     parts.version = Version::HTTP_11;
     let body = ResponseBody::of_instance(body, &parts.headers, lease);
     Ok(Response::from_parts(parts, body))
+}
+
+/// True if the headers of a response fit a gRPC call, and do not contain its status yet.
+fn awaits_grpc_status(headers: &HeaderMap) -> bool {
+    let may_be_grpc = headers
+        .get(CONTENT_TYPE)
+        .is_none_or(|content_type| content_type.as_bytes().starts_with(b"application/grpc"));
+    may_be_grpc && !headers.contains_key(GRPC_STATUS)
 }
 
 fn is_cancellation(error: &BoxError) -> bool {
@@ -301,7 +312,9 @@ impl Body for ResponseBody {
                 ..
             } => with_status(ready!(body.inflow.poll_frame(context)), needs_status),
             ResponseBody::Failed(error) => {
-                return Poll::Ready(Some(Err(std::mem::replace(error, "it has failed".into()))));
+                // The error cannot be cloned, so any later poll gets a placeholder.
+                let error = std::mem::replace(error, "it has failed".into());
+                return Poll::Ready(Some(Err(error)));
             }
         };
         match frame.transpose() {

@@ -1,5 +1,5 @@
-//! Reports the processor time of the whole process as one sample, whose name explains that no
-//! details are available.
+//! The profiler for systems other than Linux. It reports the processor time of the whole process as
+//! one sample (a call stack with a value), whose name explains that no details are available.
 //!
 //! No stacks are recorded: no manual page of macOS promises that a signal handler may call the
 //! unwinder, and a profile must not put the agent at risk.
@@ -35,10 +35,8 @@ impl Sampler {
 
     /// Returns a single sample that contains all the nanoseconds recorded by `count`.
     pub fn finish(self) -> Vec<(Vec<Name>, u64)> {
-        vec![(
-            vec!["all functions (stacks are not available on this system)".into()],
-            self.counted_ns,
-        )]
+        let stack = vec!["all functions (stacks are not available on this system)".into()];
+        vec![(stack, self.counted_ns)]
     }
 }
 
@@ -47,10 +45,9 @@ impl Sampler {
 /// # Errors
 /// Never fails. The `Result` matches the signature of the Linux implementation.
 pub fn waiting_places() -> io::Result<Vec<(Vec<Name>, u64)>> {
-    Ok(vec![(
-        vec!["the process (threads are not available on this system)".into()],
-        1,
-    )])
+    let stack = vec!["the process (threads are not available on this system)".into()];
+    let thread_count = 1;
+    Ok(vec![(stack, thread_count)])
 }
 
 /// How long all threads together have run.

@@ -1,5 +1,10 @@
 //! The backends that routes use, and the instances that each of them has.
 //!
+//! A route reaches its backend through a `Slot`. A backend gets its instances in one of two ways.
+//! If its service *declares* routes in its tags, they arrive with those tags. Otherwise it has a
+//! `Source`, which is a catalog query of its own that a `CatalogWatch` *follows*. A change only
+//! marks a service as *stale*, and `Backends::fill` later updates the backends of stale services.
+//!
 //! Invariant: a backend lasts as long as any route uses its key. What has been learned about an
 //! instance carries over to the next backend that connects to it in the same way.
 
@@ -38,7 +43,12 @@ use self::source::CatalogWatchRequest;
 pub use self::source::Source;
 use crate::config::Config;
 
+// The values of `is_tcp`, which is the second part of a key in `Backends::slots`.
+const FOR_HTTP: bool = false;
+const FOR_TCP: bool = true;
+
 pub(crate) struct Backends {
+    /// Creates the backends. Those with the same connection settings form a *family*.
     families: Families,
     /// The backends, by their key and by whether they carry TCP connections instead of requests.
     slots: SortedMap<(BackendKey, bool), Arc<Slot>>,
@@ -49,11 +59,12 @@ pub(crate) struct Backends {
     named_by_host: Option<mpsc::Receiver<Instances>>,
     /// The catalog rows of each service that defines routes in its service tags, by service name.
     declared: SortedMap<String, Rows>,
+    /// The catalog queries that backends need, with their latest results.
     followed: SortedMap<Source, Followed>,
     /// The queries that are needed, but have not been handed out as a `CatalogWatch` yet.
     new_sources: VecDeque<Source>,
     /// Wakes the task that waits for the next `CatalogWatch`.
-    owner: Option<Waker>,
+    watch_waker: Option<Waker>,
     /// The services whose backends need a new list of instances. Each service maps to its backends
     /// that were just removed, so that the remaining ones can inherit per-instance state such as
     /// counters and ejections.
@@ -90,7 +101,7 @@ impl Backends {
             declared: SortedMap::new(),
             followed: SortedMap::new(),
             new_sources: VecDeque::new(),
-            owner: None,
+            watch_waker: None,
             stale: SortedMap::new(),
         };
         backends.renew_by_host();
@@ -102,18 +113,18 @@ impl Backends {
         if config.reaches_instances_like(&earlier) {
             return;
         }
-        let has_moved = config.balancer.datacenter != earlier.balancer.datacenter;
-        if has_moved {
+        let is_new_datacenter = config.balancer.datacenter != earlier.balancer.datacenter;
+        if is_new_datacenter {
             self.followed.clear();
         }
         for ((key, is_tcp), slot) in &self.slots {
             let backend = self.families.backend(key, *is_tcp);
-            if !has_moved
+            if !is_new_datacenter
                 && let Some(backend) = &backend
-                && let Some(known) = slot.selection()
-                && known.is_known
+                && let Some(old_selection) = slot.selection()
+                && old_selection.is_known
             {
-                backend.replace(backend.selection().take_over(&known, now()));
+                backend.replace(backend.selection().take_over(&old_selection, now()));
             }
             slot.backend.store(backend);
             self.stale.entry(key.service.clone()).or_default();
@@ -148,20 +159,19 @@ impl Backends {
     }
 
     pub fn remove(&mut self, key: &BackendKey) {
-        let lost = self.stale.entry(key.service.clone()).or_default();
-        for is_tcp in [false, true] {
+        let removed = self.stale.entry(key.service.clone()).or_default();
+        for is_tcp in [FOR_HTTP, FOR_TCP] {
             if let Some(slot) = self.slots.remove(&(key.clone(), is_tcp)) {
-                lost.push(slot);
+                removed.push(slot);
             }
         }
     }
 
     pub fn find(&self, key: &BackendKey) -> Option<Arc<Backend>> {
-        let of_kind = |is_tcp| self.slots.get(&(key.clone(), is_tcp));
-        of_kind(false)
-            .or_else(|| of_kind(true))?
-            .backend
-            .load_full()
+        let slot = [FOR_HTTP, FOR_TCP]
+            .into_iter()
+            .find_map(|is_tcp| self.slots.get(&(key.clone(), is_tcp)))?;
+        slot.backend.load_full()
     }
 
     pub fn slots(&self) -> Vec<Arc<Slot>> {
@@ -217,11 +227,15 @@ impl Backends {
         }
         let now = now();
         let slots = self.slots_of(service).filter(|slot| slot.is_declared());
-        let ends =
-            slots.filter_map(|slot| slot.selection()?.follow(&[], &rows.left, now).away_until());
+        let departed_nodes = &rows.left;
+        let ends = slots.filter_map(|slot| {
+            let without_instances = slot.selection()?.follow(&[], departed_nodes, now);
+            without_instances.away_until()
+        });
         ends.max().map(|until| until.saturating_sub(now))
     }
 
+    /// Returns the nodes that have an instance in a backend of `source`, but none in `rows`.
     pub fn missing_nodes(&self, source: &Source, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         let slots = self.slots_of(&source.service);
         let slots = slots.filter(|slot| self.source_of(slot).as_ref() == Some(source));
@@ -234,15 +248,16 @@ impl Backends {
     /// Updates the instance lists of the backends of every service in `self.stale`, and starts or
     /// stops catalog queries as those backends require.
     pub fn fill(&mut self, table: &Table) {
-        for (service, lost) in std::mem::take(&mut self.stale) {
+        for (service, removed) in std::mem::take(&mut self.stale) {
             self.follow_sources(&service);
-            self.fill_service(&service, &lost, table);
+            self.fill_service(&service, &removed, table);
         }
     }
 
     /// Returns the next catalog query that a backend needs and that is not running yet.
     pub fn poll_watch_request(&mut self, context: &mut Context<'_>) -> Poll<CatalogWatchRequest> {
         while let Some(source) = self.new_sources.pop_front() {
+            // The channel `needed` is closed as long as no `CatalogWatch` has subscribed to it.
             if let Some(followed) = self.followed.get(&source)
                 && followed.needed.is_closed()
             {
@@ -259,7 +274,7 @@ impl Backends {
             return CatalogWatchRequest::of_host(instances, &self.families.config().balancer)
                 .into();
         }
-        self.owner = Some(context.waker().clone());
+        self.watch_waker = Some(context.waker().clone());
         Poll::Pending
     }
 
@@ -273,7 +288,7 @@ impl Backends {
     fn slots_of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Arc<Slot>> {
         let from_first = self
             .slots
-            .iter_from(Bound::Included(&(BackendKey::of(service), false)));
+            .iter_from(Bound::Included(&(BackendKey::of(service), FOR_HTTP)));
         from_first
             .map(|(_, slot)| slot)
             .take_while(move |slot| slot.key.service == service)
@@ -294,53 +309,53 @@ impl Backends {
             service: service.to_owned(),
             ..Source::default()
         };
-        let known = self
+        let from_first = self
             .followed
             .iter_from(Bound::Included(&first))
             .map(|(source, _)| source);
-        let known: SortedSet<Source> = known
+        let existing: SortedSet<Source> = from_first
             .take_while(|source| source.service == service)
             .cloned()
             .collect();
-        for source in known.iter().filter(|source| !needed.contains(*source)) {
+        for source in existing.iter().filter(|source| !needed.contains(*source)) {
             self.followed.remove(source);
         }
-        for source in needed.iter().filter(|source| !known.contains(*source)) {
+        for source in needed.iter().filter(|source| !existing.contains(*source)) {
             self.followed.insert(source.clone(), Followed::default());
             self.new_sources.push_back(source.clone());
-            self.wake_owner();
+            self.wake_watch_task();
         }
     }
 
-    fn wake_owner(&mut self) {
-        if let Some(owner) = self.owner.take() {
-            owner.wake();
+    fn wake_watch_task(&mut self) {
+        if let Some(waker) = self.watch_waker.take() {
+            waker.wake();
         }
     }
 
-    /// Gives each backend of `service` its current instances. `lost` holds the backends that were
-    /// just removed, whose per-instance state the remaining ones may inherit.
-    fn fill_service(&self, service: &str, lost: &[Arc<Slot>], table: &Table) {
+    /// Gives each backend of `service` its current instances. `removed` holds the backends that
+    /// were just removed, whose per-instance state the remaining ones may inherit.
+    fn fill_service(&self, service: &str, removed: &[Arc<Slot>], table: &Table) {
         // Backends that use the same connection settings and port share the state of each instance,
         // such as its counters and whether it is ejected.
-        let mut known = HashMap::<_, BTreeMap<String, Target>>::new();
+        let mut shared_targets = HashMap::<_, BTreeMap<String, Target>>::new();
         let sharing_key =
             |slot: &Slot, backend: &Backend| (Arc::as_ptr(backend.family()), slot.key.port);
-        for slot in lost.iter().chain(self.slots_of(service)) {
+        for slot in removed.iter().chain(self.slots_of(service)) {
             let Some(backend) = slot.backend.load_full() else {
                 continue;
             };
             let selection = backend.selection();
             let targets = selection.all_targets();
             let targets = targets.map(|target| (target.instance.id.clone(), target.clone()));
-            known
+            shared_targets
                 .entry(sharing_key(slot, &backend))
                 .or_default()
                 .extend(targets);
         }
 
-        let declared = self.declared.get(service);
-        let by_backend = match declared {
+        let declared_rows = self.declared.get(service);
+        let by_backend = match declared_rows {
             Some(rows) => rows.by_backend(service, table, &rows.declarations(service, table)),
             None => HashMap::new(),
         };
@@ -350,22 +365,27 @@ impl Backends {
                     .followed
                     .get(&source)
                     .and_then(|followed| followed.rows.as_ref()),
-                None => declared,
+                None => declared_rows,
             };
             let Some((backend, rows)) = slot.backend.load_full().zip(rows) else {
                 continue;
             };
             let instances = by_backend.get(&slot.key).map_or(&[][..], Vec::as_slice);
-            let tagged = match declared {
+            let tagged = match declared_rows {
                 Some(among) if slot.is_declared() => Some(TaggedInstances { instances, among }),
                 _ => None,
             };
             let mut selection = rows.follow(&backend.selection(), &slot.key, tagged);
-            selection.share(known.entry(sharing_key(slot, &backend)).or_default());
+            selection.share(
+                shared_targets
+                    .entry(sharing_key(slot, &backend))
+                    .or_default(),
+            );
             backend.replace(selection);
         }
     }
 
+    /// Replaces the backend for `service = "*"` with one that uses the current configuration.
     fn renew_by_host(&mut self) {
         let (backend, named) = self.families.by_host().unzip();
         if let Some((new, earlier)) = backend.as_ref().zip(self.by_host.backend.load_full()) {
@@ -373,7 +393,7 @@ impl Backends {
         }
         self.by_host.backend.store(backend);
         self.named_by_host = named;
-        self.wake_owner();
+        self.wake_watch_task();
     }
 }
 
@@ -403,6 +423,7 @@ impl Slot {
             .map(|backend| backend.selection())
     }
 
+    /// True if this backend belongs to a route that the service defines in its tags.
     fn is_declared(&self) -> bool {
         matches!(self.key.subset, Subset::Declared(_))
     }

@@ -25,13 +25,19 @@ pub(crate) struct Handshake {
 }
 
 impl Handshake {
-    /// Records a handshake. `cas` is `None` if the client was not asked for a certificate.
-    pub(super) fn of(tls: &ServerConnection, cas: Option<&Arc<ClientVerifier>>) -> Handshake {
-        let shown = tls.peer_certificates().zip(cas);
+    /// Records a handshake. `client_cas` is `None` if the client was not asked for a certificate.
+    pub(super) fn of(
+        tls: &ServerConnection,
+        client_cas: Option<&Arc<ClientVerifier>>,
+    ) -> Handshake {
+        let certificate = match (tls.peer_certificates(), client_cas) {
+            (Some(chain), Some(client_cas)) => ClientCertificate::new(chain, client_cas),
+            _ => None,
+        };
         Handshake {
             server_name: tls.server_name().unwrap_or_default().to_owned(),
-            was_certificate_requested: cas.is_some(),
-            certificate: shown.and_then(|(chain, cas)| ClientCertificate::new(chain, cas)),
+            was_certificate_requested: client_cas.is_some(),
+            certificate,
         }
     }
 
@@ -43,16 +49,17 @@ impl Handshake {
     /// Fails with status 421 if a TCP route would have taken the `wanted` connection.
     pub fn check_host(&self, table: &Table, wanted: Connection<'_>) -> Result<(), Refusal> {
         let name = host::name(wanted.server_name.unwrap_or_default());
-        let is_other = !self.server_name.is_empty()
+        let is_other_host = !self.server_name.is_empty()
             && !host::name(&self.server_name).eq_ignore_ascii_case(name);
-        if !is_other {
+        if !is_other_host {
             return Ok(());
         }
         let connection = Connection {
             server_name: Some(name),
             ..wanted
         };
-        if table.lookup_tcp(connection).is_some() {
+        let has_tcp_route = table.lookup_tcp(connection).is_some();
+        if has_tcp_route {
             Err(misdirected())
         } else {
             Ok(())
@@ -62,8 +69,8 @@ impl Handshake {
     /// Returns the subject of the client's certificate, if that certificate is still accepted.
     pub(super) fn subject(&self, routing: &Routing) -> Option<&HeaderValue> {
         let certificate = self.certificate.as_ref()?;
-        let (cas, _) = routing.tls.as_ref()?.with_client_auth.as_ref()?;
-        certificate.subject(cas, now_s())
+        let (client_cas, _configs) = routing.tls.as_ref()?.with_client_auth.as_ref()?;
+        certificate.subject(client_cas, now_s())
     }
 }
 
@@ -102,6 +109,8 @@ pub(super) fn needs_certificate(routing: &Routing, route: &Route) -> bool {
     route.tls.needs_client_certificate || routing.config.settings.tls.requires_client_certificate
 }
 
+/// Returns the refusal that tells a client to repeat its request on a new connection.
+///
 /// Source: RFC 9110, section 15.5.20.
 fn misdirected() -> Refusal {
     Refusal::new(

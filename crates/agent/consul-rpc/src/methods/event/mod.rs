@@ -16,6 +16,9 @@ use crate::table::{Method, method};
 
 pub(super) static METHODS: &[Method] = &[method!(Write, "Internal.EventFire", fire)];
 
+/// Firing an event reads no stored data, so the reply has the lowest valid index.
+const REPLY_INDEX: u64 = 1;
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct FireRequest {
@@ -35,15 +38,16 @@ async fn send(context: Context, request: FireRequest) -> Result<Reply, RpcError>
         .await?;
     let name = format!("{CONSUL_EVENT_PREFIX}{}", request.name);
     let payload = Vec::from(request.payload);
-    let bytes = name.len() + payload.len();
-    if bytes > EVENT_BYTES_MAX {
+    let event_bytes = name.len() + payload.len();
+    if event_bytes > EVENT_BYTES_MAX {
         return Err(RpcError::failed(format!(
-            "the event has {bytes} bytes with its name and filters, but the limit is \
+            "the event has {event_bytes} bytes with its name and filters, but the limit is \
              {EVENT_BYTES_MAX}"
         )));
     }
     let api = &context.api;
     if api.membership.is_remote {
+        // The event is for another datacenter, so one of its servers must gossip it.
         api.cluster
             .call(ServerCall::SendEvent { name, payload }, context.caller)
             .await?;
@@ -52,6 +56,6 @@ async fn send(context: Context, request: FireRequest) -> Result<Reply, RpcError>
             .await
             .ok_or(ClusterError::Stopping)?;
     }
-    let meta = Meta::new(1, api.cluster.contact(), Consistency::Default);
+    let meta = Meta::new(REPLY_INDEX, api.cluster.contact(), Consistency::Default);
     Reply::with_meta(meta.into(), &TextMap::new())
 }

@@ -1,4 +1,7 @@
 //! Serves an HTTP/1.0 or HTTP/1.1 client, using hyper.
+//!
+//! hyper owns the client's socket, so the requests tell the connection what they are doing through
+//! a shared `Http1Link`. An `Exchange` observes one request, and is told how its response goes.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -12,7 +15,7 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1::{Builder, UpgradeableConnection};
 use hyper::service::service_fn;
-use hyper::{Request, Response, Version};
+use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use tokio::task::spawn_local;
 use tokio_util::task::AbortOnDropHandle;
@@ -43,6 +46,7 @@ struct ClientBody {
 /// Marks a client's connection as busy with a request, until this guard is dropped.
 struct OpenRequest {
     link: Arc<Http1Link>,
+    /// Counts the request as in progress at its client.
     counted: ClientRequest,
 }
 
@@ -65,8 +69,9 @@ pub async fn serve(
         answer(worker.clone(), open, request)
     });
     let mut server = Builder::new();
+    let no_timeout = None;
     server
-        .header_read_timeout(None)
+        .header_read_timeout(no_timeout)
         .max_buf_size(limits.max_header_bytes as usize);
     // Setting `max_headers` at all makes hyper allocate for each request, so the default is left
     // unset.
@@ -74,30 +79,32 @@ pub async fn serve(
         server.max_headers(limits.max_headers as usize);
     }
     let connection = server.serve_connection(stream, service).with_upgrades();
-    let end = UpgradeableConnection::graceful_shutdown;
+    let shut_down = UpgradeableConnection::graceful_shutdown;
     // A connection near the end of its allowed lifetime ("retired") is not closed while it is idle,
     // because the client might just be sending a request that it cannot retry. Instead, `answer`
     // adds `Connection: close` to the next response.
     let never_retired = pending();
-    Ok(until_end(
+    until_end(
         connection,
-        end,
+        shut_down,
         |_| link.is_busy(),
         never_retired,
         worker,
         client,
     )
-    .await?)
+    .await?;
+    Ok(())
 }
 
+/// Produces the response to one request, and decides whether the connection closes after it.
 async fn answer(
     worker: Rc<Worker>,
     open: OpenRequest,
     request: Request<Incoming>,
 ) -> Result<Response<ClientBody>, Infallible> {
-    let client = &open.counted.0;
+    let ClientRequest(client) = &open.counted;
     let link = &open.link;
-    let is_complete = request.body().is_end_stream();
+    let is_request_complete = request.body().is_end_stream();
     let is_http10 = request.version() == Version::HTTP_10;
     let request =
         request.map(|body| RequestBody::new(Source::Http1(body), &client.limits, &client.last_at));
@@ -110,22 +117,25 @@ async fn answer(
         ends_connection,
         ..
     } = answering.await;
+    // No more informational (1xx) responses may be sent.
     link.end_interim();
 
     let is_draining = worker.shared.stop.is_cancelled() || client.probe.is_retired();
-    let is_last_response = is_draining && response.status() != 101;
+    let is_last_response = is_draining && response.status() != StatusCode::SWITCHING_PROTOCOLS;
     if ends_connection || is_last_response {
         response
             .headers_mut()
             .insert(CONNECTION, HeaderValue::from_static("close"));
     }
+    // In HTTP/1.0, a body of unknown length ends when the connection closes. Only a reset tells the
+    // client that such a body was cut short.
     if is_http10 && response.body().size_hint().exact().is_none() {
         link.reset_unless_complete();
     }
     // Let this thread's other tasks run first, so that their writes and ours happen together. Skip
     // this if the request's body is incomplete: if the client abandoned the body in the meantime,
     // hyper would drop the response.
-    if is_complete {
+    if is_request_complete {
         rounds::before_write().await;
     }
 

@@ -1,5 +1,8 @@
 //! The pool of HTTP/2 connections to one instance, and the requests on those connections.
 //!
+//! Each request takes one stream of a connection. There is no counter of streams: the reference
+//! count of an `Rc<Connection>` is one for the pool, plus one for each reserved stream.
+//!
 //! Invariant: no request waits for a stream. If all connections are full, another one is opened.
 
 use std::cell::RefCell;
@@ -36,20 +39,24 @@ use crate::proxy::upload::{RequestBody, head_of};
 pub struct Pool {
     open: RefCell<Vec<Rc<Connection>>>,
     /// The connection that is being opened. All requests that find no free stream wait for it.
+    /// The channel holds `None` until the attempt has ended.
     opening: RefCell<Option<watch::Receiver<Option<Opened>>>>,
 }
 
+/// The result of opening a connection. It is weak, so that it does not count as a stream.
 type Opened = Result<Weak<Connection>, ConnectError>;
 
 struct Connection {
     sender: RefCell<SendRequest<Bytes>>,
     limits: Limits,
     peer: Arc<Peer>,
+    /// Reports the state of the socket, such as whether its lifetime is nearly over ("retired").
     probe: Probe,
+    /// The task that reads and writes the connection's frames.
     task: JoinHandle<()>,
     /// Each upload that the instance has stopped reading holds a clone, so the reference count
     /// shows whether there is such an upload.
-    paused: Rc<()>,
+    stall_marker: Rc<()>,
 }
 
 /// Reserves one stream on a connection, until all clones of this value are dropped.
@@ -125,18 +132,21 @@ impl Pool {
             if !connection.is_usable() {
                 return false;
             }
-            let should_keep = is_first || Rc::strong_count(connection) > 1;
+            let has_streams = Rc::strong_count(connection) > 1;
+            let should_keep = is_first || has_streams;
             is_first = false;
             should_keep
         });
     }
 
+    /// Opens a connection in a task of its own, which adds it to the pool. Returns the channel on
+    /// which the result is announced.
     fn start_opening(
         self: Rc<Self>,
         dialer: Dialer,
         address: String,
     ) -> watch::Receiver<Option<Opened>> {
-        let (result, opening) = watch::channel(None);
+        let (result_sender, opening) = watch::channel(None);
         spawn_boxed(async move {
             let opened = Connection::open(&dialer, &address).await.map(Rc::new);
             self.opening.take();
@@ -146,7 +156,7 @@ impl Pool {
             if let Ok(connection) = &opened {
                 self.open.borrow_mut().push(connection.clone());
             }
-            result.send_replace(Some(opened.map(|connection| Rc::downgrade(&connection))));
+            result_sender.send_replace(Some(opened.map(|connection| Rc::downgrade(&connection))));
         });
         opening
     }
@@ -155,7 +165,8 @@ impl Pool {
 impl Connection {
     /// Connects to an instance, and waits for its SETTINGS frame, which contains its stream limit.
     async fn open(dialer: &Dialer, address: &str) -> Result<Connection, ConnectError> {
-        let stream = dialer.connect(address, true).await?;
+        let wants_http2 = true;
+        let stream = dialer.connect(address, wants_http2).await?;
         let limits = dialer.limits;
         let probe = instance_probe(&stream);
         let frames = PacedFrames::of_server(stream);
@@ -170,6 +181,8 @@ impl Connection {
             // clients share this connection, and one client's errors would close it for all.
             builder.max_local_error_reset_streams(None);
             let (sender, mut connection) = builder.handshake(frames).await?;
+            // The stream limit starts at 0, so a higher one shows that the SETTINGS frame has
+            // arrived. It is an error if the connection ends before that, even cleanly.
             let settings = poll_fn(|context| match Pin::new(&mut connection).poll(context) {
                 Poll::Ready(ended) => Poll::Ready(ended.and(Err(Reason::PROTOCOL_ERROR.into()))),
                 Poll::Pending if connection.max_concurrent_send_streams() > 0 => {
@@ -179,13 +192,13 @@ impl Connection {
             });
             settings.await.map(|()| (sender, connection))
         };
-        let time = limits.handshake_timeout;
-        let (sender, connection) = match timeout(time, handshake).await {
+        let time_max = limits.handshake_timeout;
+        let (sender, connection) = match timeout(time_max, handshake).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(error)) => return Err(ConnectError::NoHttp2(error.to_string())),
             Err(_) => {
                 return Err(ConnectError::NoHttp2(format!(
-                    "no settings within {time:?}"
+                    "no settings within {time_max:?}"
                 )));
             }
         };
@@ -197,7 +210,7 @@ impl Connection {
             peer,
             probe,
             task,
-            paused: Rc::default(),
+            stall_marker: Rc::default(),
         })
     }
 
@@ -211,7 +224,9 @@ impl Connection {
             .current_max_send_streams()
             .min(configured_max);
         // Each stream holds one reference to the connection, and the pool holds one more.
-        Rc::strong_count(self) <= streams_max && Rc::strong_count(&self.paused) == 1
+        let streams = Rc::strong_count(self) - 1;
+        let has_stalled_upload = Rc::strong_count(&self.stall_marker) > 1;
+        streams < streams_max && !has_stalled_upload
     }
 
     /// Returns true if new requests may use this connection.
@@ -230,6 +245,11 @@ impl Connection {
 }
 
 impl Http2 {
+    fn connection(&self) -> &Connection {
+        let Slot(connection) = &*self.0;
+        connection
+    }
+
     /// Sends a request, and waits for the head of the response.
     ///
     /// # Errors
@@ -239,17 +259,15 @@ impl Http2 {
         request: &Request<RequestBody>,
         interim: &Interim<'_>,
     ) -> Result<Response<Http2Body>, SendError> {
-        let connection = &self.0.0;
+        let connection = self.connection();
         let body = request.body();
         if !connection.is_open() {
             return Err(SendError::NotSent);
         }
         let mut head = head_of(request);
         prepare_for_http2(head.headers_mut());
-        if !connection
-            .peer
-            .accepts(list_bytes(head.headers()) + target_bytes(&head))
-        {
+        let head_bytes = list_bytes(head.headers()) + pseudo_header_bytes(&head);
+        if !connection.peer.accepts(head_bytes) {
             return Err(SendError::TooLarge);
         }
 
@@ -292,10 +310,11 @@ impl Http2 {
     async fn upload(self, mut stream: SendStream<Bytes>, mut body: RequestBody) {
         let on_pause = async || {
             sleep(PAUSE_MIN).await;
-            let _paused = self.0.0.paused.clone();
+            // Hold the marker until this future is dropped, when the upload resumes or ends.
+            let _stalled = self.connection().stall_marker.clone();
             pending::<()>().await;
         };
-        send_body(&mut stream, &self.0.0.peer, &mut body, on_pause).await;
+        send_body(&mut stream, &self.connection().peer, &mut body, on_pause).await;
     }
 }
 
@@ -309,7 +328,9 @@ impl Http2Body {
 }
 
 /// Returns how much a request's pseudo-headers add to the size of its header list.
-fn target_bytes(head: &Request<()>) -> usize {
+fn pseudo_header_bytes(head: &Request<()>) -> usize {
+    /// Source: RFC 9113, section 6.5.2.
+    const FIELD_OVERHEAD_BYTES: usize = 32;
     let uri = head.uri();
     let fields = [
         (":method", Some(head.method().as_str())),
@@ -319,10 +340,11 @@ fn target_bytes(head: &Request<()>) -> usize {
     ];
     fields
         .iter()
-        .map(|(name, value)| name.len() + value.map_or(0, str::len) + 32)
+        .map(|(name, value)| name.len() + value.map_or(0, str::len) + FIELD_OVERHEAD_BYTES)
         .sum()
 }
 
+/// Passes any informational (1xx) responses on to the client, and returns the final response.
 async fn final_head(
     mut response: ResponseFuture,
     interim: &Interim<'_>,

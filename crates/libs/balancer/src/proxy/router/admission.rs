@@ -93,7 +93,10 @@ impl Admitted {
     pub fn set_lifetime(&mut self, lifetime: Lifetime) {
         match &mut self.stream {
             Either::Left(socket) => socket.set_lifetime(lifetime),
-            Either::Right(stream) => stream.get_mut().0.set_lifetime(lifetime),
+            Either::Right(stream) => {
+                let (socket, _tls) = stream.get_mut();
+                socket.set_lifetime(lifetime);
+            }
         }
     }
 }
@@ -115,11 +118,13 @@ async fn admit(acceptor: Arc<dyn Acceptor>, arrival: Arrival) -> Option<Admitted
         handshake_time_max,
     } = arrival;
     if !acceptor.has_tls() {
-        let handler = acceptor.admit(addresses, Ok(None))?;
+        let no_tls = Ok(None);
+        let handler = acceptor.admit(addresses, no_tls)?;
         return Some(Admitted::of_socket(socket, addresses, handler));
     }
     let handshake = async {
-        let start = LazyConfigAcceptor::new(Default::default(), socket).await?;
+        // Read the client's hello first, because its server name selects the TLS configuration.
+        let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket).await?;
         let name = start
             .client_hello()
             .server_name()
@@ -137,7 +142,7 @@ async fn admit(acceptor: Arc<dyn Acceptor>, arrival: Arrival) -> Option<Admitted
     };
     match timeout(handshake_time_max, handshake)
         .await
-        .unwrap_or_else(|late| Err(late.into()))
+        .unwrap_or_else(|elapsed| Err(elapsed.into()))
     {
         Ok(mut stream) => {
             let (socket, tls) = stream.get_mut();
