@@ -1,4 +1,8 @@
 //! Runs an agent, from parsing its arguments to its shutdown. This module only connects the parts.
+//!
+//! `start` loads the configuration and creates the threads. `serve` joins the gossip pools, starts
+//! the *participant* (the server or the client agent), and waits for a reason to stop.
+//! `Agent::open` starts the listeners and the background tasks, and `Agent::end` stops them.
 
 use std::future::pending;
 use std::path::Path;
@@ -103,7 +107,8 @@ fn start(args: &[String], greeting: Greeting) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
-    let threads = Threads::start(!loaded.config.network.dns.is_empty())?;
+    let has_dns = !loaded.config.network.dns.is_empty();
+    let threads = Threads::start(has_dns)?;
     let data = Data::open(&mut loaded.config, &args.accept_missing)?;
     let data_dir = loaded.config.role.data_dir.clone().unwrap_or_default();
     if matches!(greeting, Greeting::Banner) {
@@ -121,7 +126,8 @@ fn start(args: &[String], greeting: Greeting) -> Result<(), Failure> {
     runtime.shutdown_background();
     threads.shutdown();
     match ended {
-        Err(error) => match error.downcast_ref() {
+        // A `Successor` error means that this server restarts, to join an established cluster.
+        Err(error) => match error.downcast_ref::<Successor>() {
             Some(successor) => Err(own_cluster::start_again(&data_dir, successor)),
             None => Err(error),
         },
@@ -129,6 +135,7 @@ fn start(args: &[String], greeting: Greeting) -> Result<(), Failure> {
     }
 }
 
+/// Starts all parts of the agent, runs until a signal, a request or a failure, and stops them.
 async fn serve(
     args: AgentArgs,
     loaded: Loaded,
@@ -139,9 +146,10 @@ async fn serve(
 ) -> Result<(), Failure> {
     let config = loaded.config.clone();
     rlimit::raise();
-    let _extends = AbortOnDropHandle::new(tokio::spawn(boxed(sd_notify::extend_start())));
+    let _start_timeout_extender =
+        AbortOnDropHandle::new(tokio::spawn(boxed(sd_notify::extend_start())));
     warn_of_settings(&loaded);
-    let _pid = config
+    let _pid_file = config
         .role
         .pid_file
         .as_deref()
@@ -151,7 +159,7 @@ async fn serve(
     let hostname = Machine.hostname().unwrap_or_default();
     let registry = Registry::new();
     let telemetry = Telemetry::new(registry.clone(), &config.telemetry, &hostname);
-    let (reload, mut reloads) = mpsc::channel(RELOADS_MAX);
+    let (reload_sender, mut reload_requests) = mpsc::channel(RELOADS_MAX);
     let node_id = data.identity.node_id.to_string();
     let long_work = LongWork(threads.long_work.handle().clone());
 
@@ -163,7 +171,9 @@ async fn serve(
     let pool = Arc::new(LanPool::open(&config, &data.identity).await?);
     let wan_pool = Arc::new(WanPool::open(&config, &data.identity).await?);
     let datacenter = &config.node.datacenter;
-    let mut joining = pin!(async {
+    // Keeps joining the gossip pools, and completes only with a fatal error. It runs only while
+    // it is polled, so both the startup and the running agent select on it below.
+    let mut join_failure = pin!(async {
         tokio::select! {
             error = pool.keep_joining(&config.join, datacenter) => error,
             error = data_dir::refuse_consul_servers(&config, &data.identity, &pool) => error,
@@ -174,7 +184,7 @@ async fn serve(
     let membership = Membership::new(node_id, pool.clone(), wan_pool.clone());
     let security = secure(&config, &pool)?;
     let monitoring = Monitoring::new(log, telemetry);
-    let lifecycle = Lifecycle::new(reload);
+    let lifecycle = Lifecycle::new(reload_sender);
     let parts = AgentParts {
         membership,
         security,
@@ -182,7 +192,7 @@ async fn serve(
         lifecycle,
         long_work,
     };
-    let leave = parts.lifecycle.leave.clone();
+    let has_left = parts.lifecycle.leave.clone();
     let shutdown = parts.lifecycle.ending.clone();
     let files = FileWatch::start(&args, &config).await;
     let mut agent = Agent {
@@ -190,13 +200,13 @@ async fn serve(
         tasks: JoinSet::new(),
     };
 
-    let starts = async {
+    let start_parts = async {
         let dir = data.dir.as_ref();
         let mut participant =
             Participant::start(&config, &data.identity, dir, registry, &parts).await?;
         // The API and DNS ports open only now, after the Raft log has been replayed. Reads that
         // arrive before there is a leader wait for a moment.
-        let dns = threads.dns.as_ref().unwrap_or(&threads.long_work).handle();
+        let dns_threads = threads.dns.as_ref().unwrap_or(&threads.long_work).handle();
         if let Some(dir) = dir {
             let watch = data_dir::watch(dir.monitor(), config.role.server, agent.shutdown.clone());
             agent.tasks.spawn(boxed(watch));
@@ -207,13 +217,13 @@ async fn serve(
             files,
         };
         let reloader = agent
-            .open(source, parts, &data.identity, &mut participant, dns)
+            .open(source, parts, &data.identity, &mut participant, dns_threads)
             .await?;
         Ok::<_, Failure>((participant, reloader))
     };
     let (mut participant, mut reloader) = tokio::select! {
-        started = starts => started?,
-        error = &mut joining => return Err(error),
+        started = start_parts => started?,
+        error = &mut join_failure => return Err(error),
         // Exiting here leaves the disk as a crash would, and the next start recovers from that.
         () = signals.end() => {
             tracing::info!("stopped by a signal before startup was complete");
@@ -223,19 +233,23 @@ async fn serve(
 
     let starting = participant.starting();
     let local = reloader.local.clone();
-    let completes = complete_start(&starting, &local, &config, &pool, &mut data.dir, greeting);
-    let (leaves, ended) = tokio::select! {
-        error = completes => (false, Err(error)),
-        error = participant.failed() => (false, Err(error)),
-        error = &mut joining => (false, Err(error)),
-        leaves = signals.handle(&mut reloads, &mut reloader) => (leaves, Ok(())),
+    let start_failure = complete_start(&starting, &local, &config, &pool, &mut data.dir, greeting);
+    let mut must_leave = false;
+    let ended = tokio::select! {
+        error = start_failure => Err(error),
+        error = participant.failed() => Err(error),
+        error = &mut join_failure => Err(error),
+        signal_asks_to_leave = signals.handle(&mut reload_requests, &mut reloader) => {
+            must_leave = signal_asks_to_leave;
+            Ok(())
+        }
         // After a request to leave, the agent has already left its cluster.
-        () = leave.cancelled() => (false, Ok(())),
+        () = has_left.cancelled() => Ok(()),
     };
 
     report_end(&ended, &pool).await;
     tokio::select! {
-        done = agent.end(reloader, participant, ended, leaves) => done?,
+        done = agent.end(reloader, participant, ended, must_leave) => done?,
         () = signals.end() => return Err("a second signal stopped the agent immediately".into()),
     }
     if let Some(dir) = data.dir {
@@ -251,18 +265,19 @@ fn secure(config: &RuntimeConfig, pool: &LanPool) -> Result<Security, Failure> {
     let tls = Arc::new(AgentTls::default());
     tls.replace(tls.prepare(config)?);
     let audit = AuditLog::open(&config.audit)?.into();
-    let open = tribune_config::open_parts(config, pool.has_key()).join(", ");
-    if !open.is_empty() {
+    let unprotected = tribune_config::open_parts(config, pool.has_key()).join(", ");
+    if !unprotected.is_empty() {
         let remedy = if config.security.is_hardened {
             ""
         } else {
             ". The flag -hardened closes these"
         };
-        tracing::info!("this agent is open to: {open}{remedy}");
+        tracing::info!("this agent is open to: {unprotected}{remedy}");
     }
     Ok(Security { access, tls, audit })
 }
 
+/// Logs whether the agent is about to restart or to shut down.
 async fn report_end(ended: &Result<(), Failure>, pool: &LanPool) {
     match ended {
         // This server is giving up its new, empty cluster to join an established one. The agent
@@ -358,6 +373,7 @@ impl Agent {
         let federation = participant.federation(&config, &parts);
         parts.membership.federation = Some(federation.clone());
 
+        // Start the agent's own services and checks.
         let prober = Arc::new(ReloadableProber::new(&config)?);
         let catalog_access = CatalogAccess {
             tokens: access.tokens.subscribe(),
@@ -373,6 +389,7 @@ impl Agent {
             tasks,
         )?;
 
+        // Create the API, through which the parts below reach the agent.
         let agent_tls = parts.security.tls.clone();
         let api = Api::new(
             ROUTES,
@@ -388,6 +405,7 @@ impl Agent {
             spawn_until(shutdown, tasks, coordinate::report(handle.api()));
         }
 
+        // Keep files equal to keys, and report to the leader which versions are applied.
         let mut syncs = FileSyncs::new(handle.clone());
         syncs.replace(&config.syncs).await;
         let reports = handle.api().reports.clone();
@@ -395,14 +413,12 @@ impl Agent {
         let reporting = file_sync::send::run(reports, node, access.clone(), cluster.clone());
         spawn_until(shutdown, tasks, reporting);
 
-        let roster = mesh::restore_roster(handle.api(), local.clone()).await;
-        spawn_until(shutdown, tasks, roster);
-        spawn_until(shutdown, tasks, mesh::announce_envoy(handle.api()));
-        let cut_off = local_services::cut_off::announce(handle.api());
-        spawn_until(shutdown, tasks, cut_off);
-        let silent_proxies = announce_silent_proxies(handle.api(), local.clone());
-        spawn_until(shutdown, tasks, silent_proxies);
+        // The roster is the list of the mesh proxies that are, or recently were, connected.
+        let roster_task = mesh::restore_roster(handle.api(), local.clone()).await;
+        spawn_until(shutdown, tasks, roster_task);
+        run_announcers(&handle, &local, shutdown, tasks);
 
+        // Open the HTTP ports, and start the tasks that depend on the agent's role and settings.
         let mut listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
         let expiry_warnings = expiry::warn(agent_tls.clone(), announce_expiry(pool.clone()));
         spawn_until(shutdown, tasks, expiry_warnings);
@@ -419,6 +435,7 @@ impl Agent {
         tasks.extend(participant.serve_consul_agents(&handle));
         tasks.spawn(telemetry.run(Collector::all(&config.telemetry), shutdown.clone()));
 
+        // Open the DNS ports.
         let clusters = (cluster, federation);
         let executor = (dns_threads, tasks);
         let dns = tribune_dns::open(
@@ -432,6 +449,7 @@ impl Agent {
         .await?;
         participant.sync_after_loss(local.clone());
 
+        // Start the watches and the load balancers, and open the gRPC ports last.
         let mut watches = Watches::new(handle.clone(), Arc::new(ReloadableProber::for_webhooks()));
         watches.replace(watches::of(&config)?).await;
         let mut load_balancers = LoadBalancers::of_agent(handle.clone());
@@ -457,15 +475,15 @@ impl Agent {
     }
 
     /// Stops the watches, the listeners and the server, in that order. Waiting requests get an
-    /// answer. If `leaves` is true, the agent first leaves its cluster.
+    /// answer. If `must_leave` is true, the agent first leaves its cluster.
     async fn end(
         mut self,
         reloader: Reloader,
         participant: Participant,
         ended: Result<(), Failure>,
-        leaves: bool,
+        must_leave: bool,
     ) -> Result<(), Failure> {
-        if leaves {
+        if must_leave {
             participant.cluster().leave().await;
             let Membership { lan, wan, .. } = &reloader.handle.api().membership;
             tokio::join!(lan.leave(), wan.leave());
@@ -488,6 +506,20 @@ impl Agent {
         ended?;
         participant.stop().await
     }
+}
+
+/// Starts the tasks that tell other agents about this agent and its mesh proxies.
+fn run_announcers(
+    handle: &ApiHandle,
+    local: &Local,
+    shutdown: &CancellationToken,
+    tasks: &mut JoinSet<()>,
+) {
+    spawn_until(shutdown, tasks, mesh::announce_envoy(handle.api()));
+    let cut_off = local_services::cut_off::announce(handle.api());
+    spawn_until(shutdown, tasks, cut_off);
+    let silent_proxies = announce_silent_proxies(handle.api(), local.clone());
+    spawn_until(shutdown, tasks, silent_proxies);
 }
 
 /// Starts the tasks that an agent needs only when ACLs are enabled.
@@ -528,33 +560,21 @@ fn run_on_server(
     let access = api.security.access.clone();
     let deletion = tribune_auth::initial_file::delete_when_stored(view_of(&server), config, access);
     spawn_until(shutdown, tasks, deletion);
-    spawn_until(
-        shutdown,
-        tasks,
-        crate::copies::run(server.clone(), handle.clone()),
-    );
+    let replication = crate::copies::run(server.clone(), handle.clone());
+    spawn_until(shutdown, tasks, replication);
     if api.config.security.connect_enabled {
         spawn_until(shutdown, tasks, roots::run(server.clone()));
     }
-    spawn_until(
-        shutdown,
-        tasks,
-        bootstrap_entries::run(server.clone(), handle.clone()),
-    );
-    spawn_until(
-        shutdown,
-        tasks,
-        tribune_auth::vault_warning::warn_of_history(view_of(&server)),
-    );
+    let initial_entries = bootstrap_entries::run(server.clone(), handle.clone());
+    spawn_until(shutdown, tasks, initial_entries);
+    let vault_warning = tribune_auth::vault_warning::warn_of_history(view_of(&server));
+    spawn_until(shutdown, tasks, vault_warning);
     if api.security.audit.is_on() {
         spawn_until(shutdown, tasks, audit_session_ends(api.clone()));
     }
     let data_dir = data_dir::persistent_path(&api.config).map(Path::to_owned);
-    spawn_until(
-        shutdown,
-        tasks,
-        sampling::run(server.clone(), registry.clone(), data_dir.clone()),
-    );
+    let sampler = sampling::run(server.clone(), registry.clone(), data_dir.clone());
+    spawn_until(shutdown, tasks, sampler);
     if let Some(path) = data_dir {
         tasks.spawn(boxed(data_dir::mark_log(
             server.clone(),
@@ -566,6 +586,7 @@ fn run_on_server(
     gauges::register_state(registry, api.config.clone(), move || server.view());
 }
 
+/// Returns a function that yields the server's current state.
 fn view_of(server: &Server) -> impl Fn() -> View + use<> {
     let server = server.clone();
     move || server.view()

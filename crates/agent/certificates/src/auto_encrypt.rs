@@ -41,6 +41,10 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 const SILENT_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The minimum time between two renewals. With a wrong clock, every certificate would look due.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(10);
+/// After a reason to renew appears, the agent waits between one and two times this long.
+const RANDOM_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// The pause between two queries for the CA roots.
+const ROOTS_PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait of one blocking query for the CA roots.
 const ROOTS_WAIT_MAX: Duration = Duration::from_secs(600);
 
@@ -48,8 +52,11 @@ pub struct AutoEncrypt {
     pub config: RuntimeConfig,
     pub node_id: String,
     pub agent: ClientAgent,
+    /// Secures the connections to servers, and signals when a server refuses the certificate.
     pub port: Arc<PortAccess>,
+    /// The agent's ACL tokens.
     pub access: Arc<AgentAccess>,
+    /// The certificate that the agent currently presents.
     pub own: Arc<OwnCertificate>,
 }
 
@@ -79,16 +86,11 @@ impl AutoEncrypt {
         if let Some(warning) = refused_names(&self.config) {
             tracing::error!("{warning}");
         }
-        let saved = self.file().and_then(|file| private_file::read(&file).ok()?);
-        let saved = saved.and_then(|pem| parse(&pem)).filter(|(_, info)| {
-            info.not_after_s > now_s() && built_in::is_of_node(info, &self.config.node.name)
-        });
         // The saved certificate is used only until a new one arrives, because the configured names
         // may have changed since it was issued.
-        self.own
-            .0
-            .send_replace(saved.map(|(certificate, _)| certificate));
+        self.own.0.send_replace(self.saved_certificate());
 
+        // Keeps a new certificate that is not valid yet by this machine's clock, until it is.
         let mut early = EarlyCertificate::default();
         let mut has_warned = false;
         loop {
@@ -103,32 +105,46 @@ impl AutoEncrypt {
                 );
             }
             has_warned = !is_valid;
-            let Some(used) = expiry::of_auto_encrypt(&self.own) else {
+            let Some(current) = expiry::of_auto_encrypt(&self.own) else {
                 continue;
             };
             tokio::select! {
-                () = await_due(&used.info) => {}
-                () = self.await_new_root(&used.info.issuer) => {}
+                () = await_due(&current.info) => {}
+                () = self.await_new_root(&current.info.issuer) => {}
                 () = self.port.certificate_refused.notified() => {}
                 () = self.await_token_loss() => {}
             }
             // Pause for a random time before requesting the next certificate. All agents learn of a
             // new CA root at once, and should not all ask together. The pause also prevents a busy
             // loop if a server keeps refusing this agent's certificates.
-            let [random] = random_bytes();
-            sleep(SILENT_DELAY_MAX.mul_f64(1.0 + f64::from(random) / 256.0)).await;
+            let [random_byte] = random_bytes();
+            let random_fraction = f64::from(random_byte) / 256.0;
+            sleep(RANDOM_PAUSE_MIN.mul_f64(1.0 + random_fraction)).await;
         }
+    }
+
+    /// Reads the certificate from the data directory. Returns `None` if there is none, or if it has
+    /// expired or belongs to another node.
+    fn saved_certificate(&self) -> Option<Arc<CertifiedKey>> {
+        let file = self.file()?;
+        let pem = private_file::read(&file).ok().flatten()?;
+        let (certificate, info) = parse(&pem)?;
+        let is_usable =
+            info.not_after_s > now_s() && built_in::is_of_node(&info, &self.config.node.name);
+        is_usable.then_some(certificate)
     }
 
     /// Requests a new certificate, and retries until the agent has one.
     async fn renew(&self, early: &mut EarlyCertificate<String>) {
         let mut delay = RETRY_DELAY_MIN;
-        let mut reported = String::new();
+        let mut logged_reason = String::new();
         while let Err(error) = self.request(early).await {
-            if delay > SILENT_DELAY_MAX && reported != error.reason() {
+            if delay > SILENT_DELAY_MAX && logged_reason != error.reason() {
                 // Waiting for the first certificate is normal. A failed renewal is always a
                 // warning, because the current certificate will expire whatever the cause is.
-                if error.is_cluster_not_ready() && self.own.0.borrow().is_none() {
+                let awaits_first_certificate =
+                    error.is_cluster_not_ready() && self.own.0.borrow().is_none();
+                if awaits_first_certificate {
                     tracing::info!(
                         "this agent waits for its first certificate: {}",
                         error.reason()
@@ -136,7 +152,7 @@ impl AutoEncrypt {
                 } else {
                     tracing::warn!("this agent cannot get a certificate and will retry: {error}");
                 }
-                error.reason().clone_into(&mut reported);
+                error.reason().clone_into(&mut logged_reason);
             }
             sleep(delay).await;
             delay = RETRY_DELAY_MAX.min(delay * 2);
@@ -144,21 +160,22 @@ impl AutoEncrypt {
     }
 
     fn has_valid_certificate(&self) -> bool {
-        let used = expiry::of_auto_encrypt(&self.own);
-        used.is_some_and(|used| Validity::of(&used.info).contains(now_s()))
+        let current = expiry::of_auto_encrypt(&self.own);
+        current.is_some_and(|current| Validity::of(&current.info).contains(now_s()))
     }
 
+    /// Makes one attempt to get a certificate for a new key, and then uses and saves it.
     async fn request(&self, early: &mut EarlyCertificate<String>) -> Result<(), NoCertificate> {
         let (key, signing_request) =
             built_in::new_key().map_err(|error| NoCertificate::Other(error.to_string()))?;
         let node = &self.config.node;
         let security = &self.config.security;
-        let token = Caller::from(&*self.config.settings.get::<String>("auto_encrypt.token"));
+        let join_token = Caller::from(&*self.config.settings.get::<String>("auto_encrypt.token"));
         let request = CertificateRequest {
             node: node.name.clone(),
             datacenter: node.datacenter.clone(),
             caller: self.access.agent_token(),
-            new_node: (!token.is_anonymous()).then(|| (token, self.node_id.clone())),
+            new_node: (!join_token.is_anonymous()).then(|| (join_token, self.node_id.clone())),
             signing_request,
             dns_names: security.certificate_names.clone(),
             addresses: security
@@ -168,12 +185,13 @@ impl AutoEncrypt {
                 .collect(),
         };
 
-        let pem = self.agent.request_certificate(&request).await? + &key;
+        let received_pem = self.agent.request_certificate(&request).await? + &key;
         let damaged = || NoCertificate::Other("a server sent a damaged certificate".to_owned());
-        let (_, info) = parse(pem.as_bytes()).ok_or_else(damaged)?;
+        let (_, info) = parse(received_pem.as_bytes()).ok_or_else(damaged)?;
+        // If the received certificate is not valid yet, an earlier one may be by now.
         let pem = early
             .choose(
-                pem,
+                received_pem,
                 Validity::of(&info),
                 now_s(),
                 self.has_valid_certificate(),
@@ -217,7 +235,8 @@ impl AutoEncrypt {
         let cluster: &dyn Cluster = &self.agent;
         let mut index = Index(0);
         loop {
-            let wait = (index.0 > 0).then_some(Wait {
+            let has_read_before = index.0 > 0;
+            let wait = has_read_before.then_some(Wait {
                 index,
                 max: ROOTS_WAIT_MAX,
             });
@@ -230,14 +249,16 @@ impl AutoEncrypt {
                 sleep(RETRY_DELAY_MAX).await;
                 continue;
             };
-            let active = roots.iter().filter(|root| root.active);
-            let mut active =
-                active.flat_map(|root| CertificateInfo::parse_pem(root.root_cert.as_bytes()));
-            if active.any(|root| root.subject != issuer) {
+            let has_new_root = roots
+                .iter()
+                .filter(|root| root.active)
+                .flat_map(|root| CertificateInfo::parse_pem(root.root_cert.as_bytes()))
+                .any(|root| root.subject != issuer);
+            if has_new_root {
                 return;
             }
             index = roots.shared().answer().index;
-            sleep(SILENT_DELAY_MAX).await;
+            sleep(ROOTS_PAUSE).await;
         }
     }
 
@@ -254,8 +275,9 @@ impl AutoEncrypt {
 /// half of its lifetime.
 async fn await_due(certificate: &CertificateInfo) {
     let renew_at_s = built_in::renew_at_s(certificate.not_before_s, certificate.not_after_s);
-    let half_s = u64::try_from(certificate.not_after_s - renew_at_s).unwrap_or_default();
-    sleep(RENEWAL_PAUSE.min(Duration::from_secs(half_s / 2))).await;
+    let half_life_s = u64::try_from(certificate.not_after_s - renew_at_s).unwrap_or_default();
+    // The minimum pause is shortened for a certificate with a very short lifetime.
+    sleep(RENEWAL_PAUSE.min(Duration::from_secs(half_life_s / 2))).await;
     let to_ms = |date_s: i64| {
         u64::try_from(date_s)
             .unwrap_or_default()

@@ -66,9 +66,11 @@ pub(super) fn hide_password(url: &str, text: String) -> String {
 fn password(url: &str) -> Option<&str> {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    let (user, _) = match authority.rsplit_once('@') {
+    let (user_info, _) = match authority.rsplit_once('@') {
         Some(parts) => parts,
         None => {
+            // The authority is either `host:port`, or `user:` and the start of an unescaped
+            // password.
             let (_, port) = authority.split_once(':')?;
             let is_port = port.bytes().all(|byte| byte.is_ascii_digit());
             if is_port || authority.starts_with('[') {
@@ -77,7 +79,8 @@ fn password(url: &str) -> Option<&str> {
             rest.rsplit_once('@')?
         }
     };
-    user.split_once(':')
+    user_info
+        .split_once(':')
         .map(|(_, password)| password)
         .filter(|password| !password.is_empty())
 }
@@ -91,8 +94,8 @@ pub(super) fn parse(text: &str) -> Result<Url, UrlError> {
         _ => return Err(UrlError::UnsupportedScheme(scheme.to_owned())),
     };
     let rest = rest.strip_prefix("//").ok_or(UrlError::NoHost)?;
-    let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-    let (authority, path) = rest.split_at(end);
+    let authority_end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
+    let (authority, path) = rest.split_at(authority_end);
     let (user, authority) = match authority.rsplit_once('@') {
         Some((user, authority)) => (Some(user.to_owned()), authority),
         None if password(text).is_some() => return Err(UrlError::InvalidUser),
@@ -103,12 +106,13 @@ pub(super) fn parse(text: &str) -> Result<Url, UrlError> {
     }
     let authority =
         Authority::from_str(authority).map_err(|_| UrlError::InvalidHost(authority.to_owned()))?;
-    let port = authority
+    let colon_and_port = authority
         .as_str()
         .strip_prefix(authority.host())
         .unwrap_or_default();
-    if port.len() > 1 && authority.port_u16().is_none() {
-        return Err(UrlError::InvalidPort(port.to_owned()));
+    let has_port = colon_and_port.len() > ":".len();
+    if has_port && authority.port_u16().is_none() {
+        return Err(UrlError::InvalidPort(colon_and_port.to_owned()));
     }
     Ok(Url {
         is_tls,
@@ -186,6 +190,7 @@ pub(super) fn printed(text: &str) -> String {
     utf8_percent_encode(text, UNSAFE).to_string()
 }
 
+/// Splits a URL at the colon after its scheme. The scheme is empty if the URL has no valid one.
 fn split_scheme(text: &str) -> (&str, &str) {
     let Some((scheme, rest)) = text.split_once(':') else {
         return ("", text);
@@ -204,7 +209,8 @@ fn request_path(text: &str) -> String {
     let (text, _) = text.split_once('#').unwrap_or((text, ""));
     let (path, query) = text.split_at(text.find('?').unwrap_or(text.len()));
     let mut parts: Vec<&str> = Vec::new();
-    for part in path.split('/').skip(usize::from(path.starts_with('/'))) {
+    let relative_path = path.strip_prefix('/').unwrap_or(path);
+    for part in relative_path.split('/') {
         match part {
             "." => {}
             ".." => {
@@ -214,6 +220,7 @@ fn request_path(text: &str) -> String {
         }
     }
     if path.ends_with("/.") || path.ends_with("/..") {
+        // The path names a directory, so it must end with a slash.
         parts.push("");
     }
     printed(&format!("/{}{query}", parts.join("/")))

@@ -18,7 +18,9 @@ use crate::Context;
 /// the write has finished, the log shows the verdict `unknown`.
 #[derive(Default)]
 pub struct Audit {
+    /// `None` if the audit log is off.
     request: Option<Box<AuditedRequest>>,
+    /// Details that the write adds to its line in the audit log.
     pub notes: AuditNotes,
 }
 
@@ -29,23 +31,28 @@ impl Audit {
     /// Fails if the audit log is enforced and cannot be written.
     pub async fn begin(context: &Context) -> Result<Audit, RpcError> {
         let Context {
-            home,
+            home: home_api,
             caller,
             peer,
             method,
             ..
         } = context;
-        if !home.security.audit.is_on() {
+        if !home_api.security.audit.is_on() {
             return Ok(Audit::default());
         }
-        let datacenter = if context.api.membership.is_remote {
+        let remote_datacenter = if context.api.membership.is_remote {
             Some(&*context.options.datacenter)
         } else {
             None
         };
-        let request = AuditedRequest::of_call(home, method, caller, peer.address, datacenter);
-        let request: Pending<'_, _> = Box::pin(request);
-        let request = request.await?;
+        let beginning: Pending<'_, _> = Box::pin(AuditedRequest::of_call(
+            home_api,
+            method,
+            caller,
+            peer.address,
+            remote_datacenter,
+        ));
+        let request = beginning.await?;
         Ok(Audit {
             notes: request.notes().clone(),
             request: Some(Box::new(request)),
@@ -65,8 +72,9 @@ impl Audit {
     async fn end(self, result: &Result<Reply, RpcError>) {
         if let Some(request) = self.request {
             let status = result.as_ref().map_or_else(status_of, |_| StatusCode::OK);
-            let logged: Pending<'_, _> = Box::pin(request.end(status, b""));
-            logged.await;
+            let empty_body = b"";
+            let logging: Pending<'_, _> = Box::pin(request.end(status, empty_body));
+            logging.await;
         }
     }
 }

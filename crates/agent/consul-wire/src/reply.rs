@@ -1,4 +1,5 @@
-//! The encoded reply of a method, and the fields that all replies to reads have.
+//! Encodes the replies to Consul's RPC methods as MessagePack, in which a struct is a map: a *head*
+//! with the number of pairs, followed by the pairs. Replies to reads also carry a `QueryMeta`.
 
 use std::cell::RefCell;
 
@@ -13,6 +14,7 @@ use crate::msgpack::{self, CodecError};
 
 /// An encoded [`QueryMeta`] fits in this many bytes, so encoding it needs only one allocation.
 const META_BYTES_MAX: usize = 128;
+const NANOS_PER_MILLI: u64 = 1_000_000;
 
 /// An encoded reply. It is one MessagePack value split into `start` and `rest`, so that many calls
 /// can share `rest`.
@@ -61,17 +63,17 @@ impl Reply {
     pub fn with_encoded(meta: QueryMeta, fields: &Bytes) -> Result<Reply, RpcError> {
         let mut start = Vec::with_capacity(META_BYTES_MAX);
         msgpack::append(&mut start, &meta)?;
-        let (meta_count, meta_at) = map_head(&start)?;
-        let (count, rest_at) = map_head(fields)?;
+        let (meta_pairs, meta_head_bytes) = map_head(&start)?;
+        let (field_pairs, fields_head_bytes) = map_head(fields)?;
 
         // Join the two maps: one head counts the pairs of both, and replaces their own heads.
-        let head = [Marker::Map32.to_u8()]
+        let joint_head = [Marker::Map32.to_u8()]
             .into_iter()
-            .chain((meta_count + count).to_be_bytes());
-        start.splice(..meta_at, head);
+            .chain((meta_pairs + field_pairs).to_be_bytes());
+        start.splice(..meta_head_bytes, joint_head);
         Ok(Reply {
             start,
-            rest: fields.slice(rest_at..),
+            rest: fields.slice(fields_head_bytes..),
             is_of_write: false,
         })
     }
@@ -113,9 +115,10 @@ impl From<Meta> for QueryMeta {
             // With index 0, the agent's next call would not block.
             index: meta.index.max(1),
             known_leader: meta.known_leader,
+            // The agent reads this duration as a signed number.
             last_contact_ns: meta
                 .last_contact_ms
-                .saturating_mul(1_000_000)
+                .saturating_mul(NANOS_PER_MILLI)
                 .min(i64::MAX as u64),
             is_filtered: meta.is_filtered,
             ..QueryMeta::default()
@@ -166,13 +169,15 @@ impl<I: Iterator<Item: Serialize>> Serialize for LazyList<I> {
     }
 }
 
-/// Returns the number of pairs in an encoded map, and the offset of the first pair.
+/// Returns the number of pairs in an encoded map, and the length of its head in bytes.
 fn map_head(map: &[u8]) -> Result<(u32, usize), CodecError> {
-    let mut pairs = map;
-    let count = match read_head(&mut pairs)? {
+    // `read_head` advances the slice past the head.
+    let mut after_head = map;
+    let count = match read_head(&mut after_head)? {
         Head::Map(count) => u32::try_from(count).ok(),
         _ => None,
     };
     let count = count.ok_or_else(|| CodecError::Invalid("a reply must be a struct".to_owned()))?;
-    Ok((count, map.len() - pairs.len()))
+    let head_bytes = map.len() - after_head.len();
+    Ok((count, head_bytes))
 }

@@ -97,14 +97,17 @@ impl AgentApi for RemoteAgent {
                 .collect();
             let download = raw::stream(&self.client, route, &params).await?;
             let parts = stream::try_unfold(download, |mut download| async move {
-                Ok(download.next().await?.map(|part| (part, download)))
+                let next_part = download.next().await?;
+                Ok(next_part.map(|part| (part, download)))
             });
             Ok(parts.boxed())
         })
     }
 
     fn tokens(&self) -> watch::Receiver<AgentTokens> {
-        watch::channel(AgentTokens::default()).1
+        // The token for a remote agent never changes, so nothing is ever sent.
+        let (_, receiver) = watch::channel(AgentTokens::default());
+        receiver
     }
 
     fn cluster(&self) -> tribune_acme::Cluster {
@@ -113,6 +116,7 @@ impl AgentApi for RemoteAgent {
 }
 
 impl Denial {
+    /// Returns why the agent has denied a request, or `None` if the error is not a 403.
     pub fn of(error: &Error) -> Option<Denial> {
         let Error::Status { status: 403, body } = error else {
             return None;

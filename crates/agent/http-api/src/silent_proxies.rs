@@ -44,6 +44,7 @@ impl SilentProxies {
             return None;
         }
 
+        // A connected proxy with a valid token reports its traffic, unless it is an Envoy.
         let mut reporting = api.caches.mesh.roster.authorized();
         for xds_client in api.monitoring.xds.status() {
             if xds_client.is_proxy {
@@ -52,8 +53,10 @@ impl SilentProxies {
         }
 
         let checks = local.checks();
-        let down = checks.values().filter(|check| shows_proxy_down(check));
-        let down: SortedSet<&str> = down.map(|check| check.service_id.as_str()).collect();
+        let failed_checks = checks.values().filter(|check| shows_proxy_down(check));
+        let down: SortedSet<&str> = failed_checks
+            .map(|check| check.service_id.as_str())
+            .collect();
         let is_silent = |id: &&str| !reporting.contains(*id) && !down.contains(id);
         Some(SilentProxies::new(
             node_id,
@@ -110,6 +113,7 @@ impl NodeId {
         NodeId(member.tags.get("id").unwrap_or_default().to_owned())
     }
 
+    /// Returns this agent's node id, which is empty if the agent is not in the gossip pool.
     fn own(api: &Api) -> NodeId {
         let members = api.membership.lan.watch();
         let is_own = |member: &&Member| member.name.eq_ignore_ascii_case(&api.config.node.name);
@@ -124,12 +128,9 @@ impl NodeId {
         let mut digest = Context::new(&SHA256);
         digest.update(self.0.as_bytes());
         digest.update(proxy_id.as_bytes());
-        digest
-            .finish()
-            .as_ref()
-            .first_chunk()
-            .copied()
-            .map_or(0, u16::from_be_bytes)
+        let hash = digest.finish();
+        let first_two_bytes = hash.as_ref().first_chunk::<2>().copied();
+        first_two_bytes.map_or(0, u16::from_be_bytes)
     }
 }
 
@@ -140,18 +141,19 @@ pub async fn announce_silent_proxies(api: Arc<Api>, local: Local) {
     loop {
         let silent = SilentProxies::of_agent(&api, &local, &NodeId::own(&api));
         let tag = silent.map(|silent| silent.to_tag());
-        let is_set = api
+        let is_in_pool = api
             .membership
             .lan
             .set_tags([(SILENT_PROXIES, tag.as_deref())])
             .await
             .is_ok();
-        if !is_set {
+        if !is_in_pool {
             return;
         }
         // An agent without proxies needs no gossip tag about them, so wait until its registered
         // services change.
-        if tag.is_none() && changes.changed().await.is_err() {
+        let has_proxies = tag.is_some();
+        if !has_proxies && changes.changed().await.is_err() {
             return;
         }
         sleep(ANNOUNCE_INTERVAL).await;

@@ -1,5 +1,5 @@
-//! Remembers what the last import has read, so that the next one can tell what Consul's agent has
-//! changed since.
+//! Remembers what Tribune last imported from the data directory of a Consul agent, so that the next
+//! import can tell what that agent has changed since.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,9 +12,12 @@ use crate::{TakeoverError, read_file};
 /// The name of the file, in Tribune's subdirectory, that stores the `Record` of the last import.
 pub const RECORD_FILE: &str = "taken-over.json";
 
+/// The digests of everything that the last import has read.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Record {
+    /// The digest of the gossip snapshot, which lists the other agents.
     pub snapshot: Option<Digest>,
+    /// The digest of the gossip encryption keys.
     pub keyring: Option<Digest>,
     /// The digest of each token's secret, keyed by the kind of token.
     pub tokens: BTreeMap<String, Digest>,

@@ -130,10 +130,11 @@ fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     requests.update(Noun::AuthMethod, &method)
 }
 
+/// Returns `method`, an auth method as JSON, with the fields that the flags set.
 fn apply_flags(requests: &mut Requests<'_>, mut method: Value) -> Result<Value, Failure> {
     requests.fill(&mut method, FIELDS);
-    if let Some(word) = requests.flags.given("config") {
-        let json = load_text(requests.console, word, "-config")?;
+    if let Some(argument) = requests.flags.given("config") {
+        let json = load_text(requests.console, argument, "-config")?;
         let config: Value = serde_json::from_slice(json.as_bytes())
             .map_err(|why| Failure::text(format!("Error parsing -config: {why}")))?;
         if !config.is_object() {
@@ -146,8 +147,8 @@ fn apply_flags(requests: &mut Requests<'_>, mut method: Value) -> Result<Value, 
         ("ca-cert", "CACert"),
         ("service-account-jwt", "ServiceAccountJWT"),
     ] {
-        if let Some(word) = requests.flags.given(&format!("kubernetes-{flag}")) {
-            method["Config"][field] = load_text(requests.console, word, field)?.into();
+        if let Some(argument) = requests.flags.given(&format!("kubernetes-{flag}")) {
+            method["Config"][field] = load_text(requests.console, argument, field)?.into();
         }
     }
     Ok(method)

@@ -1,5 +1,9 @@
 //! The session of a program that waits for a lock or holds one.
 //!
+//! If a session ends while it holds a key, the servers let nobody acquire that key for a while:
+//! the *lock-delay*. Releasing the key before destroying the session avoids this wait.
+//! Points in time are `Duration`s, as `clock::now` returns them.
+//!
 //! Invariant: a session that is no longer needed is destroyed, and its key released, as soon as the
 //! agent responds. This holds even if the program cancels a request or drops the lock.
 
@@ -19,8 +23,11 @@ use crate::watch::next_index;
 
 pub(super) struct LockSession {
     pub(super) lock: Lock,
+    /// Renews the session in the background, and reports when it is lost.
     pub(super) alive: KeepAlive,
+    /// Runs the cleanup after a drop, which may happen outside the runtime.
     runtime: Handle,
+    /// True once the session is destroyed, so that a drop has nothing to clean up.
     has_ended: bool,
 }
 
@@ -32,8 +39,8 @@ impl LockSession {
     /// The request fails, or the runtime shuts down.
     pub(super) async fn begin(lock: &Lock, deadline: Duration) -> Result<LockSession, Error> {
         let lock = lock.clone();
-        let left = deadline.saturating_sub(clock::now()).max(REQUEST_TIME_MAX);
-        let time_max = left.min(lock.transport.timeouts.answer);
+        let time_left = deadline.saturating_sub(clock::now()).max(REQUEST_TIME_MAX);
+        let time_max = time_left.min(lock.transport.timeouts.answer);
         let (sender, receiver) = oneshot::channel();
         // The request runs in its own task, so that the new session's id is not lost if the caller
         // is cancelled. In that case the `LockSession` is dropped, which destroys the session.
@@ -87,7 +94,8 @@ impl LockSession {
         let id = self.id().to_owned();
         self.alive.after_loss(async move {
             sleep(STOP_TIME).await;
-            destroy_with_retries(lock, id, false).await;
+            let releases_key = false;
+            destroy_with_retries(lock, id, releases_key).await;
         });
     }
 
@@ -106,9 +114,9 @@ impl LockSession {
             release_time_max(&self.lock)
         };
         let was_held = if is_lost {
-            free(&self.lock, self.id(), time_max).await?
+            release_key(&self.lock, self.id(), time_max).await?
         } else {
-            free_patiently(&self.lock, self.id(), time_max).await?
+            release_key_with_retries(&self.lock, self.id(), time_max).await?
         };
         // An error is ignored, because the key is already free and the session blocks nobody.
         let _ = self.end(time_max).await;
@@ -131,8 +139,9 @@ impl Drop for LockSession {
         if self.has_ended {
             return;
         }
-        self.runtime
-            .spawn(destroy_with_retries(self.lock.clone(), self.id().to_owned(), true).boxed());
+        let releases_key = true;
+        let cleanup = destroy_with_retries(self.lock.clone(), self.id().to_owned(), releases_key);
+        self.runtime.spawn(cleanup.boxed());
     }
 }
 
@@ -146,7 +155,7 @@ fn release_time_max(lock: &Lock) -> Duration {
 }
 
 /// Releases the lock's key. Returns false if the session does not hold it.
-async fn free(lock: &Lock, session: &str, time_max: Duration) -> Result<bool, Error> {
+async fn release_key(lock: &Lock, session: &str, time_max: Duration) -> Result<bool, Error> {
     let value = lock.value.clone().flags(LOCK_FLAGS);
     Kv(&lock.transport)
         .release(&lock.key, value, session)
@@ -158,14 +167,18 @@ async fn free(lock: &Lock, session: &str, time_max: Duration) -> Result<bool, Er
 ///
 /// A server may time out a slow write that later succeeds, so the key is watched to learn the
 /// outcome. The write may also have been dropped, as in an election, so it is retried meanwhile.
-async fn free_patiently(lock: &Lock, session: &str, time_max: Duration) -> Result<bool, Error> {
-    match free(lock, session, time_max).await {
+async fn release_key_with_retries(
+    lock: &Lock,
+    session: &str,
+    time_max: Duration,
+) -> Result<bool, Error> {
+    match release_key(lock, session, time_max).await {
         Err(error @ Error::Status { .. }) if error.is_transient() => {
             tokio::select! {
                 biased;
                 () = watch_until_lost(lock.clone(), session.to_owned()) => Ok(true),
-                repeated = timeout(time_max, repeat_free(lock, session, time_max)) => {
-                    repeated.map(|()| true).or(Err(error))
+                retried = timeout(time_max, repeat_release(lock, session, time_max)) => {
+                    if retried.is_ok() { Ok(true) } else { Err(error) }
                 }
             }
         }
@@ -174,10 +187,10 @@ async fn free_patiently(lock: &Lock, session: &str, time_max: Duration) -> Resul
 }
 
 /// Retries releasing the key until a request succeeds. The caller must apply a timeout.
-async fn repeat_free(lock: &Lock, session: &str, time_max: Duration) {
+async fn repeat_release(lock: &Lock, session: &str, time_max: Duration) {
     loop {
         sleep(RETRY_PAUSE).await;
-        if free(lock, session, time_max).await.is_ok() {
+        if release_key(lock, session, time_max).await.is_ok() {
             return;
         }
     }
@@ -192,22 +205,22 @@ async fn destroy(lock: &Lock, session: &str, time_max: Duration) -> Result<(), E
 
 /// Destroys a session, and retries after transient errors for up to `RETRY_TIME_MAX`.
 ///
-/// If `is_unused` is true, the program has stopped using the lock. The key is then released first,
-/// so that the next holder does not have to wait for the lock-delay.
-async fn destroy_with_retries(lock: Lock, session: String, is_unused: bool) {
+/// If `releases_key` is true, the key is released first, so that the next holder does not have to
+/// wait for the lock-delay. That is safe only if the program has stopped using the lock.
+async fn destroy_with_retries(lock: Lock, session: String, releases_key: bool) {
     let until = clock::now() + RETRY_TIME_MAX;
     let time_max = release_time_max(&lock);
     while clock::now() < until {
-        let freed = if is_unused {
-            free(&lock, &session, time_max).await.map(|_| ())
+        let released = if releases_key {
+            release_key(&lock, &session, time_max).await.map(|_| ())
         } else {
             Ok(())
         };
-        let ended = match freed {
+        let destroyed = match released {
             Err(error) if error.is_transient() => Err(error),
             _ => destroy(&lock, &session, time_max).await,
         };
-        match ended {
+        match destroyed {
             Err(error) if error.is_transient() => sleep(RETRY_PAUSE).await,
             _ => return,
         }
@@ -218,6 +231,7 @@ async fn destroy_with_retries(lock: Lock, session: String, is_unused: bool) {
 /// Transient errors are retried without a limit. That is safe, because a separate timer reports the
 /// lock as lost if the session cannot be renewed in time.
 async fn watch_until_lost(lock: Lock, session: String) {
+    // While the index is 0, the read returns at once. Otherwise it waits for a change.
     let mut index = 0;
     loop {
         let mut read = Kv(&lock.transport)

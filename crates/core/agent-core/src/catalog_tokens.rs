@@ -1,8 +1,12 @@
 //! The agent writes each service and check to the catalog with the token that registered it, so
 //! that the servers authorise it again, and nobody borrows the agent's own token.
 //!
+//! An *item* is the node, a service or a check. If ACLs deny its write, the agent retries in two
+//! ways: it repeats a few denied writes every few seconds, and it brings forward the next *full
+//! sync*, which compares all items with the catalog.
+//!
 //! Invariant: a denied item that is still registered stays denied until a write of it succeeds.
-//! Each full comparison writes it again, since a matching row does not prove that its token works.
+//! Each full sync writes it again, since a matching row does not prove that its token works.
 //! Source: Consul 2.1 documentation, "Anti-entropy".
 
 use std::sync::Arc;
@@ -23,6 +27,7 @@ use crate::state::State;
 /// The tokens for writes to the catalog.
 #[derive(Debug, Default)]
 pub(crate) struct SyncTokens {
+    /// The tokens from the agent's `acl.tokens` settings.
     pub of_agent: AgentTokens,
     /// For each service or check that was removed locally, the token with which to deregister it
     /// from the catalog. An entry is kept until the catalog reflects the removal.
@@ -47,6 +52,7 @@ pub(crate) struct SyncTokens {
 }
 
 impl SyncTokens {
+    /// Returns the token with which the agent writes its own node.
     pub fn of_node(&self) -> Caller {
         self.of_agent.agent.or(&self.of_agent.default)
     }
@@ -55,12 +61,13 @@ impl SyncTokens {
 /// The ACL token with which the node, a service or a check is written to the catalog.
 pub(crate) fn caller_of(state: &State, item: &Item) -> Caller {
     let tokens = &state.tokens.of_agent;
-    let registered = match item {
+    let registered_with = match item {
         Item::Node => None,
         Item::Service(id) => service_token(state, id),
         Item::Check(id) => state.checks.get(id).map(|check| check_token(state, check)),
     };
-    let token = registered.unwrap_or_else(|| {
+    let token = registered_with.unwrap_or_else(|| {
+        // The item is the node, or it has been removed from the agent.
         let of_removed = state.tokens.of_removed.get(item);
         tokens.agent.or(of_removed.unwrap_or(&Caller::Anonymous))
     });
@@ -119,9 +126,9 @@ pub(crate) fn registrations(state: &State) -> Vec<Registration> {
         service: state.services.get(id).map(|service| service.row.clone()),
     };
 
-    let mut all = Vec::new();
+    let mut registrations = Vec::new();
     for id in state.services.keys() {
-        all.push(registration_of(Item::Service(id.clone()), id));
+        registrations.push(registration_of(Item::Service(id.clone()), id));
     }
     for (id, check) in state.checks.by_id() {
         let service = &check.persisted.service;
@@ -129,10 +136,10 @@ pub(crate) fn registrations(state: &State) -> Vec<Registration> {
         let shares_service_token = !service.is_empty()
             && registration.caller == caller_of(state, &Item::Service(service.clone()));
         if !shares_service_token {
-            all.push(registration);
+            registrations.push(registration);
         }
     }
-    all
+    registrations
 }
 
 /// Remembers the token that will deregister an item from the catalog. Call this before removing the
@@ -144,6 +151,7 @@ pub(crate) fn keep_token(state: &mut State, item: Item) {
         of_request,
         ..
     } = &state.tokens;
+    // If `acl.tokens.agent` is set, that token deregisters everything.
     if !of_agent.agent.is_anonymous() {
         return;
     }
@@ -169,6 +177,8 @@ pub(crate) fn keep_token(state: &mut State, item: Item) {
 /// How soon a full sync with the catalog starts after ACLs first deny a write. Each further denial
 /// doubles the wait, up to the usual interval between full syncs.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
+/// The wait before an early full sync is doubled at most this many times.
+const DOUBLINGS_MAX: u32 = 16;
 /// The pause before catalog writes that ACLs have denied are retried, not counting jitter. The
 /// agent has to poll, because nothing notifies it when an ACL policy is fixed. These retries do not
 /// need a full sync.
@@ -189,13 +199,15 @@ pub(crate) fn note_denied(state: &mut State, item: &Item) {
         state.tokens.denied.insert(item.clone());
         schedule_repeat(state);
     }
-    let wait = RETRY_FIRST * 2_u32.saturating_pow(state.tokens.retries.min(16));
-    let is_brought_forward = compare_within(state, wait);
+    let doublings = state.tokens.retries.min(DOUBLINGS_MAX);
+    let wait = RETRY_FIRST * 2_u32.saturating_pow(doublings);
+    let is_brought_forward = full_sync_within(state, wait);
     if is_brought_forward {
         state.tokens.retries += 1;
     }
 }
 
+/// Starts the timer for the next batch of denied writes, unless it is already running.
 fn schedule_repeat(state: &mut State) {
     if state.schedule.timers.get(&Timer::RetryDenied).is_none() {
         let due = state.now + REPEAT_PAUSE + state.schedule.random(REPEAT_JITTER);
@@ -215,18 +227,18 @@ pub(crate) fn on_retry_due(state: &mut State) {
     if denied.is_empty() {
         return;
     }
-    let (earlier, later): (Vec<_>, Vec<_>) = denied
+    let (had_turn, awaiting_turn): (Vec<_>, Vec<_>) = denied
         .iter()
-        .partition(|item| Some(*item) <= last_repeated.as_ref());
-    let mut due: Vec<_> = later
+        .partition(|item| last_repeated.as_ref().is_some_and(|last| *item <= last));
+    let mut batch: Vec<_> = awaiting_turn
         .into_iter()
-        .chain(earlier)
+        .chain(had_turn)
         .take(REPEATED_ITEMS_MAX)
         .collect();
-    *last_repeated = due.last().copied().cloned();
+    *last_repeated = batch.last().copied().cloned();
     // A service must be written before its checks.
-    due.order();
-    for item in due {
+    batch.order();
+    for item in batch {
         if !state.sync.is_unsynced(item) {
             repeated.insert(item.clone());
             state.sync.touch(item.clone());
@@ -235,6 +247,7 @@ pub(crate) fn on_retry_due(state: &mut State) {
     schedule_repeat(state);
 }
 
+/// Records that a catalog write of `item` has succeeded.
 pub(crate) fn note_written(state: &mut State, item: &Item) {
     let tokens = &mut state.tokens;
     let was_denied = tokens.denied.remove(item);
@@ -245,7 +258,7 @@ pub(crate) fn note_written(state: &mut State, item: &Item) {
     // policy. Start a full sync soon, because other denied writes may succeed too.
     let was_retry = tokens.repeated.remove(item);
     if was_retry {
-        compare_within(state, RETRY_FIRST);
+        full_sync_within(state, RETRY_FIRST);
     }
 }
 
@@ -254,7 +267,7 @@ pub(crate) fn note_written(state: &mut State, item: &Item) {
 /// checks to the catalog, so the sync has to.
 pub(crate) fn retry_denied_soon(state: &mut State) {
     if !state.tokens.denied.is_empty() {
-        compare_within(state, RETRY_FIRST);
+        full_sync_within(state, RETRY_FIRST);
     }
 }
 
@@ -282,7 +295,7 @@ fn is_registered(state: &State, item: &Item) -> bool {
 
 /// Makes sure that a full anti-entropy sync with the catalog starts within `wait`. Returns false if
 /// one was already due by then.
-fn compare_within(state: &mut State, wait: Duration) -> bool {
+fn full_sync_within(state: &mut State, wait: Duration) -> bool {
     let due = state.now + wait;
     let is_earlier = state
         .schedule

@@ -12,6 +12,7 @@ use crate::service_health::{self, FailoverRank};
 /// sidecar, its health includes the health of the service instance behind that sidecar.
 pub struct Endpoints {
     pub rows: Vec<CheckServiceNode>,
+    /// The priority of this destination among the targets of a failover.
     pub rank: FailoverRank,
 }
 
@@ -58,7 +59,8 @@ impl Endpoints {
     /// a prepared query. Without a healthy instance, they get the worst priority. The proxy
     /// receives only the chosen target, so it could not skip an unhealthy one by itself.
     pub fn rank_in_query(&self) -> FailoverRank {
-        if service_health::usable(&self.rows, false).is_empty() {
+        let only_passing = false;
+        if service_health::usable(&self.rows, only_passing).is_empty() {
             return FailoverRank::Failing;
         }
         self.rank
@@ -100,6 +102,7 @@ fn health_rows(instances: &[Instance]) -> Vec<CheckServiceNode> {
     instances.iter().map(health_row).collect()
 }
 
+/// Converts an instance to the form in which the health API shows it.
 fn health_row(instance: &Instance) -> CheckServiceNode {
     CheckServiceNode {
         node: (&*instance.node).into(),

@@ -1,5 +1,8 @@
 //! Encodes and decodes the gRPC frames of both xDS variants: delta, and state of the world.
 //!
+//! xDS is the protocol by which Envoy and gRPC clients subscribe to their configuration. A delta
+//! response lists changes, and a state-of-the-world response lists the current resources.
+//!
 //! Source: Envoy 1.39 documentation, "xDS REST and gRPC protocol"; gRPC, "gRPC over HTTP2".
 
 use std::sync::Arc;
@@ -15,7 +18,9 @@ use crate::snapshot::{Resource, ResourceType};
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// Names and error messages from a client are shortened to this length.
 const TEXT_CHARS_MAX: usize = 1000;
+/// A gRPC frame starts with one byte that says whether it is compressed, and four for its length.
 const FRAME_HEADER_BYTES: usize = 5;
+const NOT_COMPRESSED: u8 = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
@@ -42,25 +47,26 @@ impl Protocol {
     /// # Errors
     /// Fails if the request is too long, compressed or malformed.
     pub fn take_request(self, received: &mut BytesMut) -> Result<Option<Request>, RequestError> {
-        let Some(&[flags, ref length @ ..]) = received.first_chunk::<FRAME_HEADER_BYTES>() else {
+        let Some(&header) = received.first_chunk::<FRAME_HEADER_BYTES>() else {
             return Ok(None);
         };
-        let length = u32::from_be_bytes(*length) as usize;
-        if flags != 0 {
+        let [compression, length_bytes @ ..] = header;
+        let length = u32::from_be_bytes(length_bytes) as usize;
+        if compression != NOT_COMPRESSED {
             return Err(RequestError::Compressed);
         } else if length > REQUEST_BYTES_MAX {
             return Err(RequestError::TooLong);
         }
-        let end = FRAME_HEADER_BYTES + length;
-        let Some(body) = received.get(FRAME_HEADER_BYTES..end) else {
+        let frame_bytes = FRAME_HEADER_BYTES + length;
+        let Some(body) = received.get(FRAME_HEADER_BYTES..frame_bytes) else {
             return Ok(None);
         };
         let request = match self {
             Protocol::Delta => DeltaRequest::decode(body)?.into(),
             Protocol::StateOfTheWorld => DiscoveryRequest::decode(body)?.into(),
         };
-        received.advance(end);
-        if received.len() < end {
+        received.advance(frame_bytes);
+        if received.len() < frame_bytes {
             // Copy the rest into a new buffer, so that an idle stream does not keep the memory of a
             // large request.
             *received = BytesMut::from(&**received);
@@ -68,57 +74,69 @@ impl Protocol {
         Ok(Some(request))
     }
 
-    pub fn encode(
-        self,
-        Response {
-            kind,
-            nonce,
-            resources,
-            removed,
-        }: Response,
-    ) -> Bytes {
-        let type_url = kind.url();
-        let resources = resources.into_iter();
+    /// Encodes a response as one gRPC frame.
+    pub fn encode(self, response: Response) -> Bytes {
         let body = match self {
-            Protocol::Delta => {
-                let resources: Vec<_> = resources
-                    .map(|(name, resource)| {
-                        message!(DeltaResource {
-                            name,
-                            version: &resource.version,
-                            resource: resource.body.clone()
-                        })
-                    })
-                    .collect();
-                message!(DeltaResponse {
-                    type_url,
-                    nonce,
-                    resources,
-                    removed_resources: removed
-                })
-                .encode_to_vec()
-            }
-            Protocol::StateOfTheWorld => {
-                let resources: Vec<_> = resources
-                    .map(|(_, resource)| resource.body.clone())
-                    .collect();
-                message!(DiscoveryResponse {
-                    type_url,
-                    version_info: &nonce,
-                    nonce,
-                    resources
-                })
-                .encode_to_vec()
-            }
+            Protocol::Delta => encode_delta(response),
+            Protocol::StateOfTheWorld => encode_state_of_the_world(response),
         };
         frame(&body)
     }
 }
 
+fn encode_delta(response: Response) -> Vec<u8> {
+    let Response {
+        kind,
+        nonce,
+        resources,
+        removed,
+    } = response;
+    let type_url = kind.url();
+    let resources: Vec<_> = resources
+        .into_iter()
+        .map(|(name, resource)| {
+            message!(DeltaResource {
+                name,
+                version: &resource.version,
+                resource: resource.body.clone()
+            })
+        })
+        .collect();
+    message!(DeltaResponse {
+        type_url,
+        nonce,
+        resources,
+        removed_resources: removed
+    })
+    .encode_to_vec()
+}
+
+fn encode_state_of_the_world(response: Response) -> Vec<u8> {
+    let Response {
+        kind,
+        nonce,
+        resources,
+        ..
+    } = response;
+    let type_url = kind.url();
+    let resources: Vec<_> = resources
+        .into_iter()
+        .map(|(_, resource)| resource.body.clone())
+        .collect();
+    message!(DiscoveryResponse {
+        type_url,
+        version_info: &nonce,
+        nonce,
+        resources
+    })
+    .encode_to_vec()
+}
+
+/// Puts the header of a gRPC frame in front of `body`.
 pub(crate) fn frame(body: &[u8]) -> Bytes {
-    let not_compressed = [0];
+    let compression = [NOT_COMPRESSED];
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX).to_be_bytes();
-    [&not_compressed[..], &length, body].concat().into()
+    [&compression[..], &length, body].concat().into()
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -135,6 +153,7 @@ pub enum RequestError {
     Malformed(#[from] prost::DecodeError),
 }
 
+/// A client's request, in the same form for both variants of the protocol.
 #[derive(Default)]
 pub struct Request {
     /// The client's description of itself, which only the first request of a stream must contain.
@@ -143,6 +162,7 @@ pub struct Request {
     pub(crate) kind: Option<ResourceType>,
     /// The nonce of the response that this request accepts or rejects.
     pub(crate) nonce: String,
+    /// The client's error message, if it rejects the response.
     pub(crate) rejection: Option<String>,
     /// The resource names to add to the subscription. In the state-of-the-world protocol, this is
     /// the complete list.
@@ -202,7 +222,9 @@ impl From<DiscoveryRequest> for Request {
 
 pub struct Response {
     pub(crate) kind: ResourceType,
+    /// Identifies this response. The client repeats it when it accepts or rejects the response.
     pub(crate) nonce: String,
+    /// The resources to send, each with its name.
     pub(crate) resources: Vec<(String, Arc<Resource>)>,
     pub(crate) removed: Vec<String>,
 }
@@ -233,7 +255,7 @@ impl Node {
 impl From<messages::Node> for Node {
     fn from(sent: messages::Node) -> Node {
         let fields = sent.metadata.unwrap_or_default().fields;
-        let field = |name| {
+        let metadata = |name| {
             fields
                 .iter()
                 .find(|field| field.key == name)?
@@ -241,7 +263,7 @@ impl From<messages::Node> for Node {
                 .as_ref()
         };
         let text = |value: &StructValue| shortened(&value.string_value);
-        let services = field("services").map(|value| match &value.list_value {
+        let services = metadata("services").map(|value| match &value.list_value {
             Some(list) => list.values.iter().map(text).collect(),
             None => vec![text(value)],
         });
@@ -249,13 +271,15 @@ impl From<messages::Node> for Node {
             id: shortened(&sent.id),
             program: shortened(&sent.user_agent_name),
             zone: shortened(&sent.locality.unwrap_or_default().zone),
-            token: field("token").map(text).unwrap_or_default(),
-            is_proxy: field("namespace").is_some() && services.is_none(),
+            token: metadata("token").map(text).unwrap_or_default(),
+            // Only the bootstrap file of a mesh proxy has a namespace and no list of services.
+            is_proxy: metadata("namespace").is_some() && services.is_none(),
             services: services.unwrap_or_default(),
         }
     }
 }
 
+/// Cuts a client's text off after `TEXT_CHARS_MAX` characters.
 fn shortened(text: &str) -> String {
     text.trim_end().chars().take(TEXT_CHARS_MAX).collect()
 }

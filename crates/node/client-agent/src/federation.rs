@@ -59,11 +59,13 @@ impl fmt::Debug for Federation {
 /// that runs it.
 struct Link {
     agent: Arc<ClientAgent>,
+    /// Tells `agent` the addresses of the remote datacenter's servers.
     servers: watch::Sender<OwnCluster>,
     used_at: Instant,
     _task: AbortOnDropHandle<()>,
 }
 
+/// The datacenters that exist, as a server of this datacenter has last listed them.
 #[derive(Clone, Default)]
 struct DatacenterList {
     datacenters: Arc<[Datacenter]>,
@@ -102,8 +104,8 @@ impl Federation {
 
     /// Returns the names of all datacenters: this agent's own first, then the others by distance.
     pub async fn names(&self) -> Vec<String> {
-        let all = self.datacenters().await;
-        let others = all
+        let datacenters = self.datacenters().await;
+        let others = datacenters
             .iter()
             .filter(|datacenter| !datacenter.is_named(self.home()))
             .map(|datacenter| datacenter.name.clone());
@@ -155,6 +157,8 @@ impl Federation {
         Ok(link.agent.clone())
     }
 
+    /// Returns the list of datacenters. A server always refreshes it first, and a client agent
+    /// does so only if it is older than `LIST_AGE_MAX`.
     fn current_list(&self) -> BoxFuture<'_, DatacenterList> {
         Box::pin(async move {
             let mut list = self.list.lock().await;
@@ -180,13 +184,13 @@ impl Federation {
         let (datacenters, conflicts) =
             tokio::join!(ask(ServerCall::Datacenters), ask(ServerCall::NameConflicts));
         match conflicts {
-            Ok(Ok(CallOutcome::NameConflicts(all))) => list.conflicts = all.into(),
+            Ok(Ok(CallOutcome::NameConflicts(latest))) => list.conflicts = latest.into(),
             Ok(Err(ClusterError::UnknownRequest)) => list.conflicts = Arc::default(),
             _ => {}
         }
         match datacenters {
-            Ok(Ok(CallOutcome::Datacenters(all))) => {
-                list.datacenters = all.into();
+            Ok(Ok(CallOutcome::Datacenters(latest))) => {
+                list.datacenters = latest.into();
                 list.is_current = true;
             }
             // A server with an older version of Tribune cannot list datacenters, so treat the list
@@ -200,10 +204,13 @@ impl Federation {
         list.refreshed_at = Some(Instant::now());
     }
 
+    /// Starts a client for the datacenter `name`. It has no servers until `Link::use_servers`.
     fn open(self: &Arc<Self>, name: String) -> Link {
         // The caller may be a DNS thread, but the link's tasks must run on the main runtime.
         let _context = self.runtime.enter();
         let config = &self.config;
+        // Permissions from another datacenter are never cached.
+        let permissions_ttl = Duration::ZERO;
         let settings = ClientAgentConfig {
             datacenter: name.clone(),
             node: config.node.clone(),
@@ -212,11 +219,12 @@ impl Federation {
             metrics: Registry::new(),
             permissions: PermissionCache::new(
                 config.resolver.clone(),
-                Duration::ZERO,
+                permissions_ttl,
                 DownPolicy::Deny,
             ),
             views: ViewsConfig::default(),
         };
+        // A server connects directly, and a client agent through a server of its own datacenter.
         let through = if config.is_server {
             None
         } else {
@@ -226,10 +234,10 @@ impl Federation {
             through,
             ending: config.ending.clone(),
         };
-        let (servers, list) = watch::channel(OwnCluster::default());
-        let (agent, run) = ClientAgent::start_remote(settings, list, remote);
-        let follow = follow(Arc::downgrade(self), name);
-        let task = tokio::spawn(boxed(async { _ = tokio::join!(run, follow) }));
+        let (servers, servers_receiver) = watch::channel(OwnCluster::default());
+        let (agent, run_agent) = ClientAgent::start_remote(settings, servers_receiver, remote);
+        let maintain = maintain_link(Arc::downgrade(self), name);
+        let task = tokio::spawn(boxed(async { _ = tokio::join!(run_agent, maintain) }));
         let agent = Arc::new(agent);
         let used_at = Instant::now();
         Link {
@@ -246,6 +254,8 @@ impl Federation {
 }
 
 impl DatacenterList {
+    /// Finds a datacenter by name. The error is `NoPathToDatacenter` if it certainly does not
+    /// exist, and `NoLeader` if that is unknown or several clusters have the name.
     fn usable(&self, name: &str) -> Result<&Datacenter, ClusterError> {
         let has_name_conflict = self
             .conflicts
@@ -264,6 +274,7 @@ impl DatacenterList {
 }
 
 impl Link {
+    /// Makes the link use the servers of `datacenter`, or no servers if that is `None`.
     fn use_servers(&self, datacenter: Option<&Datacenter>) {
         let addresses = datacenter.map(Datacenter::addresses).unwrap_or_default();
         self.servers.send_if_modified(|list| {
@@ -299,7 +310,7 @@ pub async fn or_anonymous<T, F: Future<Output = Result<T, ClusterError>>>(
 }
 
 /// Keeps the server list of a link current, and closes the link once nobody uses it.
-async fn follow(federation: Weak<Federation>, name: String) {
+async fn maintain_link(federation: Weak<Federation>, name: String) {
     loop {
         sleep(REFRESH_INTERVAL).await;
         let Some(federation) = federation.upgrade() else {
@@ -311,7 +322,9 @@ async fn follow(federation: Weak<Federation>, name: String) {
             return;
         };
         link.use_servers(list.usable(&name).ok());
-        if Arc::strong_count(&link.agent) > 1 {
+        // The link holds one reference to its agent. Any other belongs to a user of the link.
+        let is_in_use = Arc::strong_count(&link.agent) > 1;
+        if is_in_use {
             link.used_at = Instant::now();
         } else if link.used_at.elapsed() >= UNUSED_TIME_MAX {
             links.remove(&name);

@@ -1,4 +1,9 @@
 //! Carries out the reads of a client agent. [`ClientRead`] decides each step.
+//!
+//! An answer comes from one of four sources: a *view* (the agent's copy of some data, which a
+//! server keeps current), a server, the last answer to the same query, or a *keeper* (another
+//! client agent that stores services for outages). A blocking query first waits for a change, on a
+//! view or at a server. Throughout this file, `key` is the encoded query with its caller.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -30,6 +35,9 @@ use super::store::CacheStore;
 
 type RowsResult = Result<Arc<ReceivedRows>, ClusterError>;
 
+/// The index to wait for that makes a server answer immediately.
+const NO_WAIT: u64 = 0;
+
 /// Answers the reads of a client agent. An answer comes from a server, from the agent's own cache,
 /// or, during a server outage, from another client agent that stores services.
 pub(super) struct Reader {
@@ -47,12 +55,14 @@ impl Reader {
             read.datacenter.as_deref(),
             &self.link.dialer.greeting.datacenter,
         )?;
-        self.link.check_rate(read.source != Source::Agent)?;
+        let is_rate_limited = read.source != Source::Agent;
+        self.link.check_rate(is_rate_limited)?;
         self.link
             .with_token(&read.caller, |caller| self.read_as(&query, &read, caller))
             .await
     }
 
+    /// Runs a query with the token of `caller`.
     async fn read_as(&self, query: &Query, read: &Read, caller: Caller) -> ReadResult {
         let key = &encode_query(query, &caller);
         self.link.admit(Priority::of_read(query, read), key.len())?;
@@ -75,7 +85,7 @@ impl Reader {
             key,
             read,
         };
-        let changed = match effective_wait(query, read) {
+        let awaited_rows = match effective_wait(query, read) {
             Some(wait) => reading.await_change(wait).await,
             None => None,
         };
@@ -84,7 +94,7 @@ impl Reader {
         } else {
             RequestKind::Read
         };
-        let answer = match changed {
+        let answer = match awaited_rows {
             Some(rows) => reading.remember(rows).await,
             // After a timeout or without a wait, the client gets the current answer. Boxing this
             // future keeps the memory of each waiting query small.
@@ -105,11 +115,11 @@ impl Reader {
         key: &Bytes,
         read: &Read,
     ) -> ReadResult {
-        let mut changed = None;
+        let mut awaited_rows = None;
         if let Some(wait) = effective_wait(query, read) {
             let change = self.request(key, read, RequestKind::Wait, wait.index.0);
             let change = timeout(wait_time(wait.max, random_u64()), change);
-            changed = remote
+            awaited_rows = remote
                 .ending
                 .run_until_cancelled(change)
                 .await
@@ -121,25 +131,28 @@ impl Reader {
         } else {
             RequestKind::Read
         };
-        match changed {
+        match awaited_rows {
             Some(rows) => rows?.decode().await,
-            None => self.request(key, read, kind, 0).await?.decode().await,
+            None => self.request(key, read, kind, NO_WAIT).await?.decode().await,
         }
     }
 
+    /// Sends a query to a server, which answers once the answer's index is above `after`.
     async fn request(&self, key: &Bytes, read: &Read, kind: RequestKind, after: u64) -> RowsResult {
+        // A stale answer must not be older than the newest log position that this agent has seen.
+        // Position 0 sets no such bound.
         let seen_at = if kind == RequestKind::Stale {
             self.link.state().contact.seen_at
         } else {
             0
         };
-        let sent = AgentRead {
+        let message = AgentRead {
             query: key.clone(),
             consistency: read.consistency,
             after,
             seen_at,
         };
-        self.link.request_rows(kind, read.source, sent).await
+        self.link.request_rows(kind, read.source, message).await
     }
 
     /// Confirms that the agent's cached copy of some data is current, by asking a server for any
@@ -175,6 +188,7 @@ fn effective_wait(query: &Query, read: &Read) -> Option<Wait> {
 /// A read in progress.
 struct Reading<'a> {
     reader: &'a Reader,
+    /// Decides which source to try next. It does no I/O.
     core: ClientRead<'a>,
     query: &'a Query,
     key: &'a Bytes,
@@ -196,7 +210,7 @@ impl Reading<'_> {
         }
         loop {
             let context = self.reader.link.context();
-            let mut view = {
+            let mut view_changes = {
                 // One lock covers the decision and the subscription, so no change is missed.
                 let mut state = store.lock();
                 match self.core.wait(&mut state.cache, &context, index) {
@@ -205,10 +219,13 @@ impl Reading<'_> {
                     WaitStep::Done => return None,
                 }
             };
-            let _ = ending
-                .run_until_cancelled(timeout_at(until, view.changed()))
-                .await?
-                .ok()?;
+            let waited = ending
+                .run_until_cancelled(timeout_at(until, view_changes.changed()))
+                .await;
+            let has_view_changed = matches!(waited, Some(Ok(_)));
+            if !has_view_changed {
+                return None;
+            }
         }
         let change = self
             .reader
@@ -234,13 +251,14 @@ impl Reading<'_> {
 
         // The request to the server is only sent when it is first awaited. Once sent, it stays in
         // flight while the loop below tries to answer from the agent's cache.
-        let mut request = pin!(reader.request(key, read, kind, 0));
+        let mut request = pin!(reader.request(key, read, kind, NO_WAIT));
         let mut input = ReadInput::Start;
-        let mut failure = NoLeader;
+        let mut server_error = NoLeader;
         let rows = loop {
             let step =
                 store.step(|state, context| self.core.step(&mut state.cache, context, input));
             input = match step {
+                // A view without an age is known to be current.
                 ReadStep::FromView(view, None) => match store.shared_answer(&view, query, caller) {
                     Some(answer) => return Ok(answer),
                     None => ReadInput::ViewUnusable,
@@ -272,9 +290,10 @@ impl Reading<'_> {
                         Some(wait_max) => timeout(wait_max, &mut request).await.ok(),
                         None => Some(request.as_mut().await),
                     };
+                    // After a timeout, the request stays in flight, and may be awaited again.
                     let is_pending = answered.is_none();
                     match answered.unwrap_or(Err(NoLeader)) {
-                        Err(error @ (NoLeader | LeadershipLost)) => failure = error,
+                        Err(error @ (NoLeader | LeadershipLost)) => server_error = error,
                         rows => break rows,
                     }
                     ReadInput::NoServer {
@@ -292,7 +311,7 @@ impl Reading<'_> {
                         permissions => ReadInput::Permissions(Some(permissions?)),
                     }
                 }
-                ReadStep::Refuse(Refusal::NeedsServer) => return Err(failure),
+                ReadStep::Refuse(Refusal::NeedsServer) => return Err(server_error),
                 ReadStep::Refuse(_) => return Err(NoLeader),
             };
         };
@@ -321,13 +340,13 @@ impl Reading<'_> {
             .permissions(&self.read.caller, Consistency::Stale)
             .await
         {
-            let last = RememberedAnswer {
+            let remembered = RememberedAnswer {
                 rows: rows.bytes.clone(),
                 confirmed,
                 permissions,
                 version: None,
             };
-            store.lock().cache.answers.put(self.key.clone(), last);
+            store.lock().cache.answers.put(self.key.clone(), remembered);
         }
         Ok(answer)
     }

@@ -1,7 +1,10 @@
 //! Drives the [`ClientCache`] of a client agent: runs the streams of its views, wakes those who
 //! wait for them, renews permissions, and saves the views to a file, which is only a cache.
 //!
-//! Invariant: while the copies are locked, nobody builds an answer or locks the link.
+//! A *view* is the agent's copy of one *topic*, such as the instances of a service. A stream of
+//! changes from a server keeps it current. The *link* is the agent's connection to the servers.
+//!
+//! Invariant: while `CacheStore::state` is locked, nobody builds an answer or locks the link.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -92,6 +95,7 @@ pub(super) struct CacheStore {
 pub(super) struct StoreState {
     pub cache: ClientCache,
     pub dns: DnsMemory<AbortOnDropHandle<()>>,
+    /// The tasks that keep the views current. Removing an entry aborts its task.
     streams: SortedMap<StreamId, AbortOnDropHandle<()>>,
     /// Wakes the blocking queries that wait for cached data, such as one service's instances, to
     /// change. When the data changes, its sender is dropped, which wakes all receivers.
@@ -107,8 +111,8 @@ impl CacheStore {
         config: ViewsConfig,
         permissions: PermissionCache,
     ) -> CacheStore {
-        let read = |dir: &PathBuf| cache_file::read(&dir.join(FILE), FILE_BYTES_MAX);
-        let saved = config.data_dir.as_ref().and_then(read);
+        let read_file = |dir: &PathBuf| cache_file::read(&dir.join(FILE), FILE_BYTES_MAX);
+        let saved = config.data_dir.as_ref().and_then(read_file);
         let age_max = config.age_max;
         let views = Views::restore(saved.unwrap_or_default(), wall_ms(), age_max);
         let resolver = permissions.resolver.clone();
@@ -127,7 +131,7 @@ impl CacheStore {
             config,
             resolver,
             state,
-            saving: Default::default(),
+            saving: tokio::sync::Mutex::new(()),
         }
     }
 
@@ -180,7 +184,8 @@ impl CacheStore {
         let key = encode_query(query, caller);
         if self.lock().cache.is_outdated(&key, found) {
             let context = self.link.context();
-            let rows = encode_answer(&answer, usize::MAX);
+            let no_size_limit = usize::MAX;
+            let rows = encode_answer(&answer, no_size_limit);
             self.lock()
                 .cache
                 .replace_answer(&context, key, caller, found, rows);
@@ -261,6 +266,8 @@ impl CacheStore {
                     wait_max.unwrap_or(Duration::MAX),
                     self.renew(caller, consistency),
                 );
+                // A timeout counts as not reaching a server. The cache then decides whether the
+                // caller's outdated permissions may be used.
                 match renewal.await.unwrap_or(Err(ClusterError::NoLeader)) {
                     Err(error @ (ClusterError::NoLeader | ClusterError::LeadershipLost)) => self
                         .lock()
@@ -300,11 +307,12 @@ impl CacheStore {
 
     /// Periodically drops idle views, and saves the remaining ones to the cache file.
     pub async fn maintain(self: &Arc<Self>) {
-        let (mut saved_grants, mut saved_rows) = self.lock().cache.views.revisions();
+        let (mut saved_access_revision, mut saved_data_revision) =
+            self.lock().cache.views.revisions();
         let mut saved_at = Duration::ZERO;
         loop {
             sleep(MAINTENANCE_INTERVAL).await;
-            let ((grants, rows), now) = self.step(|state, context| {
+            let ((access_revision, data_revision), now) = self.step(|state, context| {
                 if context.is_connected {
                     state.cache.views.sweep(context.now);
                 }
@@ -314,22 +322,23 @@ impl CacheStore {
                 (state.cache.views.revisions(), context.now)
             });
 
-            let interval = if rows == saved_rows {
+            let interval = if data_revision == saved_data_revision {
                 SAVE_AGES_INTERVAL
             } else {
                 SAVE_ROWS_INTERVAL
             };
             // If the tokens' access to the cached data has changed, save immediately. Other changes
             // are saved only once `interval` has passed.
-            if grants != saved_grants || saved_at + interval <= now {
-                saved_grants = grants;
-                saved_rows = rows;
+            if access_revision != saved_access_revision || saved_at + interval <= now {
+                saved_access_revision = access_revision;
+                saved_data_revision = data_revision;
                 saved_at = now;
                 self.save().await;
             }
         }
     }
 
+    /// Writes the views to the cache file. A failure is ignored, because the file is only a cache.
     pub async fn save(&self) {
         let Some(file) = self.config.data_dir.as_ref().map(|dir| dir.join(FILE)) else {
             return;
@@ -338,10 +347,14 @@ impl CacheStore {
         let CacheContext {
             now,
             wall_ms,
-            heard,
+            heard: last_heard,
             ..
         } = self.link.context();
-        let saved = self.lock().cache.views.save(now, wall_ms, heard.age(now));
+        let saved = self
+            .lock()
+            .cache
+            .views
+            .save(now, wall_ms, last_heard.age(now));
         if !saved.is_empty() || file.exists() {
             let _ = spawn_blocking(move || cache_file::write(&file, &saved)).await;
         }

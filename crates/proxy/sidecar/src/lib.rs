@@ -1,6 +1,10 @@
 //! The proxy of the mesh: a sidecar, an ingress gateway or a terminating gateway. It carries out a
 //! plan with the load balancer, and adds mutual TLS and intentions. See ADR 30.
 //!
+//! The *plan* is the proxy's configuration: its listeners, routes, targets and intentions. The
+//! agent sends plans, certificates and instances as `Update`s, and gets `Report`s back. One task
+//! applies the updates, and once a second retries whatever has failed.
+//!
 //! Invariant: the proxy handles a connection with the data that it already has, without asking its
 //! agent or a server.
 
@@ -45,7 +49,7 @@ use tribune_request_log::TraceSettings;
 use tribune_sorted::SortedMap;
 
 use self::access_log::AccessLog;
-use self::backends::Backends;
+use self::backends::{Backends, Planned};
 use self::listener::{Listener, VirtualHosts};
 use self::monitor::Monitor;
 pub use self::public_tls::PublicTls;
@@ -62,6 +66,8 @@ const REMINDER_TICKS: u64 = 60;
 /// The capacity of the queue of reports to the agent, enough for one report for each service of the
 /// largest gateway.
 const REPORTS_MAX: usize = 16_384;
+/// The plan's version before the first plan arrives, and if the agent expects no report on it.
+const NO_VERSION: u64 = 0;
 
 /// Sends a message from the proxy to its agent, such as a heartbeat or call counts.
 pub type Reporter = dyn Fn(Report) -> Task + Send + Sync;
@@ -83,20 +89,13 @@ pub struct Options {
 /// Runs the proxy until `updates` ends, and then lets open requests finish. Inside an agent, the
 /// proxy also stops once its service is deregistered and its last connection has closed.
 pub fn run(options: Options, mut updates: mpsc::Receiver<Update>, reporter: Box<Reporter>) -> Task {
-    let (reports, mut waiting) = mpsc::channel(REPORTS_MAX);
+    let (reports, queued_reports) = mpsc::channel(REPORTS_MAX);
     let reporter = Arc::<Reporter>::from(reporter);
-    let report = reporter.clone();
-    let reporting = boxed(async move {
-        while let Some(next) = waiting.recv().await {
-            let sent = report(next);
-            sent.await;
-        }
-    });
     let mut monitor = Monitor::new(&options.id);
     monitor.recorder = options
         .traces
         .clone()
-        .and_then(|wanted| traces::start(wanted, &options.id));
+        .and_then(|settings| traces::start(settings, &options.id));
     let mut sidecar = Sidecar {
         monitor: Arc::new(monitor),
         options,
@@ -111,7 +110,7 @@ pub fn run(options: Options, mut updates: mpsc::Receiver<Update>, reporter: Box<
         ticks: 0,
     };
     boxed(async move {
-        let mut reporting = reporting;
+        let mut reporting = forward_reports(queued_reports, sidecar.reporter.clone());
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !sidecar.has_ended() {
@@ -140,8 +139,20 @@ pub fn run(options: Options, mut updates: mpsc::Receiver<Update>, reporter: Box<
     })
 }
 
+/// Returns a task that sends the queued reports to the agent, one at a time.
+fn forward_reports(mut queue: mpsc::Receiver<Report>, reporter: Arc<Reporter>) -> Task {
+    boxed(async move {
+        while let Some(report) = queue.recv().await {
+            let sending = reporter(report);
+            sending.await;
+        }
+    })
+}
+
+/// The state of a running proxy.
 struct Sidecar {
     options: Options,
+    /// The queue of reports to the agent. A report is dropped if the queue is full.
     reports: mpsc::Sender<Report>,
     reporter: Arc<Reporter>,
     /// The task that is sending a heartbeat to the agent. Heartbeats bypass the `reports` queue,
@@ -157,6 +168,7 @@ struct Sidecar {
     ticks: u64,
 }
 
+/// An address on which the proxy listens, or tries to.
 struct Port {
     address: String,
     listener: Arc<Listener>,
@@ -215,8 +227,9 @@ impl Sidecar {
             );
         }
 
-        let had_no_warning = self.plan.version == 0 || has_tls_ingress(&self.plan);
-        if self.options.public_tls.is_some() && had_no_warning && !has_tls_ingress(&plan) {
+        let has_unused_files = self.options.public_tls.is_some() && !has_tls_ingress(&plan);
+        let has_warned = self.plan.version != NO_VERSION && !has_tls_ingress(&self.plan);
+        if has_unused_files && !has_warned {
             tracing::warn!(
                 proxy,
                 "the certificate files are not in use: they need an ingress-gateway entry with \
@@ -231,6 +244,7 @@ impl Sidecar {
             .recorder
             .as_ref()
             .and_then(|recorder| recorder.tracer.as_ref());
+        // A proxy that stands for exactly one service names its traces after that service.
         if let (Some(tracer), [service]) = (tracer, &*plan.identities) {
             tracer.set_default_name(service);
         }
@@ -283,14 +297,24 @@ impl Sidecar {
             self.identities.values().cloned().collect(),
         );
 
-        let mut earlier = std::mem::take(&mut self.ports);
-        earlier.retain(|port| !port.has_drained());
+        self.update_ports(&backends);
+        self.open_ports();
+        if self.fault() != earlier_fault {
+            self.report_version();
+        }
+    }
+
+    /// Gives each listener of the plan a port with its current routes, and closes the other ports.
+    /// New ports are not opened yet.
+    fn update_ports(&mut self, backends: &[Option<Arc<Planned>>]) {
+        let mut old_ports = std::mem::take(&mut self.ports);
+        old_ports.retain(|port| !port.has_drained());
         for planned in &self.plan.listeners {
             let http = &self.plan.http;
-            let public = self.options.public_tls.as_ref();
+            let public_tls = self.options.public_tls.as_ref();
             let log = self.access_log.clone();
             let virtual_hosts =
-                VirtualHosts::new(planned, http, &self.identities, public, &backends, log);
+                VirtualHosts::new(planned, http, &self.identities, public_tls, backends, log);
             if let Some(fault) = &virtual_hosts.fault {
                 self.monitor.warn(
                     "cannot use a route: change its match",
@@ -300,13 +324,16 @@ impl Sidecar {
                 self.backends.fault.get_or_insert_with(|| fault.clone());
             }
             let virtual_hosts = Arc::new(virtual_hosts);
-            let mut needs_port = !planned.is_draining;
-            for mut port in earlier.extract_if(.., |port| port.address == planned.address) {
-                port.follow(&self.plan, planned, virtual_hosts.clone());
-                needs_port &= port.is_draining;
+            // A draining port never accepts connections again, so it cannot be reused.
+            let mut needs_new_port = !planned.is_draining;
+            for mut port in old_ports.extract_if(.., |port| port.address == planned.address) {
+                port.update(&self.plan, planned, virtual_hosts.clone());
+                if !port.is_draining {
+                    needs_new_port = false;
+                }
                 self.ports.push(port);
             }
-            if needs_port {
+            if needs_new_port {
                 let listener = Listener::new(virtual_hosts, self.monitor.clone());
                 let address = planned.address.clone();
                 self.ports.push(Port {
@@ -318,18 +345,14 @@ impl Sidecar {
                 });
             }
         }
-        for port in earlier {
+        for port in old_ports {
             tokio::spawn(close_port(port));
-        }
-
-        self.open_ports();
-        if self.fault() != earlier_fault {
-            self.report_version();
         }
     }
 
+    /// Tries to listen on each port that is not open yet.
     fn open_ports(&mut self) {
-        let closed = self
+        let unopened_ports = self
             .ports
             .iter_mut()
             .filter(|port| port.proxy.is_none() && !port.is_draining);
@@ -339,7 +362,7 @@ impl Sidecar {
             proxy,
             fault,
             ..
-        } in closed
+        } in unopened_ports
         {
             let start =
                 |socket| Proxy::start(rules(&self.plan, listener), &socket, self.options.threads);
@@ -378,8 +401,8 @@ impl Sidecar {
     /// Returns why a part of the proxy's configuration does not work, such as a port that cannot be
     /// opened. Returns `None` if everything works.
     fn fault(&self) -> Option<String> {
-        let mut wanted = self.ports.iter().filter(|port| !port.is_draining);
-        wanted
+        let mut active_ports = self.ports.iter().filter(|port| !port.is_draining);
+        active_ports
             .find_map(|port| port.fault.clone())
             .or_else(|| self.backends.fault.clone())
     }
@@ -387,16 +410,17 @@ impl Sidecar {
     /// Tells the agent that the proxy is alive. This cancels the previous heartbeat if the agent
     /// has not accepted it yet.
     fn send_heartbeat(&mut self) {
-        if !self.options.is_in_agent && self.plan.version != 0 {
+        if !self.options.is_in_agent && self.plan.version != NO_VERSION {
             self.heartbeat = JoinSet::new();
             self.heartbeat
                 .spawn((self.reporter)(Report::Alive(self.plan.version)));
         }
     }
 
+    /// Tells the agent which version of the plan is applied, and which part of it does not work.
     fn report_version(&self) {
         let report = match (self.plan.version, self.fault()) {
-            (0, _) => return,
+            (NO_VERSION, _) => return,
             (version, None) => Report::Applied(version),
             (version, Some(fault)) => Report::AppliedInPart(version, fault),
         };
@@ -423,7 +447,8 @@ impl Sidecar {
 }
 
 impl Port {
-    fn follow(&mut self, plan: &Plan, planned: &plan::Listener, virtual_hosts: Arc<VirtualHosts>) {
+    /// Applies a new plan to this port. `planned` is the plan's listener for the port's address.
+    fn update(&mut self, plan: &Plan, planned: &plan::Listener, virtual_hosts: Arc<VirtualHosts>) {
         self.listener.virtual_hosts.send_replace(virtual_hosts);
         let begins_to_drain = planned.is_draining && !self.is_draining;
         self.is_draining |= planned.is_draining;

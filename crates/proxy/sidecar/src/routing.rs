@@ -1,4 +1,8 @@
 //! Chooses the route, the split and the backend of a request, and changes its path and headers.
+//!
+//! A request takes the first *route* that matches it. A route divides its traffic by weight among
+//! *splits*. A split lists its targets in failover order, and the first with a working instance is
+//! used.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,8 +23,10 @@ use crate::backends::Planned;
 use crate::headers::{HeaderChanges, Sender};
 
 pub(crate) struct Route {
+    /// The pattern that the `Host` header must match, or an empty string for any host.
     host: String,
     condition: RequestMatch,
+    /// Replaces the matched prefix of the path. If it is empty, the path stays as it is.
     prefix_rewrite: String,
     retries: Option<Arc<RetryPolicy>>,
     splits: Vec<Split>,
@@ -28,6 +34,7 @@ pub(crate) struct Route {
     pub is_probe: bool,
 }
 
+/// One weighted share of a route's traffic.
 struct Split {
     weight: u64,
     targets: Vec<Arc<Planned>>,
@@ -53,6 +60,7 @@ pub struct UnusableRoute {
 }
 
 impl Route {
+    /// Compiles a route. `backends` is indexed by the target positions in the route's splits.
     pub fn new(
         route: &plan::Route,
         backends: &[Option<Arc<Planned>>],
@@ -86,6 +94,7 @@ impl Route {
         })
     }
 
+    /// Returns true if the request would match this route with `path` as its path.
     fn matches(&self, head: &Parts, path: &str) -> bool {
         if !self.host.is_empty() {
             let sent_host = head
@@ -97,14 +106,26 @@ impl Route {
                 return false;
             }
         }
+        let is_deny_rule = false;
         with_request(head, |request| {
-            self.condition.matches(&Request { path, ..*request }, false)
+            self.condition
+                .matches(&Request { path, ..*request }, is_deny_rule)
         })
     }
 
-    fn split(&self) -> Option<&Split> {
+    fn random_split(&self) -> Option<&Split> {
         let position = by_weight(random(), || self.splits.iter().map(|split| split.weight))?;
         self.splits.get(position)
+    }
+
+    /// Replaces the prefix of the path that this route has matched, if the route asks for that.
+    fn rewrite_prefix(&self, head: &mut Parts) -> Result<(), Refusal> {
+        if !self.prefix_rewrite.is_empty() {
+            let prefix_bytes = self.condition.prefix_bytes();
+            let rest = head.uri.path().get(prefix_bytes..).unwrap_or_default();
+            set_path(head, format!("{}{rest}", self.prefix_rewrite))?;
+        }
+        Ok(())
     }
 }
 
@@ -126,9 +147,10 @@ impl Split {
 
 /// Refuses a request that would match a different route if its application merged repeated slashes.
 pub(crate) fn check_slashes(routes: &[Route], head: &Parts) -> Result<(), Refusal> {
-    let sent = head.uri.path();
+    let sent_path = head.uri.path();
     let route_of = |path: &str| routes.iter().position(|route| route.matches(head, path));
-    let is_ambiguous = sent.contains("//") && route_of(sent) != route_of(&path::merged(sent));
+    let is_ambiguous =
+        sent_path.contains("//") && route_of(sent_path) != route_of(&path::merged(sent_path));
     if is_ambiguous {
         return Err(Refusal::ambiguous_path());
     }
@@ -159,10 +181,10 @@ pub(crate) fn choose<'a>(
             "this route has no usable target: see the proxy's log",
         )
     };
-    let split = route.split().ok_or_else(unusable)?;
+    let split = route.random_split().ok_or_else(unusable)?;
     let planned = match &*split.targets {
         [only] => only,
-        all => all
+        targets => targets
             .iter()
             .min_by_key(|target| target.backend.rank())
             .ok_or_else(unusable)?,
@@ -175,22 +197,15 @@ pub(crate) fn choose<'a>(
         if !policies.is_empty() {
             key = with_request(head, |request| hash_key(policies, request, sender.origin));
         }
+        // Header values may contain variables, which are filled in from the unchanged request.
         if let Some(filled) = response_headers.filled(head, sender) {
             response_headers = filled.into();
         }
-        let filled = split.request_headers.filled(head, sender);
-        filled
-            .as_ref()
-            .unwrap_or(&split.request_headers)
-            .apply(&mut head.headers);
-        if !route.prefix_rewrite.is_empty() {
-            let rest = head
-                .uri
-                .path()
-                .get(route.condition.prefix_bytes()..)
-                .unwrap_or_default();
-            set_path(head, format!("{}{rest}", route.prefix_rewrite))?;
+        match split.request_headers.filled(head, sender) {
+            Some(filled) => filled.apply(&mut head.headers),
+            None => split.request_headers.apply(&mut head.headers),
         }
+        route.rewrite_prefix(head)?;
     }
     Ok(SelectedTarget {
         planned,
@@ -210,10 +225,12 @@ fn hash_key(policies: &[HashPolicy], request: &Request<'_>, client: IpAddr) -> u
             Some(HashField::Header) => (request.header)(name).pop(),
             Some(HashField::QueryParameter) => request.parameter(name).map(str::to_owned),
             Some(HashField::Cookie) => cookie(request, name),
+            // A policy without a field hashes the client's IP address.
             None => Some(client.to_string()),
         };
         if let Some(value) = value {
-            key = Some(hash_of(value.as_bytes(), key.unwrap_or(0)));
+            let seed = key.unwrap_or(0);
+            key = Some(hash_of(value.as_bytes(), seed));
         }
         if key.is_some() && policy.terminal {
             break;
@@ -228,15 +245,12 @@ fn cookie(request: &Request<'_>, name: &str) -> Option<String> {
     let headers = (request.header)("cookie");
     let mut pairs = headers.iter().flat_map(|header| header.split(';'));
     pairs.find_map(|pair| {
-        Some(
-            pair.trim()
-                .strip_prefix(name)?
-                .strip_prefix('=')?
-                .to_owned(),
-        )
+        let value = pair.trim().strip_prefix(name)?.strip_prefix('=')?;
+        Some(value.to_owned())
     })
 }
 
+/// Calls `decide` with `head` converted to the `Request` type that the mesh's rules match against.
 pub(crate) fn with_request<T>(head: &Parts, decide: impl FnOnce(&Request<'_>) -> T) -> T {
     let header = &|name: &str| header_values(&head.headers, name);
     decide(&Request {

@@ -91,11 +91,10 @@ impl ReloadableProber {
             .as_ref()
             .map(SocketProber::with_files)
             .transpose()?;
-        Ok(if config.security.is_hardened {
-            Some(prober.unwrap_or_default().hardened())
-        } else {
-            prober
-        })
+        if config.security.is_hardened {
+            return Ok(Some(prober.unwrap_or_default().hardened()));
+        }
+        Ok(prober)
     }
 
     /// Runs all later health checks with `prepared`, the result of `ReloadableProber::prepare`. If
@@ -132,6 +131,7 @@ pub async fn reload(config: &RuntimeConfig, local: &Local) -> Result<(), Request
     local.request(Request::Reload(reloaded)).await
 }
 
+/// Warns of declared services whose names or tags cannot be used in DNS.
 fn warn_of_names(config: &RuntimeConfig) {
     for DeclaredService { definition, .. } in &config.declared.expose().services {
         let tags = definition.tags.as_deref().unwrap_or_default();
@@ -174,9 +174,9 @@ mod tests {
         assert!(error.contains("no.pem"), "{error}");
         assert!(ReloadableProber::new(&config(missing)).is_err());
 
-        let shown =
+        let with_tls =
             ReloadableProber::prepare(&config("enable_agent_tls_for_checks = true")).unwrap();
-        prober.replace(shown);
+        prober.replace(with_tls);
         assert!(
             !Arc::ptr_eq(&first, &prober.0.load_full()),
             "it was replaced"

@@ -25,17 +25,13 @@ pub(super) async fn verify(
     method: &Method,
     token: &Credential,
 ) -> Result<Value, LoginError> {
-    let (header, payload, signature) =
-        match *token.expose().trim().splitn(4, '.').collect::<Vec<_>>() {
-            [""] => return Err(LoginError::MissingJwt),
-            [header, payload, signature] => (header, payload, signature),
-            _ => return Err(LoginError::NotThreeParts),
-        };
+    let (header, payload, signature) = split_parts(token.expose().trim())?;
 
     let header_fields = decode_object(header)?;
-    let allowed = &method.config.algorithms;
+    let allowed_algorithms = &method.config.algorithms;
     let algorithm = text(&header_fields, "/alg");
-    let method_allows = allowed.is_empty() || allowed.iter().any(|name| name == algorithm);
+    let method_allows =
+        allowed_algorithms.is_empty() || allowed_algorithms.iter().any(|name| name == algorithm);
     let has_critical_extension = header_fields.get("crit").is_some();
     if !ALGORITHMS.contains(&algorithm) || !method_allows || has_critical_extension {
         return Err(LoginError::AlgorithmNotAllowed);
@@ -46,16 +42,17 @@ pub(super) async fn verify(
     let signature = decode(signature).unwrap_or_default();
     // The cached keys are tried first. If none matches, the provider may have rotated its keys,
     // so the second round uses fresh ones.
-    for age_max in [RENEW_AFTER, FETCH_PAUSE] {
-        let provider = providers.of(method, age_max).await?;
-        if provider.keys.is_empty() && age_max == FETCH_PAUSE {
+    for keys_age_max in [RENEW_AFTER, FETCH_PAUSE] {
+        let provider = providers.of(method, keys_age_max).await?;
+        let is_last_round = keys_age_max == FETCH_PAUSE;
+        if provider.keys.is_empty() && is_last_round {
             return Err(LoginError::NoUsableKey);
         }
-        if provider
+        let is_signed = provider
             .keys
             .iter()
-            .any(|key| key.has_signed(algorithm, &message, &signature))
-        {
+            .any(|key| key.has_signed(algorithm, &message, &signature));
+        if is_signed {
             let claims = decode_object(payload)?;
             let issuer = text(&provider.discovery, "/issuer");
             check(&method.config, issuer, &claims, unix_time().as_secs_f64())?;
@@ -63,6 +60,17 @@ pub(super) async fn verify(
         }
     }
     Err(LoginError::InvalidSignature)
+}
+
+/// Splits a JWT into its header, payload and signature, which are still encoded.
+fn split_parts(jwt: &str) -> Result<(&str, &str, &str), LoginError> {
+    // A fourth part holds whatever follows a third dot.
+    let parts: Vec<&str> = jwt.splitn(4, '.').collect();
+    match parts.as_slice() {
+        [""] => Err(LoginError::MissingJwt),
+        &[header, payload, signature] => Ok((header, payload, signature)),
+        _ => Err(LoginError::NotThreeParts),
+    }
 }
 
 /// Decodes the header or the payload of a JWT.
@@ -89,7 +97,10 @@ pub(super) fn check(
     // `ExpirationLeeway` is used only to compute an expiry time for a JWT without `exp`. Likewise,
     // `NotBeforeLeeway` only computes a start time for a JWT with neither `nbf` nor `iat`. Source:
     // Consul 1.8.7, observed.
-    let claimed_start = not_before.into_iter().chain(issued_at).reduce(f64::max);
+    let claimed_start = match (not_before, issued_at) {
+        (Some(not_before), Some(issued_at)) => Some(not_before.max(issued_at)),
+        _ => not_before.or(issued_at),
+    };
     let lifetime = leeway_s(config.expiration_leeway).unwrap_or(DEFAULT_LIFETIME_S);
     let valid_until = expires_at
         .or(claimed_start.map(|start| start + lifetime))
@@ -153,7 +164,7 @@ fn accepts_audiences(config: &MethodConfig, audiences: &[Value]) -> bool {
 pub(super) fn list(claim: Option<&Value>) -> &[Value] {
     match claim {
         None | Some(Value::Null) => &[],
-        Some(Value::Array(all)) => all,
+        Some(Value::Array(values)) => values,
         Some(one) => std::slice::from_ref(one),
     }
 }

@@ -41,6 +41,7 @@ const LOGINS_MAX: usize = 512;
 pub struct Logins {
     providers: Providers,
     datacenter: String,
+    /// Each running login holds one permit.
     permits: Semaphore,
 }
 
@@ -58,7 +59,9 @@ impl Logins {
 #[derive(Default)]
 struct Identity {
     claims: Claims,
+    /// Labels from the client, which go into the description of the token.
     meta: BTreeMap<String, String>,
+    /// The page that ends the user's session at the provider. It is empty if there is none.
     logout_url: String,
 }
 
@@ -78,7 +81,8 @@ impl Authenticator for Logins {
                 meta,
                 step,
             } = login;
-            let mut methods = read(server, AclQuery::Get(AclKind::Method, name.clone())).await?;
+            let mut methods =
+                read_acl(server, AclQuery::Get(AclKind::Method, name.clone())).await?;
             let Some(row) = methods.pop() else {
                 return Ok(LoginOutcome::Denied(format!(
                     "ACL not found: auth method {name:?} not found"
@@ -89,7 +93,7 @@ impl Authenticator for Logins {
                 Err(error) => return Ok(failed(error)),
             };
 
-            let with_meta = |claims| Identity {
+            let identity_of = |claims| Identity {
                 claims,
                 meta: meta.clone(),
                 ..Identity::default()
@@ -97,12 +101,13 @@ impl Authenticator for Logins {
             let identity = match (method.details.kind.as_str(), step) {
                 ("jwt", LoginStep::Bearer(token)) => {
                     let claims = jwt::verify(&self.providers, &method, &token).await;
+                    let has_all_claims = true;
                     claims
-                        .and_then(|claims| Claims::mapped(&method, &claims, true))
-                        .map(with_meta)
+                        .and_then(|claims| Claims::mapped(&method, &claims, has_all_claims))
+                        .map(identity_of)
                 }
                 ("kubernetes", LoginStep::Bearer(token)) => {
-                    kubernetes::verify(&method, &token).await.map(with_meta)
+                    kubernetes::verify(&method, &token).await.map(identity_of)
                 }
                 (
                     "oidc",
@@ -111,6 +116,7 @@ impl Authenticator for Logins {
                         client_nonce,
                     },
                 ) => {
+                    // The first step of OIDC only sends the user to the provider's login page.
                     let page =
                         oidc::begin(&self.providers, &method, redirect_uri, meta, &client_nonce)
                             .await;
@@ -142,7 +148,7 @@ fn failed(error: impl std::error::Error) -> LoginOutcome {
 }
 
 /// Reads access control rows with the server's own permissions.
-async fn read(server: &dyn Cluster, acl_query: AclQuery) -> Result<Vec<AclRow>, ClusterError> {
+async fn read_acl(server: &dyn Cluster, acl_query: AclQuery) -> Result<Vec<AclRow>, ClusterError> {
     let rows = server
         .read(query::acl(acl_query), Read::of(&Caller::Server))
         .await?;
@@ -171,7 +177,7 @@ async fn make_token(
     }
 
     let mut grants = Vec::new();
-    for row in read(server, AclQuery::List(AclKind::BindingRule)).await? {
+    for row in read_acl(server, AclQuery::List(AclKind::BindingRule)).await? {
         let Details::BindingRule(rule) = row.details else {
             continue;
         };
@@ -187,7 +193,7 @@ async fn make_token(
         };
         // A rule that refers to a role or policy that does not exist grants nothing.
         if let Grant::Link { kind, name, .. } = &grant {
-            let linked = read(server, AclQuery::Named(*kind, name.clone())).await?;
+            let linked = read_acl(server, AclQuery::Named(*kind, name.clone())).await?;
             if linked.is_empty() {
                 continue;
             }
@@ -202,6 +208,22 @@ async fn make_token(
         return Ok(LoginOutcome::Denied("Permission denied".to_owned()));
     }
 
+    let row = new_token_row(method, &claims, &meta, grants);
+    let command = Command::Acl(AclCommand::Create(Box::new(row)));
+    match server.propose(command, Write::of_server()).await? {
+        Outcome::Acl(row) => Ok(LoginOutcome::Token { row, logout_url }),
+        Outcome::Refused(refusal) => Ok(failed(refusal)),
+        _ => Err(ClusterError::UnknownRequest),
+    }
+}
+
+/// Builds a token with a new id and secret, named as the auth method prescribes.
+fn new_token_row(
+    method: &Method,
+    claims: &Claims,
+    meta: &BTreeMap<String, String>,
+    grants: Vec<Grant>,
+) -> AclRow {
     let token = TokenDetails {
         secret: new_id().as_str().into(),
         grants,
@@ -210,22 +232,16 @@ async fn make_token(
         ttl_ns: method.details.token_ttl_ns,
         ..TokenDetails::default()
     };
-    let meta = if meta.is_empty() {
+    let meta_suffix = if meta.is_empty() {
         String::new()
     } else {
         format!(": {}", serde_json::json!(meta))
     };
-    let row = AclRow {
+    AclRow {
         name: claims
             .fill_in(method, &method.details.token_name_format, str::to_owned)
             .unwrap_or_default(),
-        description: format!("token created via login{meta}"),
+        description: format!("token created via login{meta_suffix}"),
         ..AclRow::new(&new_id(), Details::Token(token))
-    };
-    let command = Command::Acl(AclCommand::Create(Box::new(row)));
-    match server.propose(command, Write::of_server()).await? {
-        Outcome::Acl(row) => Ok(LoginOutcome::Token { row, logout_url }),
-        Outcome::Refused(refusal) => Ok(failed(refusal)),
-        _ => Err(ClusterError::UnknownRequest),
     }
 }

@@ -18,12 +18,14 @@ use crate::settings::read_file;
 pub(super) struct CertificateLogin<'a> {
     /// A PEM file with the key, the certificate, and then its issuers.
     pub path: PathBuf,
+    /// True to include the certificate and its issuers in the JWT.
     pub sends_chain: bool,
     pub client_id: &'a str,
     pub token_url: &'a str,
 }
 
 impl CertificateLogin<'_> {
+    /// Reads the PEM file, and returns the signed JWT.
     pub fn assertion(&self, now: Timestamp) -> Result<String, SettingsError> {
         let assertion = self.sign(&read_file(&self.path)?, now);
         assertion.ok_or_else(|| SettingsError::NotACertificate {
@@ -31,8 +33,9 @@ impl CertificateLogin<'_> {
         })
     }
 
-    fn sign(&self, text: &str, now: Timestamp) -> Option<String> {
-        let mut chain = pem::parse_many(text).ok()?;
+    /// Returns `None` if `pem_text` lacks a certificate or a usable RSA key.
+    fn sign(&self, pem_text: &str, now: Timestamp) -> Option<String> {
+        let mut chain = pem::parse_many(pem_text).ok()?;
         chain.retain(|block| block.tag() == "CERTIFICATE");
         let thumbprint = digest(&SHA1_FOR_LEGACY_USE_ONLY, chain.first()?.contents());
         let mut encoded_chain = Vec::new();
@@ -47,16 +50,16 @@ impl CertificateLogin<'_> {
             x5t: BASE64_URL_SAFE_NO_PAD.encode(thumbprint),
             x5c: encoded_chain,
         };
-        let id: [u8; 16] = rand::generate(&SystemRandom::new()).ok()?.expose();
+        let random_id: [u8; 16] = rand::generate(&SystemRandom::new()).ok()?.expose();
         let claims = Claims {
             aud: self.token_url,
             iss: self.client_id,
             sub: self.client_id,
-            jti: BASE64_URL_SAFE_NO_PAD.encode(id),
+            jti: BASE64_URL_SAFE_NO_PAD.encode(random_id),
             nbf: now.as_second(),
             exp: now.as_second() + jwt::LIFETIME_S,
         };
-        jwt::sign(&jwt::rsa_key(text)?, &header, &claims)
+        jwt::sign(&jwt::rsa_key(pem_text)?, &header, &claims)
     }
 }
 
@@ -64,11 +67,14 @@ impl CertificateLogin<'_> {
 struct Header {
     alg: &'static str,
     typ: &'static str,
+    /// The SHA-1 thumbprint of the certificate.
     x5t: String,
+    /// The certificate and its issuers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     x5c: Vec<String>,
 }
 
+/// The standard claims of a JWT: audience, issuer, subject, unique id, "not before" and expiry.
 #[derive(Serialize)]
 struct Claims<'a> {
     aud: &'a str,

@@ -32,15 +32,15 @@ pub fn lifetimes(settings: &Settings, findings: &mut Findings) -> CaConfig {
         .cloned()
         .unwrap_or_default();
     for (name, value) in given {
-        let time = value
+        let valid_ttl = value
             .as_str()
             .and_then(|text| text.parse().ok())
             .map(GoDuration::to_std)
-            .filter(|time| *time >= TTL_MIN);
+            .filter(|ttl| *ttl >= TTL_MIN);
         let normalized_name = name.replace('_', "").to_lowercase();
-        match (normalized_name.as_str(), time) {
-            ("leafcertttl", Some(time)) => ca.leaf_ttl = time,
-            ("rootcertttl", Some(time)) => ca.root_ttl = time,
+        match (normalized_name.as_str(), valid_ttl) {
+            ("leafcertttl", Some(ttl)) => ca.leaf_ttl = ttl,
+            ("rootcertttl", Some(ttl)) => ca.root_ttl = ttl,
             ("clusterid", _) => match value.as_str().and_then(|text| text.parse().ok()) {
                 Some(id) => ca.cluster_id = Some(id),
                 None => findings.warn(format!("connect.ca_config.{name} is not a UUID")),
@@ -57,7 +57,8 @@ pub fn lifetimes(settings: &Settings, findings: &mut Findings) -> CaConfig {
     // A root signs only during the first half of its lifetime, so a leaf certificate that lasts at
     // most half as long never outlives its root.
     let leaf_ttl = ca.leaf_ttl.min(ca.root_ttl / 2);
-    if leaf_ttl < ca.leaf_ttl && ca.leaf_ttl != DEFAULTS.leaf_ttl {
+    let is_leaf_ttl_configured = ca.leaf_ttl != DEFAULTS.leaf_ttl;
+    if leaf_ttl < ca.leaf_ttl && is_leaf_ttl_configured {
         findings.warn(format!(
             "connect.ca_config.leaf_cert_ttl is {}, but the agent uses {}, half of root_cert_ttl",
             GoDuration::from(ca.leaf_ttl),
@@ -75,10 +76,27 @@ pub(super) fn between_agents(
     needs_others: bool,
     findings: &mut Findings,
 ) {
+    if let Some(text) = describe_missing_files(config, settings) {
+        if needs_others {
+            findings.rule(text)
+        } else {
+            findings.warn(format!("{text}: until then, this agent works alone"))
+        }
+    }
+
     let rpc = &config.rpc_tls;
-    let security = &config.security;
+    if rpc.is_required(config.role.server)
+        && let Err(error) = tls::provider(&rpc.files, "internal_rpc")
+    {
+        findings.rule(error.to_string());
+    }
+    check_auto_encrypt(config, findings);
+}
+
+/// Returns a message about the first TLS setting that is on, but lacks the files that it requires.
+fn describe_missing_files(config: &RuntimeConfig, settings: &Settings) -> Option<String> {
     let is_server = config.role.server;
-    let files = &rpc.files;
+    let files = &config.rpc_tls.files;
     let has_ca = files.ca_file.is_some() || files.ca_path.is_some();
     let has_certificate = files.cert_file.is_some();
     let incoming = rpc_key(settings, "verify_incoming");
@@ -104,38 +122,23 @@ pub(super) fn between_agents(
             server_lacks_certificate,
         ),
     ];
-    let unmet = requirements
+    let (key, required, _) = requirements
         .iter()
-        .find(|(key, _, is_missing)| *is_missing && settings.get(key));
-    if let Some((key, required, _)) = unmet {
-        let text = format!(
-            "{} needs {required}, in tls.internal_rpc or in tls.defaults",
-            settings.origin(key)
-        );
-        if needs_others {
-            findings.rule(text)
-        } else {
-            findings.warn(format!("{text}: until then, this agent works alone"))
-        }
-    }
+        .find(|(key, _, is_missing)| *is_missing && settings.get(key))?;
+    Some(format!(
+        "{} needs {required}, in tls.internal_rpc or in tls.defaults",
+        settings.origin(key)
+    ))
+}
 
-    if rpc.is_required(is_server)
-        && let Err(error) = tls::provider(files, "internal_rpc")
-    {
-        findings.rule(error.to_string());
+/// Warns of `auto_encrypt` settings for the other role, and checks the addresses in `ip_san`.
+fn check_auto_encrypt(config: &RuntimeConfig, findings: &mut Findings) {
+    let security = &config.security;
+    if config.role.server && security.gets_certificate {
+        findings.warn("auto_encrypt.tls has no effect on a server".to_owned());
     }
-    for (key, is_set, is_for_servers) in [
-        ("auto_encrypt.tls", security.gets_certificate, false),
-        ("auto_encrypt.allow_tls", security.signs_certificates, true),
-    ] {
-        let role = if is_server {
-            "a server"
-        } else {
-            "a client agent"
-        };
-        if is_set && is_for_servers != is_server {
-            findings.warn(format!("{key} has no effect on {role}"));
-        }
+    if !config.role.server && security.signs_certificates {
+        findings.warn("auto_encrypt.allow_tls has no effect on a client agent".to_owned());
     }
 
     if !security.gets_certificate {

@@ -1,4 +1,6 @@
 //! Rules about the agent's cluster: bootstrap, data directory, and the agents to join.
+//!
+//! Each check adds to `Findings`: `rule` records an error, and `warn` a warning.
 
 use std::cell::OnceCell;
 use std::net::IpAddr;
@@ -12,6 +14,7 @@ use crate::network::cloud::CloudJoin;
 use crate::runtime::{Host, JoinConfig, NetworkConfig, RoleConfig, RuntimeConfig};
 use crate::settings::Settings;
 
+/// Checks the settings of the agent's role, and sets the defaults that depend on that role.
 pub fn role(role: &mut RoleConfig, settings: &Settings, host: Host, findings: &mut Findings) {
     bootstrap(role, settings, findings);
     if role.is_keeper && role.server {
@@ -54,6 +57,7 @@ pub fn role(role: &mut RoleConfig, settings: &Settings, host: Host, findings: &m
     }
 }
 
+/// Checks that `bootstrap` and `bootstrap_expect` fit each other and the agent's role.
 fn bootstrap(role: &RoleConfig, settings: &Settings, findings: &mut Findings) {
     let expect = role.bootstrap_expect;
     let dev = settings.is_dev();
@@ -120,25 +124,25 @@ pub fn gossip(join: &JoinConfig, findings: &mut Findings) {
 pub fn check_allowed_networks(config: &RuntimeConfig, host: Host, findings: &mut Findings) {
     let join = &config.join;
     let network = &config.network;
+    let uses_lan = true;
+    let uses_wan = config.role.server;
     for (key, networks, address, is_used) in [
         (
             "serf_lan_allowed_cidrs",
             &join.allowed_networks,
             network.advertise,
-            true,
+            uses_lan,
         ),
         (
             "serf_wan_allowed_cidrs",
             &join.wan_allowed_networks,
             network.advertise_wan,
-            config.role.server,
+            uses_wan,
         ),
     ] {
-        if is_used
-            && host.is_local
-            && !networks.is_empty()
-            && !networks.iter().any(|allowed| allowed.contains(&address))
-        {
+        let is_excluded =
+            !networks.is_empty() && !networks.iter().any(|allowed| allowed.contains(&address));
+        if is_used && host.is_local && is_excluded {
             findings.warn(format!(
                 "{key} lacks this agent's own address {address}: agents with the same list ignore \
                  this one. Add its network"
@@ -161,7 +165,8 @@ pub fn refuse_unsupported(
     let is_client = !config.role.server;
     check_clouds(settings, findings);
     if is_client {
-        certificates::between_agents(config, settings, true, findings);
+        let needs_others = true;
+        certificates::between_agents(config, settings, needs_others, findings);
     }
     let expect = config.role.bootstrap_expect;
     let has_others = is_client || expect > 1 || !config.join.agents.is_empty();
@@ -172,39 +177,45 @@ pub fn refuse_unsupported(
         );
     }
     if config.role.server {
-        // Find out whether `retry_join` names another server. That may need DNS lookups, so skip it
-        // if `bootstrap_expect` already says that there are other servers.
-        let other = if expect > 1 {
-            None
-        } else {
-            find_other_server(config, settings, host)
-        };
-        let mut bootstrap_keys = Vec::new();
-        if config.role.bootstrap {
-            bootstrap_keys.push("bootstrap");
-        }
-        if expect == 1 {
-            bootstrap_keys.push("bootstrap_expect");
-        }
-        if !bootstrap_keys.is_empty()
-            && let Some(OtherServer { target, .. }) = &other
-        {
-            let keys = bootstrap_keys.join(" and ");
-            findings.warn(format!(
-                "retry_join = {target:?}: this server starts a cluster of its own if it has no \
-                 data yet; to join one, remove {keys}"
-            ));
-        }
-
-        let is_single = config.dev || config.role.bootstrap || expect == 1;
-        let has_other = other.is_some_and(|other| other.is_known);
-        // A starting server that does not bootstrap a cluster alone must wait for other servers.
-        // The `validate` command (where `is_local` is false) does not assume this, because a flag
-        // or file that it has not seen may still set `bootstrap_expect`.
-        let waits_for_others = host.is_local && !is_single;
-        let needs_others = has_other || expect > 1 || waits_for_others;
-        certificates::between_agents(config, settings, needs_others, findings);
+        check_server(config, settings, host, findings);
     }
+}
+
+/// Warns if a server both starts a cluster and joins one, and checks its files for TLS.
+fn check_server(config: &RuntimeConfig, settings: &Settings, host: Host, findings: &mut Findings) {
+    let expect = config.role.bootstrap_expect;
+    // Find out whether `retry_join` names another server. That may need DNS lookups, so skip it
+    // if `bootstrap_expect` already says that there are other servers.
+    let other_server = if expect > 1 {
+        None
+    } else {
+        find_other_server(config, settings, host)
+    };
+    let mut bootstrap_keys = Vec::new();
+    if config.role.bootstrap {
+        bootstrap_keys.push("bootstrap");
+    }
+    if expect == 1 {
+        bootstrap_keys.push("bootstrap_expect");
+    }
+    if !bootstrap_keys.is_empty()
+        && let Some(OtherServer { target, .. }) = &other_server
+    {
+        let keys = bootstrap_keys.join(" and ");
+        findings.warn(format!(
+            "retry_join = {target:?}: this server starts a cluster of its own if it has no \
+             data yet; to join one, remove {keys}"
+        ));
+    }
+
+    let bootstraps_alone = config.dev || config.role.bootstrap || expect == 1;
+    let joins_other_server = other_server.is_some_and(|other| other.is_known);
+    // A starting server that does not bootstrap a cluster alone must wait for other servers.
+    // The `validate` command (where `is_local` is false) does not assume this, because a flag
+    // or file that it has not seen may still set `bootstrap_expect`.
+    let waits_for_others = host.is_local && !bootstraps_alone;
+    let needs_others = joins_other_server || expect > 1 || waits_for_others;
+    certificates::between_agents(config, settings, needs_others, findings);
 }
 
 /// An entry of `retry_join` that does not refer to this server.
@@ -235,15 +246,15 @@ fn find_other_server(
 
     let mut host_names = Vec::new();
     for target in &targets {
-        match this_server.is_target(target) {
-            Some(true) => {}
-            Some(false) => {
+        match this_server.classify(target) {
+            JoinTarget::ThisServer => {}
+            JoinTarget::OtherMachine => {
                 return Some(OtherServer {
                     target: CloudJoin::shown(target),
                     is_known: true,
                 });
             }
-            None => host_names.push(target),
+            JoinTarget::NeedsLookup => host_names.push(target),
         }
     }
 
@@ -265,6 +276,14 @@ fn find_other_server(
     None
 }
 
+/// What an entry of `retry_join` refers to.
+enum JoinTarget {
+    ThisServer,
+    OtherMachine,
+    /// Only a DNS lookup can tell.
+    NeedsLookup,
+}
+
 /// The names and addresses by which `retry_join` may refer to this server.
 struct ThisServer<'a> {
     network: &'a NetworkConfig,
@@ -276,15 +295,15 @@ struct ThisServer<'a> {
 }
 
 impl ThisServer<'_> {
-    /// Whether an entry of `retry_join` refers to this server. Returns `None` if only a DNS lookup
-    /// can tell.
-    fn is_target(&self, target: &str) -> Option<bool> {
+    /// Tells, without a DNS lookup, what an entry of `retry_join` refers to.
+    fn classify(&self, target: &str) -> JoinTarget {
         let (name, _) = split_port(target);
-        match name.parse() {
-            Ok(address) => Some(self.has_address(address)),
-            Err(_) if self.names.contains(&first_label(name)) => Some(true),
-            Err(_) if CloudJoin::is_cloud_entry(target) => Some(false),
-            Err(_) => None,
+        match name.parse::<IpAddr>() {
+            Ok(address) if self.has_address(address) => JoinTarget::ThisServer,
+            Ok(_) => JoinTarget::OtherMachine,
+            Err(_) if self.names.contains(&first_label(name)) => JoinTarget::ThisServer,
+            Err(_) if CloudJoin::is_cloud_entry(target) => JoinTarget::OtherMachine,
+            Err(_) => JoinTarget::NeedsLookup,
         }
     }
 

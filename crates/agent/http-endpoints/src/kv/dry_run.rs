@@ -16,6 +16,8 @@ use tribune_state::{Key, query};
 use super::history::key_diff;
 use super::{Put, applied, common};
 
+/// Replies with the changes that a `PUT` or `DELETE` would make, and with the nodes and listeners
+/// that watch the changed keys. If the write would be refused, replies with the reason.
 pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::target(&call).key;
     let layout = api.layout(&call.params);
@@ -37,52 +39,55 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         (condition.command(KvSet { key, value, flags }), write)
     };
     let read = common::read_before(&write);
-    let found = api
+    let dry_run = api
         .cluster
         .read(query::kv_dry_run(command), read.clone())
         .await?;
-    let changes = match &*found {
+    let changes = match &*dry_run {
         Ok(changes) => changes,
         Err(message) => {
-            return Ok(Reply::json(
-                &DryRun {
-                    refused: message.clone(),
-                    ..DryRun::default()
-                },
-                layout,
-            ));
+            let refusal = DryRun {
+                refused: message.clone(),
+                ..DryRun::default()
+            };
+            return Ok(Reply::json(&refusal, layout));
         }
     };
 
+    // A follower is a node that syncs key prefixes to local files or programs.
     let followers = api
         .cluster
         .read(query::followers(prefix.clone()), read)
         .await?;
-    let is_changed = |prefix: &Key| {
-        first_key_from(changes, &prefix.0).is_some_and(|key| key.starts_with(&prefix.0))
+    let has_changed_key = |followed: &Key| {
+        first_key_from(changes, &followed.0).is_some_and(|key| key.starts_with(&followed.0))
     };
     let nodes = followers
         .iter()
-        .filter(|follower| follower.prefixes.keys().any(is_changed));
+        .filter(|follower| follower.prefixes.keys().any(has_changed_key));
+
+    // A listener watches a key or a prefix. Each node names its listeners in its report.
     let reports = applied::reports(&api, &prefix, &write.caller).await?;
+    let recurse = false;
     let listeners = reports
         .iter()
-        .flat_map(|held| &held.report.listeners)
+        .flat_map(|node| &node.report.listeners)
         .filter(|listener| {
             first_key_from(changes, listener.key.as_bytes())
-                .is_some_and(|key| listener.follows(key, false))
+                .is_some_and(|key| listener.follows(key, recurse))
         });
-    let shown = DryRun {
+    let result = DryRun {
         refused: String::new(),
         changes: changes.iter().map(key_diff).collect(),
         nodes: nodes.map(|follower| follower.node.to_string()).collect(),
         listeners: listeners.cloned().collect(),
     };
-    let bytes = tribune_state::codec::encoded_bytes(changes) / 3 * 4;
+    // Base64 makes the values a third longer in JSON.
+    let reply_bytes = tribune_state::codec::encoded_bytes(changes) / 3 * 4;
     api.make_answer(
         &transfer,
-        bytes,
-        boxed(async move { Ok(Reply::json(&shown, layout)) }),
+        reply_bytes,
+        boxed(async move { Ok(Reply::json(&result, layout)) }),
     )
     .await
 }

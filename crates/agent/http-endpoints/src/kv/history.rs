@@ -30,7 +30,10 @@ use super::common;
 use super::common::{answer, duration, number, target};
 use super::held::{self, WrittenAndHeld};
 
+/// How many versions are listed if the request sets no `limit`.
 const VERSIONS_DEFAULT: u64 = 100;
+/// An index above every real one, so that all versions lie before it.
+const END_OF_HISTORY: Index = Index(u64::MAX);
 /// The largest value that the `bytes` retention limit may be set to.
 const LIMIT_BYTES_MAX: u64 = 1 << 40;
 
@@ -40,41 +43,53 @@ pub(super) async fn versions(
     call: &Call,
     options: &Options,
 ) -> Result<Reply, HttpError> {
-    let limit = number(call, "limit")?.unwrap_or(VERSIONS_DEFAULT);
-    let limit = usize::try_from(limit)
-        .ok()
-        .filter(|limit| (1..=VERSIONS_MAX).contains(limit));
-    let limit =
-        limit.ok_or_else(|| HttpError::bad(format!("limit must be 1 to {VERSIONS_MAX}")))?;
-    let before = Index(number(call, "before")?.unwrap_or(u64::MAX));
+    let limit = versions_limit(call)?;
+    let before = number(call, "before")?.map_or(END_OF_HISTORY, Index);
     let has_values = !call.params.is_off("values");
-    let all = query::kv_versions(target(call), before, limit, has_values);
+    let older_query = query::kv_versions(target(call), before, limit, has_values);
     let after = Index(number(call, "after")?.unwrap_or_default());
-    let newer = query::kv_versions_after(target(call), after, limit, has_values);
+    let newer_query = query::kv_versions_after(target(call), after, limit, has_values);
     let wants_newer = after.0 > 0 && !call.params.has("before");
-    let query = if wants_newer { newer } else { all.clone() };
+    let query = if wants_newer {
+        newer_query
+    } else {
+        older_query.clone()
+    };
     let found = match api.read(query, options).await {
         // Older versions of Tribune cannot filter a key's history by `after`. Read the history
         // without that filter, and apply it below.
-        Err(error) if wants_newer && error.is_unknown_request() => api.read(all, options).await?,
+        Err(error) if wants_newer && error.is_unknown_request() => {
+            api.read(older_query, options).await?
+        }
         found => found?,
     };
-    let shown: Vec<_> = found
+    let versions: Vec<_> = found
         .iter()
         .filter(|version| version.index > after)
-        .map(version)
+        .map(key_version)
         .collect();
-    let reply = answer(api, call, shown, &*found).await?;
+    let reply = answer(api, call, versions, &*found).await?;
     Ok(api.meta(found.shared(), options).put(reply))
 }
 
-fn version(version: &Version) -> KeyVersion {
+/// Reads the parameter `limit`, the number of versions to list.
+fn versions_limit(call: &Call) -> Result<usize, HttpError> {
+    let requested = number(call, "limit")?.unwrap_or(VERSIONS_DEFAULT);
+    match usize::try_from(requested) {
+        Ok(limit) if (1..=VERSIONS_MAX).contains(&limit) => Ok(limit),
+        _ => Err(HttpError::bad(format!("limit must be 1 to {VERSIONS_MAX}"))),
+    }
+}
+
+/// Converts a stored version of a key to its form in the API.
+fn key_version(version: &Version) -> KeyVersion {
     let Version {
         key,
         index,
-        made,
+        made: time_and_author,
         value,
     } = version;
+    // A deleted or purged version is shown with an empty value and no flags.
     let row = if let PreviousState::Row(row) = value {
         pair(row)
     } else {
@@ -83,13 +98,13 @@ fn version(version: &Version) -> KeyVersion {
     KeyVersion {
         key: key.to_string(),
         index: index.0,
-        time: made
+        time: time_and_author
             .as_ref()
             .map(|(wall_ms, _)| GoTime::from_unix_ms(*wall_ms)),
-        author: made
+        author: time_and_author
             .as_ref()
             .map_or_else(String::new, |(_, by)| by.author.to_string()),
-        reason: made
+        reason: time_and_author
             .as_ref()
             .map_or("", |(_, by)| by.reason.as_str())
             .to_owned(),
@@ -134,14 +149,15 @@ pub(super) async fn diff(api: &Api, call: &Call, options: &Options) -> Result<Re
     let found = api
         .read(query::kv_diff(target(call), from, to), options)
         .await?;
-    let rows = found
+    let changes = found
         .as_ref()
         .map_err(|message| HttpError::bad(common::name_root(message)))?;
-    let diffs: Vec<_> = rows.iter().map(key_diff).collect();
-    let reply = answer(api, call, diffs, rows).await?;
+    let diffs: Vec<_> = changes.iter().map(key_diff).collect();
+    let reply = answer(api, call, diffs, changes).await?;
     Ok(api.meta(found.shared(), options).put(reply))
 }
 
+/// Converts the change of one key to its form in the API.
 pub(super) fn key_diff(history::KeyDiff { key, before, after }: &history::KeyDiff) -> KeyDiff {
     let before = before.as_deref().map(pair);
     let after = after.as_deref().map(pair);
@@ -164,7 +180,8 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             None => UNDO_REASON.to_owned(),
         };
     }
-    let keys = if target.is_prefix {
+    // For a prefix, the audit log lists the keys that have changed, so note their state first.
+    let audited_keys = if target.is_prefix {
         Some(ChangedKeys::before(&api, &call.notes, &call.caller, &target.key).await)
     } else {
         None
@@ -176,8 +193,9 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     });
     let written = common::propose(&api, command, &write).await?;
     let mut held = Vec::new();
-    if let Some(keys) = keys {
-        keys.name(&api).await;
+    if let Some(audited_keys) = audited_keys {
+        audited_keys.name(&api).await;
+        // The reply lists the keys under the prefix that a session has locked.
         held = held::names(&held::rows(&api, &target.key, common::read_before(&write)).await);
     }
     Ok(Reply::json(
@@ -206,7 +224,9 @@ pub async fn try_undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let target = named_target(&api, &call)?;
     let write = options::write(&call, &api.config)?;
-    let versions = query::kv_versions(target.clone(), Index(u64::MAX), VERSIONS_MAX, false);
+    let has_values = false;
+    let versions_query =
+        query::kv_versions(target.clone(), END_OF_HISTORY, VERSIONS_MAX, has_values);
     let command = Command::History(HistoryCommand::Purge(target));
     let written = common::propose(&api, command, &write).await?;
 
@@ -214,7 +234,7 @@ pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if api.security.audit.is_on()
         && let Ok(found) = api
             .cluster
-            .read(versions, common::read_before(&write))
+            .read(versions_query, common::read_before(&write))
             .await
     {
         if found.len() >= VERSIONS_MAX {
@@ -239,12 +259,12 @@ pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// history, or the latest limit on how much history is kept.
 pub async fn unreached_copies(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let ask = ServerCall::Copies(Box::new(CopyCall::Unreached(
+    let request = ServerCall::Copies(Box::new(CopyCall::Unreached(
         call.rest_text().as_str().into(),
     )));
-    match api.cluster.call(ask, call.caller).await? {
-        CallOutcome::Copies(CopyOutcome::Unreached(all)) => {
-            Ok(Reply::json(&all, api.layout(&call.params)))
+    match api.cluster.call(request, call.caller).await? {
+        CallOutcome::Copies(CopyOutcome::Unreached(datacenters)) => {
+            Ok(Reply::json(&datacenters, api.layout(&call.params)))
         }
         _ => Err(ClusterError::UnknownRequest.into()),
     }
@@ -267,12 +287,12 @@ pub async fn limits(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = clean(&call.rest);
     let rules = api.read(query::history_rules(), &options).await?;
     let overlaps = |key: &Key| key.0.starts_with(&prefix) || prefix.starts_with(&key.0);
-    let mut shown = Vec::new();
+    let mut overlapping = Vec::new();
     for (rule, used_bytes) in rules.iter() {
         if !overlaps(&rule.prefix) {
             continue;
         }
-        shown.push(HistoryLimits {
+        overlapping.push(HistoryLimits {
             prefix: rule.prefix.to_string(),
             history: rule.limits.changes,
             age: GoDuration::from(Duration::from_millis(rule.limits.age_ms)).to_string(),
@@ -280,7 +300,7 @@ pub async fn limits(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             used_bytes: *used_bytes,
         });
     }
-    Ok(Reply::json(&shown, api.layout(&call.params)))
+    Ok(Reply::json(&overlapping, api.layout(&call.params)))
 }
 
 /// `PUT` sets the retention limits of a prefix, and keeps the current value of any limit that the
@@ -292,33 +312,46 @@ pub async fn limit(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let rules = api
             .read(query::history_rules(), &Options::parse(&call, &api.config)?)
             .await?;
-        let rule = rules
+        let current_rule = rules
             .iter()
             .rfind(|(rule, _)| prefix.0.starts_with(&rule.prefix.0));
-        let old = rule.map(|(rule, _)| rule.limits).unwrap_or_default();
-        let changes = number(&call, "history")?.map(|count| count.try_into().unwrap_or(u32::MAX));
-        let age_ms = duration(&call, "age")?;
-        let bytes = number(&call, "bytes")?;
-        if age_ms == Some(0) || bytes.is_some_and(|bytes| !(1..=LIMIT_BYTES_MAX).contains(&bytes)) {
-            return Err(HttpError::bad(
-                "age and bytes must be positive: history=0 keeps nothing",
-            ));
-        }
-        let has_history = rule.is_some_and(|(_, used_bytes)| *used_bytes > 0);
-        let erases_all_history =
-            prefix.is_empty() && changes == Some(0) && old.changes > 0 && has_history;
-        if erases_all_history && !call.params.is_on("all") {
-            return Err(HttpError::bad(
-                "this erases the history of all keys: give a prefix, or -all (?all in the API)",
-            ));
-        }
-        limits = Some(Limits {
-            changes: changes.unwrap_or(old.changes),
-            age_ms: age_ms.unwrap_or(old.age_ms),
-            bytes: bytes.unwrap_or(old.bytes),
-        });
+        let old = current_rule
+            .map(|(rule, _)| rule.limits)
+            .unwrap_or_default();
+        let has_history = current_rule.is_some_and(|(_, used_bytes)| *used_bytes > 0);
+        limits = Some(requested_limits(&call, &prefix, old, has_history)?);
     }
     let command = Command::History(HistoryCommand::Limit(prefix, limits));
     common::propose(&api, command, &options::write(&call, &api.config)?).await?;
     Ok(Reply::flag(true, api.layout(&call.params)))
+}
+
+/// Validates the retention limits in a request, and takes those that it omits from `old`.
+fn requested_limits(
+    call: &Call,
+    prefix: &Key,
+    old: Limits,
+    has_history: bool,
+) -> Result<Limits, HttpError> {
+    let changes = number(call, "history")?.map(|count| u32::try_from(count).unwrap_or(u32::MAX));
+    let age_ms = duration(call, "age")?;
+    let bytes = number(call, "bytes")?;
+    let is_size_invalid = bytes.is_some_and(|bytes| !(1..=LIMIT_BYTES_MAX).contains(&bytes));
+    if age_ms == Some(0) || is_size_invalid {
+        return Err(HttpError::bad(
+            "age and bytes must be positive: history=0 keeps nothing",
+        ));
+    }
+    let turns_history_off = changes == Some(0) && old.changes > 0;
+    let erases_all_history = prefix.is_empty() && turns_history_off && has_history;
+    if erases_all_history && !call.params.is_on("all") {
+        return Err(HttpError::bad(
+            "this erases the history of all keys: give a prefix, or -all (?all in the API)",
+        ));
+    }
+    Ok(Limits {
+        changes: changes.unwrap_or(old.changes),
+        age_ms: age_ms.unwrap_or(old.age_ms),
+        bytes: bytes.unwrap_or(old.bytes),
+    })
 }

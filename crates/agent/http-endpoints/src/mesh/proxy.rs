@@ -28,9 +28,11 @@ use tribune_state::{Caller, Permissions, query};
 
 use super::{DECODE_FAILED, body};
 
-const TYPE_LINES: HeaderValue = HeaderValue::from_static("application/x-ndjson");
+const JSON_LINES_TYPE: HeaderValue = HeaderValue::from_static("application/x-ndjson");
 /// A proxy's registration is shown without the central defaults if no server answers in this time.
 const DEFAULTS_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The first version of the update format in which a proxy confirms each configuration.
+const FORMAT_WITH_CONFIRMATIONS: u32 = 3;
 
 /// Streams configuration updates to a proxy, as one JSON object per line.
 ///
@@ -40,15 +42,15 @@ const DEFAULTS_WAIT_MAX: Duration = Duration::from_secs(2);
 pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/agent/connect/ca/leaf/")?;
     let format = call.params.get("format").parse().unwrap_or(1);
-    let is_default = call.caller == api.security.access.default_token();
+    let uses_default_token = call.caller == api.security.access.default_token();
     let request = ProxyRequest {
         caller: call.caller,
-        next_caller: is_default.then(|| default_token(&api)),
+        next_caller: uses_default_token.then(|| default_token(&api)),
         is_running: call.params.has("running"),
-        confirms_plans: format >= 3,
+        confirms_plans: format >= FORMAT_WITH_CONFIRMATIONS,
     };
     let updates = match call.params.find("service") {
-        Some(json) => updater::of_described(api.mesh(), described(json)?, request).await?,
+        Some(json) => updater::of_described(api.mesh(), parse_sidecar(json)?, request).await?,
         None => {
             updater::of_registered(api.mesh(), call.params.get("id").to_owned(), request).await?
         }
@@ -56,11 +58,12 @@ pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let lines = stream::unfold(updates, move |mut updates| async move {
         let line = match timeout(HEARTBEAT_INTERVAL, updates.recv()).await {
             Ok(update) => update?.adapted_to(format).to_line(),
+            // An empty line serves as a heartbeat.
             Err(_) => "\n".to_owned(),
         };
         Some((Bytes::from(line), updates))
     });
-    Ok(Reply::streaming(TYPE_LINES, lines))
+    Ok(Reply::streaming(JSON_LINES_TYPE, lines))
 }
 
 /// Returns a function that yields the agent's current default token, for a proxy that has no token
@@ -70,7 +73,8 @@ pub fn default_token(api: &Api) -> CurrentToken {
     Arc::new(move || access.default_token())
 }
 
-fn described(json: &str) -> Result<Registration, HttpError> {
+/// Parses the JSON with which an unregistered sidecar describes itself.
+fn parse_sidecar(json: &str) -> Result<Registration, HttpError> {
     let service = tribune_api::decode::decode::<NodeService>(
         json.as_bytes(),
         tribune_api::decode::Unknown::Ignore,
@@ -84,6 +88,7 @@ fn described(json: &str) -> Result<Registration, HttpError> {
     ))
 }
 
+/// Lists the Envoy proxies and gRPC clients that get their configuration from this agent.
 pub async fn xds_clients(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(
         &api.monitoring.xds.status(),
@@ -91,6 +96,7 @@ pub async fn xds_clients(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     ))
 }
 
+/// Handles the report that a proxy has sent as the body of the request.
 pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let report = Report::deserialize(&body(&mut call, DECODE_FAILED).await?);
     let report = report.map_err(|error| HttpError::bad(error.to_string()))?;
@@ -104,25 +110,30 @@ pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
 /// Fails if the caller may not report for the proxy's services, or if there is no leader.
 pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), HttpError>> {
     boxed(async move {
-        match (report, &api.local) {
-            (Report::Listening(id), Some(local)) => {
-                let permissions = access::permissions(&api, &caller).await?;
-                local
-                    .request_with(Request::ProbeNow(id.into()), permissions)
-                    .await?;
+        match report {
+            Report::Listening(id) => {
+                // The proxy's port has just opened, so run its health checks now.
+                if let Some(local) = &api.local {
+                    let permissions = access::permissions(&api, &caller).await?;
+                    local
+                        .request_with(Request::ProbeNow(id.into()), permissions)
+                        .await?;
+                }
             }
-            (Report::Calls(service, sources), _) => {
+            Report::Calls(service, sources) => {
                 api.cluster
                     .signal(Signal::ReportTraffic(service, sources), caller)
                     .await?;
             }
-            (Report::Traffic(calls), _) => report_calls(&api, caller, calls).await?,
-            (Report::Applied(version), _) => api.caches.mesh.roster.confirm(version, None),
-            (Report::AppliedInPart(version, reason), _) => {
-                api.caches.mesh.roster.confirm(version, Some(&reason))
+            Report::Traffic(calls) => report_calls(&api, caller, calls).await?,
+            Report::Applied(version) => {
+                let no_fault = None;
+                api.caches.mesh.roster.confirm(version, no_fault)
             }
-            (Report::Alive(version), _) => api.caches.mesh.roster.note_alive(version),
-            (Report::Listening(_), None) => {}
+            Report::AppliedInPart(version, fault) => {
+                api.caches.mesh.roster.confirm(version, Some(&fault))
+            }
+            Report::Alive(version) => api.caches.mesh.roster.note_alive(version),
         }
         Ok(())
     })
@@ -135,6 +146,7 @@ async fn report_calls(
     caller: Caller,
     mut calls: Box<CallReport>,
 ) -> Result<(), ClusterError> {
+    // An empty name stands for this datacenter.
     for sent in &mut calls.sent {
         if sent
             .datacenter
@@ -143,13 +155,15 @@ async fn report_calls(
             sent.datacenter.clear();
         }
     }
-    let plain = Signal::ReportTraffic(calls.service.clone(), calls.counts());
+    let counts_only = Signal::ReportTraffic(calls.service.clone(), calls.counts());
     match api
         .cluster
         .signal(Signal::ReportCalls(calls), caller.clone())
         .await
     {
-        Err(ClusterError::UnknownRequest) => api.cluster.signal(plain, caller).await.map(drop),
+        Err(ClusterError::UnknownRequest) => {
+            api.cluster.signal(counts_only, caller).await.map(drop)
+        }
         outcome => outcome.map(drop),
     }
 }
@@ -162,22 +176,28 @@ pub(crate) async fn add_defaults(
     permissions: &Permissions,
     service: &mut AgentService,
 ) -> Task {
-    if service.kind.is_empty() || !api.config.security.has_central_service_config {
+    let is_proxy = !service.kind.is_empty();
+    if !is_proxy || !api.config.security.has_central_service_config {
         return boxed(std::future::pending());
     }
     let proxy: ConnectProxy = recode(&service.proxy);
-    let mut chains = plan::related_services(&proxy);
-    chains.retain(|name| permissions.allows(Resource::Service.read(name)));
-    let typed = query::entries(EntryQuery::Related {
-        chains,
+    let mut related_services = plan::related_services(&proxy);
+    related_services.retain(|name| permissions.allows(Resource::Service.read(name)));
+    let entries_query = query::entries(EntryQuery::Related {
+        chains: related_services,
         destinations: Vec::new(),
     });
-    let Ok(Ok(rows)) = timeout(DEFAULTS_WAIT_MAX, lookup::ask(api, caller, typed.clone())).await
+    let Ok(Ok(entries)) = timeout(
+        DEFAULTS_WAIT_MAX,
+        lookup::ask(api, caller, entries_query.clone()),
+    )
+    .await
     else {
         return boxed(sleep(DEFAULTS_WAIT_MAX));
     };
-    if !rows.is_empty() {
-        service.proxy = recode(&plan::with_defaults(&proxy, &EntryTables::of(&rows)));
+    if !entries.is_empty() {
+        service.proxy = recode(&plan::with_defaults(&proxy, &EntryTables::of(&entries)));
     }
-    api.mesh().change(caller, typed.query, rows.shared())
+    api.mesh()
+        .change(caller, entries_query.query, entries.shared())
 }

@@ -1,4 +1,5 @@
-//! Lists and watches the objects of one kind.
+//! A client of the Kubernetes API, which lists and watches the objects of one kind. A list returns
+//! a *resource version*, and a watch streams the changes after that version.
 //!
 //! Source: Kubernetes 1.34 documentation, "Kubernetes API concepts".
 
@@ -32,6 +33,7 @@ const WATCH_TIME_MAX: Duration = Duration::from_secs(90);
 pub struct Kubernetes {
     pub(crate) cluster: Cluster,
     authenticator: Authenticator,
+    /// The namespace that the kubeconfig's current context names.
     context_namespace: String,
     /// The warnings about the kubeconfig. They are logged with the first list request, because a
     /// command sets up its logging only after it has created this client.
@@ -135,6 +137,8 @@ impl Kubernetes {
         Ok(Watch(exchange))
     }
 
+    /// Logs in, and sends a request for `target`, a path with its query string. A failure
+    /// discards any cached credentials.
     async fn open(&self, target: &str) -> Result<Exchange, KubernetesError> {
         let login = match self.authenticator.login(&self.cluster).await {
             // kubectl needs no credentials for a server without TLS, which is usually
@@ -166,19 +170,22 @@ impl Watch {
         let deadline = Instant::now() + WATCH_TIME_MAX;
         let body = self.0.response.body_mut();
         let mut buffer = LineBuffer::default();
-        while let Some(frame) = timeout_at(deadline, body.frame())
-            .await
-            .map_err(ResponseError::Timeout)?
-        {
+        loop {
+            let next_frame = timeout_at(deadline, body.frame())
+                .await
+                .map_err(ResponseError::Timeout)?;
+            let Some(frame) = next_frame else {
+                return Ok(());
+            };
             let frame = frame.map_err(|error| ResponseError::Connection(error.into()))?;
             for line in buffer.push(&frame.into_data().unwrap_or_default()) {
                 on_event(Event::decode(&line)?);
             }
         }
-        Ok(())
     }
 }
 
+/// One page of the response to a list request.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Page<T> {

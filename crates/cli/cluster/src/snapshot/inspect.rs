@@ -57,6 +57,8 @@ Prints one line of JSON for each record that a restore would import.
 };
 
 const COLUMN_GAP: usize = 6;
+/// How many segments of a key form its group, unless `-kvdepth` is given.
+const KEY_DEPTH_DEFAULT: usize = 2;
 
 fn decode(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let print = |row| {
@@ -72,44 +74,59 @@ fn inspect(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let why = failure.text.unwrap_or_default();
         Failure::text(format!("Error outputting enhanced snapshot data: {why}"))
     })?;
-    let depth = flags
-        .uint("kvdepth")
-        .map_or(2, |depth| depth.try_into().unwrap_or(usize::MAX));
+    let depth = flags.uint("kvdepth").map_or(KEY_DEPTH_DEFAULT, |depth| {
+        depth.try_into().unwrap_or(usize::MAX)
+    });
     let shows_key_details = flags.bool("kvdetails");
     let filter = flags.text("kvfilter");
-    let mut keys = BTreeMap::<String, Count>::new();
+    let mut count_by_prefix = BTreeMap::<String, Count>::new();
     let contents = super::read(file, |row| {
         if let Row::Key(key) = &row
             && shows_key_details
             && is_selected(&row, filter)
         {
-            let key = String::from_utf8_lossy(key.key());
-            let segments: Vec<&str> = key.split('/').take(depth.max(1)).collect();
-            keys.entry(segments.join("/"))
+            count_by_prefix
+                .entry(key_prefix(key.key(), depth))
                 .or_default()
                 .add(row.bytes() as u64);
         }
     })?;
     let records = Sizes::of(contents.records);
-    let keys = Sizes::of(keys);
+    let keys = Sizes::of(count_by_prefix);
     if as_json {
-        let shown = json!({
+        let summary = json!({
             "Meta": contents.meta,
             "Stats": records.json(),
             "StatsKV": keys.json(),
             "TotalSize": records.total(),
             "TotalSizeKV": keys.total(),
         });
-        console.print(&indented(&shown, "   ")?);
+        console.print(&indented(&summary, "   ")?);
         return Ok(());
     }
+    print_meta(console, contents.meta);
+    console.print(&records.table("Type"));
+    if shows_key_details {
+        console.print(&keys.table("Key Name"));
+    }
+    Ok(())
+}
+
+/// Returns the first `depth` segments of a key, but at least one.
+fn key_prefix(key: &[u8], depth: usize) -> String {
+    let key = String::from_utf8_lossy(key);
+    let segments: Vec<&str> = key.split('/').take(depth.max(1)).collect();
+    segments.join("/")
+}
+
+fn print_meta(console: &mut Console, meta: Meta) {
     let Meta {
         id,
         size,
         index,
         term,
         version,
-    } = contents.meta;
+    } = meta;
     console.line(&format!(" {:<12} {id}", "ID"));
     for (name, number) in [
         ("Size", size),
@@ -119,11 +136,6 @@ fn inspect(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     ] {
         console.line(&format!(" {name:<12} {number}"));
     }
-    console.print(&records.table("Type"));
-    if shows_key_details {
-        console.print(&keys.table("Key Name"));
-    }
-    Ok(())
 }
 
 /// The number and size of the records in each named group, with the largest group first.

@@ -1,5 +1,8 @@
-//! Spreads YAML by reading it as a stream of events instead of building a tree. This keeps the
-//! spelling of values, and allows a limit on aliases, a few lines of which can expand to gigabytes.
+//! Flattens ("spreads") a YAML file into its *leaves*: the scalar values, each with its path.
+//!
+//! The file is read as a stream of events instead of as a tree. This keeps the spelling of values,
+//! and allows a limit on aliases (`*name`), which repeat a node that has an anchor (`&name`). A few
+//! lines of aliases can expand to gigabytes.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -13,6 +16,10 @@ const DEPTH_MAX: usize = 64;
 const ANCHORS_BYTES_MAX: usize = 32 << 20;
 /// The estimated memory that one value needs in addition to its text.
 const LEAF_OVERHEAD_BYTES: usize = 64;
+/// The id that the parser gives to a node without an anchor.
+const NO_ANCHOR: usize = 0;
+/// The name of a member whose value is merged into the surrounding map.
+const MERGE_KEY: &str = "<<";
 
 pub(super) fn check(text: &str) -> Result<(), FormatError> {
     validate(text).map(drop)
@@ -27,7 +34,8 @@ pub(super) fn spread(text: &str) -> Result<Leaves, FormatError> {
     };
     let mut documents = Vec::new();
     while let Some(event) = reader.events.next() {
-        documents.extend(reader.node(event, 0)?);
+        let depth = 0;
+        documents.extend(reader.node(event, depth)?);
         documents.retain(has_content);
         if documents.len() > 1 {
             return Err(FormatError::SeveralDocuments);
@@ -43,6 +51,7 @@ fn validate(text: &str) -> Result<ValidYaml<'_>, FormatError> {
     })
 }
 
+/// Returns false for a document that has no values, or is only an empty scalar.
 fn has_content(document: &Leaves) -> bool {
     document
         .all
@@ -52,13 +61,14 @@ fn has_content(document: &Leaves) -> bool {
 
 struct Reader<I> {
     events: I,
+    /// The leaves of each node that has an anchor, by the anchor's id.
     anchors: HashMap<usize, Leaves>,
     anchors_bytes: usize,
 }
 
 impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
     /// Reads the next child of the list or map at `depth`. Returns `None` after its last child.
-    fn next(&mut self, depth: usize) -> Result<Option<Leaves>, FormatError> {
+    fn next_child(&mut self, depth: usize) -> Result<Option<Leaves>, FormatError> {
         let Some(event) = self.events.next() else {
             return Ok(None);
         };
@@ -86,15 +96,14 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
                 ..
             } => {
                 let is_null = style.is_plain() && ["~", "null", "Null", "NULL"].contains(&&*value);
-                leaves.add(
-                    Vec::new(),
-                    if is_null { String::new() } else { value.into() },
-                )?;
+                let text = if is_null { String::new() } else { value.into() };
+                let empty_path = Vec::new();
+                leaves.add(empty_path, text)?;
                 anchor_id
             }
             Event::SequenceStart { anchor_id, .. } => {
                 let mut position = 0_usize;
-                while let Some(item) = self.next(depth)? {
+                while let Some(item) = self.next_child(depth)? {
                     nest(&mut leaves, &position.to_string(), item)?;
                     position += 1;
                 }
@@ -106,8 +115,7 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
             }
             _ => return Ok(None),
         };
-        // The parser gives the id 0 to a node without an anchor.
-        if anchor > 0 {
+        if anchor != NO_ANCHOR {
             self.anchors_bytes += leaves.bytes + LEAF_OVERHEAD_BYTES * leaves.all.len();
             self.anchors.insert(anchor, leaves.clone());
         }
@@ -123,8 +131,8 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
     fn mapping(&mut self, depth: usize) -> Result<Leaves, FormatError> {
         let mut leaves = Leaves::default();
         let mut names = BTreeSet::new();
-        let mut merged = Vec::new();
-        while let Some(key) = self.next(depth)? {
+        let mut merged_maps = Vec::new();
+        while let Some(key) = self.next_child(depth)? {
             let name = match key.all.as_slice() {
                 [(path, name)] if path.is_empty() => name.clone(),
                 _ => return Err(FormatError::ComplexName),
@@ -132,43 +140,54 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
             if !names.insert(name.clone()) {
                 return Err(FormatError::RepeatedName(name));
             }
-            let Some(first) = self.events.next() else {
+            let Some(value_start) = self.events.next() else {
                 break;
             };
-            match first {
-                Event::SequenceStart { .. } if name == "<<" => {
-                    // `<<: [...]` merges several maps. `all` collects them only so that `nest`
-                    // fails if their total size exceeds the limit; its contents are never used.
-                    let mut all = Leaves::default();
-                    while let Some(other) = self.next(depth)? {
-                        nest(&mut all, "", other.clone())?;
-                        merged.push(other);
-                    }
+            if name != MERGE_KEY {
+                let value = self.node(value_start, depth + 1)?.unwrap_or_default();
+                nest(&mut leaves, &name, value)?;
+            } else if matches!(value_start, Event::SequenceStart { .. }) {
+                // `<<: [...]` merges several maps. They are added to `size_check` only so that
+                // `nest` fails if their total size exceeds the limit.
+                let mut size_check = Leaves::default();
+                while let Some(map) = self.next_child(depth)? {
+                    nest(&mut size_check, "", map.clone())?;
+                    merged_maps.push(map);
                 }
-                first if name == "<<" => merged.extend(self.node(first, depth + 1)?),
-                first => nest(
-                    &mut leaves,
-                    &name,
-                    self.node(first, depth + 1)?.unwrap_or_default(),
-                )?,
+            } else {
+                merged_maps.extend(self.node(value_start, depth + 1)?);
             }
         }
         // A map's own members override merged ones, and an earlier merged map overrides a later
         // one.
-        for other in merged {
-            let is_new = |path: &[String]| path.first().is_some_and(|name| !names.contains(name));
-            let new: Vec<_> = other
-                .all
-                .into_iter()
-                .filter(|(path, _)| is_new(path))
-                .collect();
-            names.extend(new.iter().filter_map(|(path, _)| path.first().cloned()));
-            for (path, value) in new {
-                leaves.add(path, value)?;
-            }
+        for map in merged_maps {
+            add_new_members(&mut leaves, &mut names, map)?;
         }
         Ok(leaves)
     }
+}
+
+/// Adds to `leaves` the members of `map` whose names are not in `names` yet, and adds those names.
+fn add_new_members(
+    leaves: &mut Leaves,
+    names: &mut BTreeSet<String>,
+    map: Leaves,
+) -> Result<(), FormatError> {
+    let is_new = |path: &[String]| path.first().is_some_and(|name| !names.contains(name));
+    let new_leaves: Vec<_> = map
+        .all
+        .into_iter()
+        .filter(|(path, _)| is_new(path))
+        .collect();
+    names.extend(
+        new_leaves
+            .iter()
+            .filter_map(|(path, _)| path.first().cloned()),
+    );
+    for (path, value) in new_leaves {
+        leaves.add(path, value)?;
+    }
+    Ok(())
 }
 
 /// Adds the values of `inner` to `leaves`, below `name`.

@@ -28,13 +28,15 @@ fn digits_of(value: &Value) -> Option<String> {
     Some(if digits.is_empty() { "0" } else { digits }.to_owned())
 }
 
-fn number_of<T: FromStr>(value: &Value) -> Option<T> {
+/// Parses a scalar JSON value as a number or a duration.
+fn parse_scalar<T: FromStr>(value: &Value) -> Option<T> {
     digits_of(value)?.parse().ok()
 }
 
-fn store<T>(field: &mut T, read: Option<T>, expected: Expected, decoder: &mut Decoder) {
-    match read {
-        Some(read) => *field = read,
+/// Writes `parsed` to `field`. If parsing has failed, reports which type was expected instead.
+fn store<T>(field: &mut T, parsed: Option<T>, expected: Expected, decoder: &mut Decoder) {
+    match parsed {
+        Some(value) => *field = value,
         None => decoder.expected(expected),
     }
 }
@@ -57,6 +59,7 @@ impl Field for String {
     }
 
     fn heap_bytes(&self) -> usize {
+        // The estimated overhead of one allocation.
         const ALLOCATOR_BYTES: usize = 24;
         if self.is_empty() {
             0
@@ -89,11 +92,12 @@ impl Field for bool {
     }
 }
 
+/// Implements `Field` for integer types. Each is followed by the type that its errors name.
 macro_rules! integers {
     ($($type:ty => $expected:ident),+) => {$(
         impl Field for $type {
             fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
-                store(self, number_of(value), Expected::$expected, decoder);
+                store(self, parse_scalar(value), Expected::$expected, decoder);
             }
 
             fn encode(&self, _: DurationForm) -> Value {
@@ -115,12 +119,12 @@ integers!(i64 => Integer, u16 => Unsigned, u32 => Unsigned, u64 => Unsigned);
 /// A duration that is given as a JSON number is a count of nanoseconds.
 impl Field for GoDuration {
     fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
-        let read = if value.is_number() {
-            number_of(value).map(GoDuration)
+        let duration = if value.is_number() {
+            parse_scalar(value).map(GoDuration)
         } else {
-            number_of(value)
+            parse_scalar(value)
         };
-        store(self, read, Expected::Duration, decoder);
+        store(self, duration, Expected::Duration, decoder);
     }
 
     fn encode(&self, durations: DurationForm) -> Value {
@@ -187,7 +191,7 @@ impl Default for Percent {
 
 impl Field for Percent {
     fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
-        store(&mut self.0, number_of(value), Expected::Float, decoder);
+        store(&mut self.0, parse_scalar(value), Expected::Float, decoder);
     }
 
     fn encode(&self, _: DurationForm) -> Value {
@@ -208,6 +212,8 @@ impl Field for Percent {
 pub struct Opaque(pub Value);
 
 impl Opaque {
+    /// Returns false for null, false, zero, an empty string or list, and an object that has only
+    /// such members.
     pub(super) fn is_set_in(value: &Value) -> bool {
         match value {
             Value::Null => false,
@@ -246,6 +252,7 @@ impl Field for Opaque {
     }
 }
 
+/// Estimates the heap memory that a JSON value uses.
 pub(crate) fn json_heap_bytes(value: &Value) -> usize {
     // Assume that a list or map has allocated twice as many slots as it uses, and at least four.
     let capacity = |count: usize| if count == 0 { 0 } else { (2 * count).max(4) };

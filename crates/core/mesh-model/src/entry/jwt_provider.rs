@@ -1,4 +1,7 @@
 //! The configuration entry `jwt-provider`. Tribune stores it, but proxies do not verify JWTs.
+//!
+//! Each field is followed by its key in JSON. A *key set* (JWKS) holds the public keys with which
+//! the provider's JWTs can be verified.
 
 use super::{KindOf, StringMap};
 use crate::codec::{Nanos, objects};

@@ -25,7 +25,9 @@ const REPORTS_BYTES_MAX: usize = 64 << 20;
 pub(crate) struct AclTasks {
     /// True once this leader has checked that the built-in ACL rows exist. A restore resets it.
     pub has_built_ins: bool,
+    /// The earliest time at which expired tokens are removed again.
     expiry_due: Duration,
+    /// Each agent's latest counts of the rules that tokens have used, by lowercase node name.
     reports: Cache<NodeName, UsageReport, REPORTS_BYTES_MAX>,
 }
 
@@ -43,18 +45,7 @@ impl AclTasks {
         if !self.has_built_ins {
             self.has_built_ins = true;
             let mut settings = settings.clone();
-            // A secondary datacenter ignores its configured initial management token if it has
-            // replicated ACLs or was once the primary. The secret may be a leftover in an old
-            // configuration file. If this datacenter later became the primary, that secret would
-            // grant full access in all datacenters.
-            let is_copy = view.copies().streams().contains_key(&CopyScope::Access);
-            let was_primary = view
-                .copies()
-                .ownership()
-                .is_some_and(|ownership| ownership.was_primary);
-            let has_shared_rows = view.has_acl_copies() || was_primary;
-            let is_secondary = settings.is_secondary || is_copy;
-            if has_shared_rows && is_secondary {
+            if ignores_initial_token(view, &settings) {
                 settings.initial_management = Caller::Anonymous;
             }
             commands = AclCommand::missing(tables, &settings, &admission.uuid().to_string());
@@ -82,8 +73,8 @@ impl AclTasks {
     /// the response reaches half of its size limit, counts are added only for rules that are not in
     /// the response yet.
     pub fn usage(&self, accessor: &str) -> Vec<UsageReport> {
-        let mut bytes = 0;
-        let mut rules = SortedSet::new();
+        let mut response_bytes = 0;
+        let mut listed_rules = SortedSet::new();
         let by_node: SortedMap<_, _> = self
             .reports
             .values()
@@ -96,15 +87,30 @@ impl AclTasks {
                 if used.accessor != accessor {
                     return false;
                 }
-                let is_new_rule = rules.insert((used.client.is_some(), used.rule.clone()));
-                is_new_rule || bytes < ANSWER_BYTES_MAX / 2
+                let is_without_token = used.client.is_some();
+                let is_new_rule = listed_rules.insert((is_without_token, used.rule.clone()));
+                is_new_rule || response_bytes < ANSWER_BYTES_MAX / 2
             });
-            bytes += encoded_bytes(&report);
-            if bytes >= ANSWER_BYTES_MAX {
+            response_bytes += encoded_bytes(&report);
+            if response_bytes >= ANSWER_BYTES_MAX {
                 break;
             }
             reports.push(report);
         }
         reports
     }
+}
+
+/// A secondary datacenter ignores its configured initial management token if it has replicated ACLs
+/// or was once the primary. The secret may be a leftover in an old configuration file. If this
+/// datacenter later became the primary, that secret would grant full access in all datacenters.
+fn ignores_initial_token(view: &View, settings: &AclSettings) -> bool {
+    let replicates_acls = view.copies().streams().contains_key(&CopyScope::Access);
+    let was_primary = view
+        .copies()
+        .ownership()
+        .is_some_and(|ownership| ownership.was_primary);
+    let has_shared_rows = view.has_acl_copies() || was_primary;
+    let is_secondary = settings.is_secondary || replicates_acls;
+    has_shared_rows && is_secondary
 }

@@ -40,6 +40,7 @@ pub(super) const WITH_ADDRESS: [&str; 5] = [DEFAULTS, ROUTER, SPLITTER, RESOLVER
 /// Returns the permission needed to read or write an entry, or `None` if everyone may do so.
 pub fn need<'a>(kind: &str, name: &'a str, access: Access) -> Option<Need<'a>> {
     Some(match (kind, access) {
+        // Intentions for `*` affect all services, so the permission must cover every name.
         (INTENTIONS, Access::Write) if name == WILDCARD => {
             Resource::Intention.write("").and_below()
         }

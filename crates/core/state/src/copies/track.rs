@@ -1,5 +1,8 @@
-//! Records which rows each log entry has changed. If this datacenter owns a row, the change is
-//! logged for its copies. If a stream copies the row, that stream must compare all rows again.
+//! Records which rows each log entry has changed, for replication between datacenters.
+//!
+//! If this datacenter owns a row, the change goes into the *change log*, which other datacenters
+//! fetch. If the row is replicated from another datacenter, then its *stream* (the replication of
+//! one set of rows) no longer matches its source, and must compare all rows again.
 
 use std::sync::Arc;
 
@@ -39,7 +42,7 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
     // Replicated changes are recorded by the code that stores them. Expired tokens are removed by
     // each datacenter on its own.
     let removes_expired = matches!(command, Command::Acl(AclCommand::RemoveExpired));
-    let is_logged = match command {
+    let is_for_change_log = match command {
         Command::Copies(command) => matches!(**command, CopyCommand::Adopt { .. }),
         _ => !removes_expired,
     };
@@ -53,9 +56,10 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
             }
         }
         if !removes_expired {
-            note_revocation(tables, &id, is_gone.then_some(writer.index));
+            let deleted_at = is_gone.then_some(writer.index);
+            note_revocation(tables, &id, deleted_at);
         }
-        if is_logged {
+        if is_for_change_log {
             let wakes_copies = log_change(tables, id, writer.index);
             if wakes_copies {
                 writer.events.push(Event::Copies);
@@ -71,14 +75,15 @@ fn begin_lineage(writer: &mut Writer<'_>) {
     if system.level < LEVEL_COPIES || system.cluster_id.is_nil() {
         return;
     }
+    // The id of the first epoch is the lower half of the cluster's id.
     let (_, epoch) = system.cluster_id.as_u64_pair();
     for family in RowFamily::ALL {
-        let line = Arc::make_mut(&mut writer.tables.copies)
+        let lineage = Arc::make_mut(&mut writer.tables.copies)
             .lines
             .of_mut(family);
-        line.epochs.begin(epoch, Index(0));
-        line.log.floor = writer.index;
-        line.log.last = writer.index;
+        lineage.epochs.begin(epoch, Index(0));
+        lineage.log.floor = writer.index;
+        lineage.log.last = writer.index;
     }
     writer.events.push(Event::Copies);
 }
@@ -95,8 +100,8 @@ fn changed_rows(writer: &mut Writer<'_>, command: &Command) -> Vec<RowId> {
         }
     }
 
-    let tables = &writer.tables.copies;
-    if tables.streams.is_empty() && tables.versions.is_empty() {
+    let copies = &writer.tables.copies;
+    if copies.streams.is_empty() && copies.versions.is_empty() {
         return ids;
     }
     for (before, after) in writer.keys.iter() {
@@ -104,13 +109,16 @@ fn changed_rows(writer: &mut Writer<'_>, command: &Command) -> Vec<RowId> {
             continue;
         };
         let id = RowId::Key(row.key_owned());
-        if tables.streams.keys().any(|scope| scope.has(&id)) || tables.versions.contains_key(&id) {
+        let is_replicated = copies.streams.keys().any(|scope| scope.has(&id));
+        if is_replicated || copies.versions.contains_key(&id) {
             ids.push(id);
         }
     }
     ids
 }
 
+/// Remembers that a token was deleted, so that replication cannot bring it back. Forgets that if
+/// the token exists again, in which case `deleted_at` is `None`.
 fn note_revocation(tables: &mut CopyTables, id: &RowId, deleted_at: Option<Index>) {
     match (id, deleted_at) {
         (RowId::Acl(AclKind::Token, _), Some(index)) => {
@@ -140,6 +148,7 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     let log = &mut tables.lines.of_mut(family).log;
     let is_first_of_entry = log.last.max(log.floor) != index;
     if is_copied && !is_revocation {
+        // Leave the row out, and mark the change log as complete only after this index.
         log.floor = index;
     } else {
         log.add(id, index);
@@ -147,6 +156,7 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     is_first_of_entry
 }
 
+/// Remembers that the old values of `target` were purged. Beyond `PURGES_MAX`, forgets the oldest.
 fn add_purge(tables: &mut CopyTables, target: &KeyOrPrefix, index: Index) {
     tables.purges.insert(target.clone(), index);
     if tables.purges.len() > PURGES_MAX

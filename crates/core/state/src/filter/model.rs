@@ -1,5 +1,5 @@
-//! The selectors that a filter can use on each kind of row. The selectors are the fields of the
-//! row's API type, so a new field gets a selector without a change in this file.
+//! The selectors that a filter can use on each kind of row, such as `Node.Meta`. The selectors are
+//! the fields of the row's API type, so a new field gets a selector without a change in this file.
 //!
 //! Source: Consul 2.1 documentation of each endpoint, "supported selectors".
 
@@ -39,19 +39,9 @@ pub static INSTANCE: Model = Model::new::<CheckServiceNode>("instance", same_pat
 /// `catalog/services`. These endpoints show an instance and its node as one flat object. The filter
 /// runs on the same nested rows as for [`INSTANCE`], so each flat field is mapped to its nested
 /// path.
-pub static SERVICE_NODE: Model = Model::new::<ServiceNode>("service node", |name| match name {
-    "NodeMeta" => vec!["Node", "Meta"],
-    "ServiceName" => vec!["Service", "Service"],
-    _ => match name.strip_prefix("Service") {
-        Some(service_field) => vec!["Service", service_field],
-        None => vec!["Node", name],
-    },
-});
+pub static SERVICE_NODE: Model = Model::new::<ServiceNode>("service node", service_node_path);
 /// The model of a node with its services and checks, for `internal/ui/nodes`.
-pub static NODE_INFO: Model = Model::new::<internal::NodeInfo>("node info", |name| match name {
-    "Services" | "Checks" => vec![name],
-    _ => vec!["Node", name],
-});
+pub static NODE_INFO: Model = Model::new::<internal::NodeInfo>("node info", node_info_path);
 /// The model of a member of the gossip pool, for `agent/members`.
 pub static MEMBER: Model = Model::new::<Member>("member", same_path);
 
@@ -69,6 +59,26 @@ pub(super) static MODELS: [&Model; 7] = [
 
 fn same_path(name: &'static str) -> Vec<&'static str> {
     vec![name]
+}
+
+/// Maps a field of the flat `ServiceNode` to its path in a row with a nested node and service.
+fn service_node_path(name: &'static str) -> Vec<&'static str> {
+    match name {
+        "NodeMeta" => vec!["Node", "Meta"],
+        "ServiceName" => vec!["Service", "Service"],
+        _ => match name.strip_prefix("Service") {
+            Some(service_field) => vec!["Service", service_field],
+            None => vec!["Node", name],
+        },
+    }
+}
+
+/// Maps a field of `NodeInfo` to its path in a row that nests the node's own fields under `Node`.
+fn node_info_path(name: &'static str) -> Vec<&'static str> {
+    match name {
+        "Services" | "Checks" => vec![name],
+        _ => vec!["Node", name],
+    }
 }
 
 /// The fields that a filter cannot select, because Consul has no selector for them or they belong
@@ -105,6 +115,7 @@ impl Model {
     pub fn field(&self, object: &str, name: &str) -> Option<(&'static str, &Field)> {
         let mut fields = self.schema.fields(object).iter();
         let field = fields.find(|field| field.names.first() == Some(&name))?;
+        // The field's own copy of the name is static, unlike `name`.
         let field_name = field.names.first()?;
         if NOT_SELECTED.contains(field_name) {
             return None;

@@ -1,5 +1,8 @@
 //! Reconstructs the keys as they were at an index. The value of a key at that index is the one that
 //! its next change replaced, unless the history has dropped a change in between.
+//!
+//! The history is complete only after an index called its *floor*. Below the floor, changes may be
+//! missing, so a question about an older index fails unless the remaining changes settle it.
 
 use std::sync::Arc;
 
@@ -49,23 +52,25 @@ pub(super) fn diff(
     to: Option<Index>,
     is_visible: Visible<'_>,
 ) -> Result<Vec<KeyDiff>, HistoryError> {
-    let earlier = changed_after(tables, target, from, is_visible)?;
-    let later = match to {
+    let rows_at_from = changed_after(tables, target, from, is_visible)?;
+    let rows_at_to = match to {
         Some(to) => changed_after(tables, target, to, is_visible)?,
         None => SortedMap::new(),
     };
 
-    let keys = earlier
-        .keys()
-        .chain(later.keys().filter(|key| !earlier.contains_key(*key)));
+    let keys = rows_at_from.keys().chain(
+        rows_at_to
+            .keys()
+            .filter(|key| !rows_at_from.contains_key(*key)),
+    );
     let mut differences = Vec::new();
     for name in keys {
         let key = Key::from(*name);
-        // A key that is missing from `earlier` or `later` has not changed since the index in
-        // question, so its current row is used.
+        // A key that is missing from one of the two maps has not changed since that map's
+        // index, so its current row is used.
         let present = || tables.kv.get(&key).cloned();
-        let before = earlier.get(name).cloned().unwrap_or_else(present);
-        let after = later.get(name).cloned().unwrap_or_else(present);
+        let before = rows_at_from.get(name).cloned().unwrap_or_else(present);
+        let after = rows_at_to.get(name).cloned().unwrap_or_else(present);
         if !is_same(before.as_ref(), after.as_ref()) {
             differences.push(KeyDiff { key, before, after });
         }
@@ -80,11 +85,11 @@ pub(super) fn last_change(
     target: &KeyOrPrefix,
     is_visible: Visible<'_>,
 ) -> Result<Change, HistoryError> {
-    let all = tables
+    let key_histories = tables
         .history
         .of(&tables.kv, target)
         .filter(|history| is_visible(history.key));
-    let last = all
+    let last = key_histories
         .filter_map(|history| history.changes.last().cloned())
         .max_by_key(|change| change.index);
     last.ok_or_else(|| HistoryError::NoChange {
@@ -105,14 +110,15 @@ fn changed_after<'a>(
             target: target.key.clone(),
         });
     }
-    if let Some((_, to)) = history
+    // The state between a backup and its restore is unknown.
+    if let Some((_, restored_at)) = history
         .restores
         .iter()
-        .find(|(from, to)| *from < index && index < *to)
+        .find(|(backup_at, restored_at)| *backup_at < index && index < *restored_at)
     {
         return Err(HistoryError::Restored {
             index,
-            restored_at: *to,
+            restored_at: *restored_at,
         });
     }
 
@@ -124,40 +130,48 @@ fn changed_after<'a>(
     let mut changed = SortedMap::new();
     // Becomes true once the state of some key at `index` is known. A query for a single key can
     // then be answered, even if other changes from that time have been dropped.
-    let mut is_proven = false;
-    for found in history.of(kv, target).filter(|found| is_visible(found.key)) {
-        let next = found.changes.iter().find(|change| change.index > index);
+    let mut is_state_known = false;
+    let key_histories = history.of(kv, target);
+    for key_history in key_histories.filter(|key_history| is_visible(key_history.key)) {
+        let next = key_history
+            .changes
+            .iter()
+            .find(|change| change.index > index);
         let Some(next) = next else {
-            is_proven = true;
+            is_state_known = true;
             continue;
         };
+        // `next.previous` is the index of the key's change before `next`, or 0 if that is unknown.
+        let is_previous_unknown = next.previous.0 == 0;
         let row = match &next.before {
+            // The row that `next` replaced already existed at `index`.
             PreviousState::Row(row) if row.modify_index <= index => Some(row.clone()),
+            // The history has dropped a change between `index` and `next`.
             _ if next.previous > index => {
                 return Err(HistoryError::ValueDropped {
-                    key: found.key.into(),
+                    key: key_history.key.into(),
                     index,
                 });
             }
-            _ if next.previous.0 == 0 && index < floor => return Err(too_old()),
+            _ if is_previous_unknown && index < floor => return Err(too_old()),
             PreviousState::Row(row) => Some(row.clone()),
             PreviousState::Absent => None,
             PreviousState::Purged => {
                 return Err(HistoryError::Purged {
-                    key: found.key.into(),
+                    key: key_history.key.into(),
                 });
             }
         };
-        is_proven = true;
-        changed.insert(found.key, row);
+        is_state_known = true;
+        changed.insert(key_history.key, row);
     }
 
-    is_proven |= kv
+    is_state_known |= kv
         .get(&target.key)
         .is_some_and(|row| row.modify_index <= index);
     // The history is complete only after the index `floor`. A key that was deleted before then may
     // have left no trace, so the result for an older index could lack keys.
-    let may_miss_keys = target.is_prefix || !is_proven;
+    let may_miss_keys = target.is_prefix || !is_state_known;
     if index < floor && may_miss_keys {
         return Err(too_old());
     }
@@ -168,15 +182,15 @@ fn changed_after<'a>(
 /// that changed after this index still has at least its last change recorded.
 fn floor_of(history: &HistoryTables, target: &KeyOrPrefix) -> Index {
     let rules = history.groups.iter().map(|group| &group.rule);
-    let below = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);
+    let nested_rules = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);
 
-    let gaps = history
+    let gap_floors = history
         .gaps
         .iter()
         .filter(|(prefix, _)| target.overlaps(prefix))
         .map(|(_, floor)| *floor);
-    below
+    nested_rules
         .map(|rule| rule.floor)
-        .chain(gaps)
+        .chain(gap_floors)
         .fold(history.rule_of(&target.key.0).floor, Index::max)
 }

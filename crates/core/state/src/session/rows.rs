@@ -1,4 +1,4 @@
-//! The rows of the session table.
+//! Stores sessions, and finds them by id, by node, or by a health check that they depend on.
 
 use std::sync::Arc;
 
@@ -55,6 +55,7 @@ pub struct SessionTables {
     by_check: Set<((NodeName, CheckId), SessionId)>,
     /// The index of the last change to any session.
     pub(crate) index: Index,
+    /// The periods in which nobody can acquire the locks of sessions that have ended.
     pub lock_delays: SavedDelays,
 }
 
@@ -90,6 +91,7 @@ impl SessionTables {
             .copied()
     }
 
+    /// Stores a session, and adds it to the indexes by node and by check.
     pub(crate) fn put(&mut self, row: Arc<SessionRow>) {
         let node = row.node.folded();
         self.by_node.insert((node.clone(), row.id));
@@ -114,10 +116,10 @@ impl SessionTables {
 impl SessionRow {
     /// The ids of all checks that the session depends on.
     pub fn all_checks(&self) -> impl Iterator<Item = &CheckId> {
-        let services = self.service_checks.iter().flatten().map(|(id, _)| id);
+        let service_checks = self.service_checks.iter().flatten().map(|(id, _)| id);
         self.checks
             .iter()
             .chain(self.node_checks.iter().flatten())
-            .chain(services)
+            .chain(service_checks)
     }
 }

@@ -17,7 +17,7 @@ use crate::store::{Tables, Writer};
 
 /// Runs a transaction. If any of its operations fails, nothing changes.
 pub(crate) fn apply(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
-    let outcome = writer.all_or_nothing(|writer| {
+    let committed = writer.all_or_nothing(|writer| {
         let outcome = run(writer, ops, answers);
         if outcome.errors.is_empty() {
             Ok(outcome)
@@ -25,15 +25,20 @@ pub(crate) fn apply(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) ->
             Err(outcome)
         }
     });
-    outcome.unwrap_or_else(|failed| failed)
+    match committed {
+        Ok(outcome) | Err(outcome) => outcome,
+    }
 }
 
 /// Runs a transaction that only reads.
 pub(crate) fn read(tables: &Tables, ops: &[TxnOp]) -> TxnOutcome {
     let tables = &mut tables.clone();
-    run(&mut Writer::new(tables, Index(0)), ops, Answers::Kept)
+    // Nothing is written, so the index that writes would get does not matter.
+    let unused_index = Index(0);
+    run(&mut Writer::new(tables, unused_index), ops, Answers::Kept)
 }
 
+/// Runs the operations in order. Returns their results or, if any has failed, only the errors.
 fn run(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
     let mut outcome = TxnOutcome::default();
     for (position, op) in ops.iter().enumerate() {
@@ -47,7 +52,7 @@ fn run(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
 
     let mut results = Results::new(answers);
     for (position, op) in ops.iter().enumerate() {
-        let changes_before = writer.events.len();
+        let events_before = writer.events.len();
         let result = match op {
             TxnOp::Kv(op) => apply_kv(writer, op, &mut results),
             _ => catalog::apply(writer, op, &mut results),
@@ -58,7 +63,9 @@ fn run(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
         if results.is_too_long() {
             break;
         }
-        if writer.events.len() > changes_before {
+        let has_written = writer.events.len() > events_before;
+        if has_written {
+            // The sizes that were measured for reads of whole prefixes may now be wrong.
             results.forget_trees();
         }
     }
@@ -101,9 +108,9 @@ fn read_kv(kv: &KvTables, op: &KvOp, results: &mut Results) -> Result<(), OpErro
         KvOp::Write(_) => return Ok(()),
         KvOp::GetTree(prefix) => return results.push_tree(kv, prefix),
         KvOp::Get(key) => require_row(kv, key, OpError::KeyMissing)?.clone(),
-        KvOp::GetOr(missing) => match kv.get(&missing.key) {
+        KvOp::GetOr(fallback) => match kv.get(&fallback.key) {
             Some(row) => row.clone(),
-            None => return results.push(TxnResult::NoKv(missing.clone())),
+            None => return results.push(TxnResult::NoKv(fallback.clone())),
         },
         KvOp::CheckIndex(key, expected) => {
             let row = require_row(kv, key, OpError::IndexOfMissingKey)?;

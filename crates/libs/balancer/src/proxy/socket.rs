@@ -1,5 +1,8 @@
 //! A TCP connection that distinguishes a dead peer from one that has only stopped reading.
 //!
+//! While the connection is idle, TCP keepalive detects a dead peer. After a write, a timer reads
+//! the kernel's state of the connection at intervals, until the peer has acknowledged all data.
+//!
 //! Invariant: the peer may leave data unread indefinitely, as long as its kernel responds. That
 //! rules out `TCP_USER_TIMEOUT`, which Linux also applies while the peer's window is closed.
 //! Source: RFC 9293, section 3.8.6.1.
@@ -24,7 +27,9 @@ pub struct Socket {
     stream: TcpStream,
     /// The bytes that `put_back` has returned. They are boxed because few connections have any.
     unread: Option<Box<Bytes>>,
+    /// Reads the kernel's state of the connection.
     observer: Observer,
+    /// How long the peer's kernel may fail to respond before the peer counts as dead.
     dead_after: Duration,
     /// Limits how long a client may go without reading. Connections to instances have no limit.
     pause_limit: Option<PauseLimit>,
@@ -43,8 +48,10 @@ pub struct Socket {
 #[derive(Clone)]
 pub struct Probe {
     observer: Observer,
+    /// The time between two checks of whether the connection has ended.
     interval: Duration,
     pub dead_after: Duration,
+    /// How far the connection is through its lifetime, or `None` if it may stay open indefinitely.
     stage: Option<Arc<Stage>>,
 }
 
@@ -54,18 +61,10 @@ impl Socket {
         dead_after: Duration,
         pause_limit: Option<PauseLimit>,
     ) -> Socket {
-        let part = |parts: u32| (dead_after / parts).clamp(KEEPALIVE_MIN, KEEPALIVE_MAX);
         // Errors from socket options are ignored: at worst, the connection is slower or a dead peer
         // is noticed later.
         let _ = stream.set_nodelay(true);
-        let idle = part(2);
-        let interval = part(2 * KEEPALIVE_PROBES);
-        let _ = Keepalive {
-            idle,
-            interval,
-            probes: KEEPALIVE_PROBES,
-        }
-        .enable(&stream);
+        let _ = keepalive_for(dead_after).enable(&stream);
         Socket {
             observer: Observer::new(&stream, dead_after),
             stream,
@@ -97,8 +96,8 @@ impl Socket {
 
     /// Puts bytes back, so that the next read starts with them.
     pub fn put_back(&mut self, mut bytes: Vec<u8>) {
-        if let Some(later) = self.unread.take() {
-            bytes.extend_from_slice(&later);
+        if let Some(still_unread) = self.unread.take() {
+            bytes.extend_from_slice(&still_unread);
         }
         if !bytes.is_empty() {
             self.unread = Some(Box::new(bytes.into()));
@@ -122,6 +121,7 @@ impl Socket {
         }
     }
 
+    /// Returns the time between two checks of whether the peer is dead or has stopped reading.
     fn check_interval(&self) -> Duration {
         let pause_interval = self
             .pause_limit
@@ -140,8 +140,8 @@ impl Socket {
                 self.reset_on_close();
                 return Poll::Ready(io::ErrorKind::TimedOut.into());
             }
-            let is_busy = self.is_blocked || !peer.has_all(interval);
-            if !is_busy {
+            let needs_watching = self.is_blocked || !peer.has_all(interval);
+            if !needs_watching {
                 self.next_check = None;
             } else if let Some(next_check) = &mut self.next_check {
                 next_check.as_mut().reset(Instant::now() + interval);
@@ -159,6 +159,8 @@ impl Socket {
                 .is_some_and(|limit| limit.is_over(pause))
     }
 
+    /// Records the result of a write, and starts the timer that checks on the peer. Returns
+    /// `written`, except that a blocked write fails once the peer is dead or stalled.
     fn after_write(
         &mut self,
         written: Poll<io::Result<usize>>,
@@ -182,6 +184,16 @@ impl Socket {
             lifetime.wake_writer_at_end(context.waker());
         }
         self.poll_failure(context).map(Err)
+    }
+}
+
+/// Returns keepalive settings that detect a dead peer after `dead_after`. The connection is idle
+/// for the first half of that time, and the probes share the second half.
+fn keepalive_for(dead_after: Duration) -> Keepalive {
+    Keepalive {
+        idle: (dead_after / 2).clamp(KEEPALIVE_MIN, KEEPALIVE_MAX),
+        interval: (dead_after / (2 * KEEPALIVE_PROBES)).clamp(KEEPALIVE_MIN, KEEPALIVE_MAX),
+        probes: KEEPALIVE_PROBES,
     }
 }
 
@@ -218,10 +230,14 @@ impl Probe {
 
     /// Waits until the peer's kernel has received all that was written, or the peer is dead.
     pub async fn delivered(&self) {
-        while let peer = self.observer.peer()
-            && let Some(pause) = peer.pause()
-            && !peer.is_dead(self.dead_after)
-        {
+        loop {
+            let peer = self.observer.peer();
+            let Some(pause) = peer.pause() else {
+                return;
+            };
+            if peer.is_dead(self.dead_after) {
+                return;
+            }
             sleep(pause.clamp(CLOSING_MIN, CLOSING_MAX)).await;
         }
     }
@@ -245,8 +261,8 @@ impl AsyncRead for Socket {
     ) -> Poll<io::Result<()>> {
         self.check_lifetime()?;
         if let Some(unread) = &mut self.unread {
-            let bytes = unread.len().min(buffer.remaining());
-            buffer.put_slice(&unread.split_to(bytes));
+            let length = unread.len().min(buffer.remaining());
+            buffer.put_slice(&unread.split_to(length));
             if unread.is_empty() {
                 self.unread = None;
             }
@@ -297,13 +313,15 @@ impl AsyncWrite for Socket {
     /// reading.
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.check_lifetime()?;
-        if self.closing.is_none() {
+        let is_shut_down = self.closing.is_some();
+        if !is_shut_down {
             ready!(Pin::new(&mut self.stream).poll_shutdown(context))?;
         }
         loop {
             if let Some(closing) = &mut self.closing
                 && closing.as_mut().poll(context).is_pending()
             {
+                // Wait as a blocked write does, so that a dead or stalled peer causes an error.
                 return self.after_write(Poll::Pending, context).map_ok(drop);
             }
             let peer = self.observer.peer();
@@ -311,9 +329,8 @@ impl AsyncWrite for Socket {
                 self.is_blocked = false;
                 return Poll::Ready(Ok(()));
             }
-            self.closing = Some(Box::pin(sleep(
-                peer.since_sent.clamp(CLOSING_MIN, CLOSING_MAX),
-            )));
+            let pause = peer.since_sent.clamp(CLOSING_MIN, CLOSING_MAX);
+            self.closing = Some(Box::pin(sleep(pause)));
         }
     }
 }

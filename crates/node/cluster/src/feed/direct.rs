@@ -1,11 +1,15 @@
-//! Lets a group of feed readers send a batch directly to its readers' connections. Waking a task
-//! for each of 1,000 client agents costs as much as sending their packets, so a reader that is up
-//! to date sleeps. It is only woken for a batch that is long, does not follow its position, or
+//! Sends a batch of changes straight to the connections of many subscribers (*readers*), such as
+//! client agents, without waking the task of each. Waking 1,000 tasks costs as much as sending
+//! their packets.
+//!
+//! A reader that is up to date adds itself to a list, with its *position* in the stream of changes,
+//! and sleeps. It is woken only for a batch that is long, does not continue from its position, or
 //! finds its connection busy.
 //!
 //! Invariant: while a reader is in the list, only the list knows its current position.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
@@ -38,6 +42,7 @@ struct SleepingReader {
 /// the changes that were sent.
 pub(super) struct DirectReader<'a> {
     list: &'a DirectReaders,
+    /// The subscriber's key in `list`.
     number: u64,
     position: &'a mut Position,
     woken: oneshot::Receiver<()>,
@@ -48,6 +53,7 @@ impl DirectReaders {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Registers a sleeping subscriber, until the returned guard is dropped.
     pub fn add<'a>(&'a self, position: &'a mut Position, send_now: SendNow) -> DirectReader<'a> {
         let (waker, woken) = oneshot::channel();
         let mut readers = self.lock();
@@ -73,50 +79,76 @@ impl DirectReaders {
     /// connection. The subscriber is woken instead if the batch is long, if the subscriber has
     /// missed earlier changes, or if its connection is busy.
     pub async fn offer(&self, from: Position, batch: &Rows<Batch>) {
-        let Some(last) = self.lock().last_key_value().map(|(last, _)| *last) else {
+        let Some(last_number) = self.lock().last_key_value().map(|(number, _)| *number) else {
             return;
         };
-        let bytes = if batch.shared().is_short() {
+        let short_bytes = if batch.shared().is_short() {
             batch.shared().encoded_for_agents(None).ok()
         } else {
             None
         };
 
-        let mut next = 0;
-        while next <= last {
-            let first = next;
-            // The `for` loop overwrites `next` unless `first..=last` has no entries left. In that
-            // case, `u64::MAX` ends the `while` loop.
-            next = u64::MAX;
-            for (number, reader) in self.lock().range_mut(first..=last).take(READERS_PER_TURN) {
-                next = number + 1;
-                reader.offer(from, batch, bytes.as_deref());
-            }
+        let mut next_number = 0;
+        while next_number <= last_number {
+            let numbers = next_number..=last_number;
+            let last_offered = self.offer_one_turn(numbers, from, batch, short_bytes.as_deref());
             tokio::task::yield_now().await;
+            let Some(last_offered) = last_offered else {
+                return;
+            };
+            next_number = last_offered + 1;
         }
+    }
+
+    /// Offers a batch to the first `READERS_PER_TURN` subscribers whose keys are in `numbers`.
+    /// Returns the key of the last of them, or `None` if there are none.
+    fn offer_one_turn(
+        &self,
+        numbers: RangeInclusive<u64>,
+        from: Position,
+        batch: &Batch,
+        short_bytes: Option<&[u8]>,
+    ) -> Option<u64> {
+        let mut last_offered = None;
+        for (number, reader) in self.lock().range_mut(numbers).take(READERS_PER_TURN) {
+            last_offered = Some(*number);
+            reader.offer(from, batch, short_bytes);
+        }
+        last_offered
     }
 
     pub fn wake_all(&self) {
         for reader in self.lock().values_mut() {
-            reader.waker = None;
+            reader.wake();
         }
     }
 }
 
 impl SleepingReader {
-    fn offer(&mut self, from: Position, batch: &Batch, bytes: Option<&[u8]>) {
+    /// Sends a batch to this subscriber, or else wakes it. `short_bytes` is the encoded batch, or
+    /// `None` if the batch cannot be sent directly.
+    fn offer(&mut self, from: Position, batch: &Batch, short_bytes: Option<&[u8]>) {
+        let is_asleep = self.waker.is_some();
         match batch.fit(from, self.position) {
             BatchReuse::Known => {}
-            BatchReuse::Next if self.waker.is_some() => {
-                let is_sent = bytes.is_some_and(&*self.send_now);
+            BatchReuse::Next if is_asleep => {
+                let is_sent = match short_bytes {
+                    Some(bytes) => (self.send_now)(bytes),
+                    None => false,
+                };
                 if is_sent {
                     self.position = batch.end;
                 } else {
-                    self.waker = None;
+                    self.wake();
                 }
             }
-            BatchReuse::Next | BatchReuse::Gap => self.waker = None,
+            BatchReuse::Next | BatchReuse::Gap => self.wake(),
         }
+    }
+
+    /// Wakes the subscriber's own task, by dropping the sender that it waits on.
+    fn wake(&mut self) {
+        self.waker = None;
     }
 }
 

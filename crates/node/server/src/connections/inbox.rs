@@ -1,5 +1,8 @@
 //! Reads the messages of other servers, and passes them to the replica.
 //!
+//! The *replica* is the core of this server: consensus and the state. A message holds one permit of
+//! a semaphore for each of its bytes until it is dropped, which limits the memory of the queue.
+//!
 //! Invariant: a message is read only once the replica's queue has room for it.
 
 use std::io::{self, ErrorKind};
@@ -41,9 +44,12 @@ impl Channel {
 
 pub(super) struct Inbox {
     pub replica: JobSender,
+    /// Wakes `process` when a message has been queued.
     delivered: Notify,
-    consensus: Arc<Semaphore>,
-    requests: Arc<Semaphore>,
+    /// The free bytes for Raft's messages. They are counted apart, so requests cannot use them up.
+    consensus_budget: Arc<Semaphore>,
+    /// The free bytes for all other messages.
+    requests_budget: Arc<Semaphore>,
 }
 
 impl Inbox {
@@ -52,8 +58,8 @@ impl Inbox {
         Inbox {
             replica,
             delivered: Notify::new(),
-            consensus: budget(),
-            requests: budget(),
+            consensus_budget: budget(),
+            requests_budget: budget(),
         }
     }
 
@@ -77,10 +83,9 @@ impl Inbox {
         stream: &mut (impl AsyncRead + Unpin),
         length: usize,
     ) -> io::Result<Result<ReceivedMessage, MessageError>> {
-        let budget = if channel == Channel::Consensus {
-            &self.consensus
-        } else {
-            &self.requests
+        let budget = match channel {
+            Channel::Consensus => &self.consensus_budget,
+            Channel::Requests => &self.requests_budget,
         };
         let bytes = u32::try_from(length + MESSAGE_FIXED_BYTES).unwrap_or(u32::MAX);
         let permit = budget
@@ -98,6 +103,7 @@ impl Inbox {
         }))
     }
 
+    /// Queues a message for the replica.
     pub fn deliver(&self, received: ReceivedMessage) {
         self.replica.push(ReplicaJob::Received(received));
         self.delivered.notify_one();
@@ -108,6 +114,7 @@ impl Inbox {
     pub async fn process(&self) {
         loop {
             self.delivered.notified().await;
+            // Run the replica's queued jobs on this thread, unless another thread is doing so.
             self.replica.turns.take();
         }
     }

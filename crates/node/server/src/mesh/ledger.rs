@@ -69,14 +69,14 @@ pub(super) async fn ask_for_report(server: &dyn MeshHost, name: &str) -> Option<
         // Older versions of Tribune do not know `MeshCall::RootReport`. Build the report from the
         // list of roots that the datacenter trusts.
         Err(MeshError::Cluster(ClusterError::UnknownRequest)) => {
-            let read = async {
-                server
-                    .link(name)
-                    .await?
-                    .read(query::trust(), Read::of(&Caller::Anonymous))
+            let read_trust = async {
+                let link = server.link(name).await?;
+                link.read(query::trust(), Read::of(&Caller::Anonymous))
                     .await
             };
-            let trust = timeout(DIAL_LONGEST, read).await.ok()?.ok()?;
+            let Ok(Ok(trust)) = timeout(DIAL_LONGEST, read_trust).await else {
+                return None;
+            };
             Some(RootReport::of_trust(&trust))
         }
         _ => None,
@@ -91,11 +91,11 @@ pub(super) async fn copy_from_primary(
     primary: &str,
     token: &Caller,
 ) -> Option<RootReport> {
-    let (report, copied) = tokio::join!(
+    let (report, settings_copied) = tokio::join!(
         ask_for_report(server, primary),
         promotion::fetch_and_store_settings(server, primary, token)
     );
-    if let Err(error) = copied {
+    if let Err(error) = settings_copied {
         tracing::debug!(%error, "cannot copy the settings of the primary's CA");
     }
     let report = report?;
@@ -140,20 +140,22 @@ pub(crate) async fn forget(
     Ok(())
 }
 
+/// Removes a datacenter from the ledger of this datacenter only.
 pub(super) async fn forget_here(server: &dyn MeshHost, name: &str) -> Result<(), ClusterError> {
-    if !server
+    let is_listed = server
         .state()
         .connect()
         .ledger()
         .datacenters
-        .contains_key(name)
-    {
+        .contains_key(name);
+    if !is_listed {
         return Ok(());
     }
     let change = LedgerChange::RemoveDatacenter(name.to_owned());
     write(server, vec![change_ledger(change)]).await
 }
 
+/// Commits the commands one after another, and stops at the first error.
 pub(super) fn write(server: &dyn MeshHost, commands: Vec<Command>) -> PendingResult<'_, ()> {
     Box::pin(async move {
         for command in commands {

@@ -1,5 +1,8 @@
 //! Decides when a certificate is renewed. Times are fractions of the certificate's lifetime, which
 //! may be anything from hours to a year.
+//!
+//! The CA may also suggest a time window for the renewal (*renewal information*, RFC 9773), and is
+//! asked for it at intervals. All points in time are in milliseconds since 1970.
 
 use std::ops::Range;
 
@@ -12,7 +15,10 @@ use crate::records::short_hash;
 /// minimum and maximum. Source: RFC 9773, 4.3.2.
 const ASK_PAUSE_MS_MIN: u64 = MINUTE_MS;
 const ASK_PAUSE_MS_MAX: u64 = DAY_MS;
+/// The pause between requests for renewal information, if the CA sends no `Retry-After`.
 const ASK_PAUSE_MS: u64 = 6 * HOUR_MS;
+/// The longest time by which a CA is assumed to backdate a new certificate.
+const BACKDATING_MS_MAX: u64 = 2 * HOUR_MS;
 
 /// The public facts about an issued certificate, and the plan for its renewal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +29,7 @@ pub(crate) struct IssuedCertificate {
     pub not_after_ms: u64,
     /// When the certificate arrived, by the clock of the balancer that ordered it.
     pub received_ms: u64,
+    /// When the renewal is planned.
     pub renew_ms: u64,
     /// Identifies the certificate in requests for renewal information.
     /// Source: RFC 9773, section 4.1.
@@ -47,13 +54,14 @@ impl IssuedCertificate {
         } = validity_ms;
         // Some CAs backdate even a short-lived certificate by an hour. The backdated time does not
         // count as part of the lifetime.
-        let left_ms = not_after_ms.saturating_sub(now_ms);
-        let life_ms = not_after_ms.saturating_sub(not_before_ms);
-        let is_backdated = left_ms > 0 && life_ms.saturating_sub(left_ms) <= 2 * HOUR_MS;
+        let remaining_ms = not_after_ms.saturating_sub(now_ms);
+        let stated_life_ms = not_after_ms.saturating_sub(not_before_ms);
+        let elapsed_ms = stated_life_ms.saturating_sub(remaining_ms);
+        let is_backdated = remaining_ms > 0 && elapsed_ms <= BACKDATING_MS_MAX;
         let life_ms = if is_backdated {
-            life_ms.min(left_ms)
+            stated_life_ms.min(remaining_ms)
         } else {
-            life_ms
+            stated_life_ms
         };
         IssuedCertificate {
             serial,
@@ -90,14 +98,16 @@ impl IssuedCertificate {
     /// renewal after another, and a time in the last tenth of the lifetime would leave too little
     /// room for retries.
     pub fn follow_window(&mut self, window_ms: Range<u64>) {
-        let Some(offset_ms) = u64::from(short_hash(&self.serial))
-            .checked_rem(window_ms.end.saturating_sub(window_ms.start))
-        else {
+        let window_length_ms = window_ms.end.saturating_sub(window_ms.start);
+        if window_length_ms == 0 {
             return;
-        };
-        let tenth_ms = self.not_after_ms.saturating_sub(self.not_before_ms) / 10;
-        let latest_ms = self.not_after_ms - tenth_ms;
-        let earliest_ms = self.received_ms.saturating_add(tenth_ms.min(HOUR_MS));
+        }
+        let offset_ms = u64::from(short_hash(&self.serial)) % window_length_ms;
+        let tenth_of_life_ms = self.not_after_ms.saturating_sub(self.not_before_ms) / 10;
+        let latest_ms = self.not_after_ms - tenth_of_life_ms;
+        let earliest_ms = self
+            .received_ms
+            .saturating_add(tenth_of_life_ms.min(HOUR_MS));
         if earliest_ms <= latest_ms {
             self.renew_ms = (window_ms.start + offset_ms).clamp(earliest_ms, latest_ms);
         }

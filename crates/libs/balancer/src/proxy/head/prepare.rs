@@ -45,6 +45,7 @@ pub enum InstanceHost {
 }
 
 impl Route {
+    /// Returns a route to `service`, without a hash key, retries or any other option.
     pub fn to(service: Arc<Service>) -> Route {
         Route {
             service,
@@ -74,10 +75,11 @@ impl InstanceHost {
 /// Adds this balancer to `Via`, and rejects a request that is in a forwarding loop.
 #[inline]
 pub fn add_hop(service: &Service, parts: &mut Parts) -> Result<(), Refusal> {
-    if !service.via.add(&mut parts.headers, parts.version) {
+    let is_first_visit = service.via.add(&mut parts.headers, parts.version);
+    if !is_first_visit {
         let text = format!(
             "request loop detected: an instance of {} sent it back, \
-                            or is this load balancer",
+             or is this load balancer",
             service.name
         );
         return Err(Refusal::new(StatusCode::LOOP_DETECTED, text));
@@ -129,11 +131,14 @@ pub fn prepare_http2(parts: &mut Parts, has_tls: bool) -> Result<(), Refusal> {
 /// Returns true for a gRPC request, which needs HTTP/2. gRPC-Web does not count, because it works
 /// over HTTP/1.1.
 pub fn is_grpc(headers: &HeaderMap) -> bool {
-    let kind = headers
+    let content_type = headers
         .get(CONTENT_TYPE)
         .map_or(&b""[..], HeaderValue::as_bytes);
-    let (kind, rest) = kind.split_at_checked(GRPC.len()).unwrap_or_default();
-    kind.eq_ignore_ascii_case(GRPC) && matches!(rest.first(), None | Some(b'+' | b';' | b' '))
+    let Some((prefix, rest)) = content_type.split_at_checked(GRPC.len()) else {
+        return false;
+    };
+    // A format such as `+proto` or a parameter may follow, but `-web` may not.
+    prefix.eq_ignore_ascii_case(GRPC) && matches!(rest.first(), None | Some(b'+' | b';' | b' '))
 }
 
 const GRPC: &[u8] = b"application/grpc";

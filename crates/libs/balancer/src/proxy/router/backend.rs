@@ -1,5 +1,8 @@
 //! The sets of instances to which a handler sends requests and connections.
 //!
+//! A `Backend` is one such set. A `Family` is a group of backends that share their settings and
+//! their pool of connections.
+//!
 //! Invariant: a connection to an instance is only shared within one `Family` of backends, so its
 //! certificates are the ones that all of its requests expect.
 
@@ -64,16 +67,17 @@ impl Backend {
     /// # Errors
     /// Fails if the settings specify no service, or an invalid `instance_server_name`.
     pub fn new(settings: LoadBalancer, tls: Option<Arc<ClientConfig>>) -> io::Result<Backend> {
-        let (family, mut followed) = Family::new(settings, tls, Instance::default())?;
+        let unknown_place = Instance::default();
+        let (family, mut needed_services) = Family::new(settings, tls, unknown_place)?;
         let Rules {
             services, settings, ..
         } = &*family.rules;
-        let found = followed
-            .try_recv()
-            .ok()
-            .zip(services.get(&settings.service));
-        let (instances, service) =
-            found.ok_or_else(|| io::Error::other("this is not the name of a service"))?;
+        // The channel already holds the service that the settings name, if they name one.
+        let instances = needed_services.try_recv().ok();
+        let service = services.get(&settings.service);
+        let (Some(instances), Some(service)) = (instances, service) else {
+            return Err(io::Error::other("this is not the name of a service"));
+        };
         Ok(Backend::of(family, service, instances))
     }
 
@@ -81,7 +85,8 @@ impl Backend {
     /// `family`. Supply its instances with [`Backend::replace`].
     pub fn member(family: &Arc<Family>, service: &str) -> Backend {
         let service = family.rules.services.create(service);
-        let instances = Instances::of(&service, false);
+        let is_chosen_by_host = false;
+        let instances = Instances::of(&service, is_chosen_by_host);
         Backend::of(family.clone(), service, instances)
     }
 
@@ -107,6 +112,7 @@ impl Backend {
         &self.membership.family
     }
 
+    /// Returns the backend's current instances, with the state of balancing among them.
     pub fn selection(&self) -> Arc<Selection> {
         self.service.selection.borrow().clone()
     }
@@ -137,9 +143,9 @@ impl Backend {
     pub fn rank(&self) -> u8 {
         let selection = self.service.selection.borrow();
         let now = now();
-        let works =
+        let has_working_instance =
             !selection.is_away() && selection.targets().any(|target| !target.is_ejected(now));
-        if works || !selection.is_known {
+        if has_working_instance || !selection.is_known {
             0
         } else if selection.targets().next().is_some() {
             1
@@ -172,14 +178,12 @@ impl Family {
             of_clients: None,
             of_instances: tls,
         };
-        let (rules, followed) = Rules::new(settings, &tls, own_place)?;
-        Ok((
-            Arc::new(Family {
-                rules: Arc::new(rules),
-                addresses: Mutex::default(),
-            }),
-            followed,
-        ))
+        let (rules, needed_services) = Rules::new(settings, &tls, own_place)?;
+        let family = Arc::new(Family {
+            rules: Arc::new(rules),
+            addresses: Mutex::default(),
+        });
+        Ok((family, needed_services))
     }
 
     /// Copies the known instances from `earlier`, the `Family` that this one replaces. They are
@@ -222,7 +226,7 @@ impl Family {
         let mut addresses = self.addresses();
         for address in selection.targets().map(|target| &target.instance.address) {
             match addresses.get_mut(address) {
-                Some(count @ 2..) => *count -= 1,
+                Some(count) if *count > 1 => *count -= 1,
                 _ => {
                     addresses.remove(address);
                 }
@@ -239,8 +243,8 @@ impl Family {
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        let last = self.service.selection.borrow().clone();
-        self.family.remove_addresses(&last);
+        let selection = self.service.selection.borrow().clone();
+        self.family.remove_addresses(&selection);
     }
 }
 
