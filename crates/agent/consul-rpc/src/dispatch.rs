@@ -1,4 +1,5 @@
-//! Finds the method of a call, and applies the rules that all methods share.
+//! Runs an RPC call from one of Consul's agents: finds its method, and applies the rules that all
+//! methods share. In this file, `home` is the API of the server's own datacenter.
 //!
 //! Invariant: a server that must not serve Consul's agents now answers `No cluster leader`. An
 //! agent then sends the call to its next server, and its client notices only a delay.
@@ -38,6 +39,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A blocking call may keep this many bytes of arguments without charging them to a memory budget.
 /// Typical arguments are smaller.
 const WAITING_BYTES_FREE: usize = 2 << 10;
+/// The wait that makes a blocking call return at once. Zero would select the default wait.
+const SHORTEST_WAIT: GoDuration = GoDuration(1);
 const NO_LEADER: RpcError = RpcError::NoLeader { cause: None };
 
 static METHODS: LazyLock<HashMap<&str, &Method>> = LazyLock::new(|| {
@@ -92,7 +95,8 @@ impl Request {
         } = self;
 
         let mut context = context(home, peer.clone(), method.name, options).await?;
-        if arguments.len() > BODY_BYTES_FREE {
+        let has_large_arguments = arguments.len() > BODY_BYTES_FREE;
+        if has_large_arguments {
             Box::pin(check_token(&context)).await?;
         }
         let arguments = if is_blocking {
@@ -142,6 +146,7 @@ fn charge_to_waiting_budget(context: &Context, arguments: Bytes) -> Result<Bytes
     if arguments.len() <= WAITING_BYTES_FREE {
         return Ok(arguments);
     }
+    // `targets` is the budget for the paths and query strings of HTTP requests.
     let budget = &context.home.budgets.targets;
     let reservation = count_arguments(budget, context.peer.address, arguments.len())?;
     Ok(held(arguments.to_vec(), reservation))
@@ -157,23 +162,27 @@ async fn run(
         || arguments.len() > BODY_BYTES_FREE
         || !context.options.filter.is_empty();
     if is_long {
-        let handle = context.clone();
+        let own_context = context.clone();
         let arguments = arguments.clone();
-        let work = async move { decode_and_run(method, &handle, &arguments).await };
+        let work = async move { decode_and_run(method, &own_context, &arguments).await };
         return context.api.long_work.run(work).await?;
     }
     decode_and_run(method, context, arguments).await
 }
 
+/// Decodes the arguments, charges their lists and maps to a memory budget if they are large, and
+/// runs the method.
 async fn decode_and_run(
     method: &Method,
     context: &Context,
     arguments: &[u8],
 ) -> Result<Reply, RpcError> {
     let Work { reply, items_bytes } = (method.handler)(context.clone(), arguments)?;
-    let (budget, bytes_free) = match context.options.min_query_index {
-        0 => (&context.home.budgets.bodies, BODY_BYTES_FREE),
-        _ => (&context.home.budgets.targets, WAITING_BYTES_FREE),
+    let is_blocking = context.options.min_query_index > 0;
+    let (budget, bytes_free) = if is_blocking {
+        (&context.home.budgets.targets, WAITING_BYTES_FREE)
+    } else {
+        (&context.home.budgets.bodies, BODY_BYTES_FREE)
     };
     // The reservation is held until the reply is ready.
     let _reservation = if items_bytes > bytes_free {
@@ -216,9 +225,11 @@ async fn run_blocking(
     tokio::select! {
         biased;
         result = run(method, context, arguments) => match result {
+            // Consul's servers may be in charge now, so answer with the stale read below.
             Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
             result => return result,
         },
+        // This branch is taken when the flag turns false, but not if its sender is dropped.
         true = async { serving.wait_for(|is_serving| !is_serving).await.is_ok() } => {}
     }
 
@@ -226,7 +237,7 @@ async fn run_blocking(
     // retry a call after a long wait, so a "no leader" error would reach its client. Instead,
     // answer with an immediate stale read. The agent's next call is refused at the start, which
     // makes the agent retry it on another server.
-    context.options.max_query_time = GoDuration(1);
+    context.options.max_query_time = SHORTEST_WAIT;
     context.options.allow_stale = true;
     context.options.require_consistent = false;
     run(method, context, arguments).await
@@ -252,8 +263,8 @@ pub(crate) async fn wait_until_serving(home: &Api) -> Result<(), RpcError> {
 }
 
 fn find_method(name: &str, peer: &Peer) -> Result<&'static Method, RpcError> {
-    let is_allowed = peer.purpose != Purpose::Certificate || name == SIGN_CERTIFICATE;
-    if !is_allowed {
+    let may_only_ask_for_certificate = peer.purpose == Purpose::Certificate;
+    if may_only_ask_for_certificate && name != SIGN_CERTIFICATE {
         return Err(RpcError::UnknownService(name.to_owned()));
     }
     if let Some(method) = METHODS.get(name) {
@@ -285,7 +296,8 @@ pub(crate) async fn context(
 ) -> Result<Context, RpcError> {
     let secret = std::mem::take(&mut options.token);
     let end = secret.floor_char_boundary(SECRET_BYTES_MAX);
-    let caller = Caller::from(secret.get(..end).unwrap_or_default());
+    let truncated_secret = secret.get(..end).unwrap_or_default();
+    let caller = Caller::from(truncated_secret);
     let api = match other_datacenter(&options.datacenter, &home.config) {
         None => home.clone(),
         Some(name) => {

@@ -1,4 +1,6 @@
-//! Limits the number of yamux streams, for the whole server and for each IP address.
+//! Limits the number of yamux streams, for the whole server and for each IP address. Yamux is the
+//! protocol with which Consul's agents run many calls over one connection, each in its own stream.
+//!
 //! Invariant: each connection can open a few streams, whatever other connections hold.
 
 use std::collections::HashMap;
@@ -18,6 +20,7 @@ const SPARE_STREAMS_MAX: usize = 16;
 
 pub struct StreamLimits {
     of_server: Arc<Semaphore>,
+    /// The semaphore of each IP address, which lives as long as a connection or stream uses it.
     of_addresses: Mutex<HashMap<IpAddr, Weak<Semaphore>>>,
 }
 
@@ -34,14 +37,14 @@ impl Default for StreamLimits {
 impl StreamLimits {
     /// Returns the stream limits for a new connection from `address`.
     pub fn of_connection(&self, address: IpAddr) -> ConnectionStreams {
-        let mut known = self
+        let mut by_address = self
             .of_addresses
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        known.retain(|_, streams| streams.strong_count() > 0);
-        let of_address = known.get(&address).and_then(Weak::upgrade);
-        let of_address = of_address.unwrap_or_else(|| Semaphore::new(ADDRESS_STREAMS_MAX).into());
-        known.insert(address, Arc::downgrade(&of_address));
+        by_address.retain(|_, streams| streams.strong_count() > 0);
+        let existing = by_address.get(&address).and_then(Weak::upgrade);
+        let of_address = existing.unwrap_or_else(|| Semaphore::new(ADDRESS_STREAMS_MAX).into());
+        by_address.insert(address, Arc::downgrade(&of_address));
         let spare = Arc::new(Semaphore::new(SPARE_STREAMS_MAX));
         ConnectionStreams {
             of_server: self.of_server.clone(),
@@ -51,6 +54,8 @@ impl StreamLimits {
     }
 }
 
+/// The limits for the streams of one connection. A stream takes a permit from both `of_server` and
+/// `of_address`, or else one from the connection's own `spare`.
 pub struct ConnectionStreams {
     of_server: Arc<Semaphore>,
     of_address: Arc<Semaphore>,

@@ -15,13 +15,13 @@ use super::wire::{Data, Name, Record};
 pub const LABEL: &str = "all";
 
 /// Sends a query to all datacenters. Returns the merged rows, if any datacenter has answered, and
-/// the names of the datacenters that have not.
+/// the names of the datacenters that have not. `home` is the data of the agent's own datacenter.
 pub async fn ask(
     federation: &Arc<Federation>,
     home: &Source,
     query: &Query,
 ) -> (Option<Body>, Vec<String>) {
-    let ask = |cluster: Arc<dyn Cluster>, name: &str| {
+    let ask_datacenter = |cluster: Arc<dyn Cluster>, name: &str| {
         // For the agent's own datacenter, try the data that the agent holds in memory first. That
         // keeps the lookup working while the local servers are down.
         let from_memory = if name == federation.home() {
@@ -33,42 +33,42 @@ pub async fn ask(
             if let Some(body) = from_memory {
                 return Ok(body);
             }
-            let ask = |caller| cluster.ask(query.clone(), Read::stale(&caller));
-            let body = |shared: Arc<SharedAnswer>| shared.answer().body.clone();
-            match ask(home.caller.clone()).await {
+            let ask_as = |caller| cluster.ask(query.clone(), Read::stale(&caller));
+            let body_of = |shared: Arc<SharedAnswer>| shared.answer().body.clone();
+            match ask_as(home.caller.clone()).await {
                 // Another datacenter does not know a token that is local to ours, so retry
                 // anonymously. An empty result then counts as a failure, because it may only mean a
                 // lack of permission.
                 Err(ClusterError::Denied(error)) if error.is_unknown_token() => {
-                    let found = body(ask(Caller::Anonymous).await?);
+                    let found = body_of(ask_as(Caller::Anonymous).await?);
                     if has_rows(&found) {
                         Ok(found)
                     } else {
                         Err(ClusterError::Denied(error))
                     }
                 }
-                answer => answer.map(body),
+                answer => answer.map(body_of),
             }
         }
     };
     let mut merged = None;
-    let mut missing = Vec::new();
-    for (name, body) in federation.ask_all(ask).await {
+    let mut unanswered_by = Vec::new();
+    for (name, body) in federation.ask_all(ask_datacenter).await {
         let Ok(Body::Catalog(mut rows)) = body else {
-            missing.push(name);
+            unanswered_by.push(name);
             continue;
         };
         if name != federation.home() && home.config.node.uses_wan_addresses {
             translate_body(&mut rows);
         }
-        add(&mut merged, rows, &name);
+        merge(&mut merged, rows, &name);
     }
-    (merged.map(Body::Catalog), missing)
+    (merged.map(Body::Catalog), unanswered_by)
 }
 
 fn has_rows(body: &Body) -> bool {
     match body {
-        Body::Catalog(CatalogBody::InstanceStatuses(all)) => !all.is_empty(),
+        Body::Catalog(CatalogBody::InstanceStatuses(instances)) => !instances.is_empty(),
         Body::Catalog(CatalogBody::Node(node)) => node.is_some(),
         _ => true,
     }
@@ -83,12 +83,13 @@ pub fn unanswered(owner: &Name, source: &Source) -> Record {
         .map(String::as_str)
         .collect::<Vec<_>>()
         .join(",");
-    Record::new(owner, 0, Data::Txt(format!("unanswered={names}")))
+    let ttl_s = 0;
+    Record::new(owner, ttl_s, Data::Txt(format!("unanswered={names}")))
 }
 
 /// Merges the rows of one datacenter into `merged`. Instances are appended. For a node or an
 /// address, the first datacenter that has one wins, which is the nearest.
-fn add(merged: &mut Option<CatalogBody>, mut rows: CatalogBody, datacenter: &str) {
+fn merge(merged: &mut Option<CatalogBody>, mut rows: CatalogBody, datacenter: &str) {
     match &mut rows {
         CatalogBody::InstanceStatuses(instances) => {
             for instance in instances.iter_mut() {
@@ -104,10 +105,13 @@ fn add(merged: &mut Option<CatalogBody>, mut rows: CatalogBody, datacenter: &str
         _ => {}
     }
     match (merged.as_mut(), rows) {
-        (Some(CatalogBody::InstanceStatuses(all)), CatalogBody::InstanceStatuses(more)) => {
-            all.extend(more);
+        (Some(CatalogBody::InstanceStatuses(earlier)), CatalogBody::InstanceStatuses(more)) => {
+            earlier.extend(more);
         }
-        (Some(CatalogBody::Instances(all)), CatalogBody::Instances(more)) => all.extend(more),
+        (Some(CatalogBody::Instances(earlier)), CatalogBody::Instances(more)) => {
+            earlier.extend(more)
+        }
+        // No earlier datacenter has answered, or none has found the node or the address.
         (None | Some(CatalogBody::Node(None) | CatalogBody::Address(None)), rows) => {
             *merged = Some(rows);
         }

@@ -1,7 +1,11 @@
 //! A cache of the encoded records of services that clients ask for over UDP.
 //!
 //! A service changes far less often than clients ask for it. So its records are found and encoded
-//! once, and each answer only draws some of them, in a new random order.
+//! once, and each answer only draws some of them, in a new random order. An SRV answer also
+//! carries additional records for the host that it points to: the host's address and TXT records.
+//! Records are stored without their owner name, which each answer fills in as a compression
+//! pointer.
+//!
 //! Invariant: a cached answer is one that `lookup` and `wire` could produce now.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,16 +38,50 @@ pub struct AnswerSource {
     pub instances: Vec<usize>,
 }
 
+/// All records for one question, with the inputs from which they were computed.
 struct RecordSet {
     basis: AnswerSource,
     config: Arc<RuntimeConfig>,
     caller: Caller,
-    made_s: u32,
-    /// Each answer record, encoded without its owner name, and the position of its host in `hosts`.
-    answers: Vec<(Vec<u8>, usize)>,
+    cached_at_s: u32,
+    answers: Vec<EncodedAnswer>,
     /// The additional records of each host, encoded without their owner name: first the address,
     /// then the TXT records.
     hosts: Vec<Vec<Vec<u8>>>,
+}
+
+struct EncodedAnswer {
+    /// The answer record, encoded without its owner name.
+    record: Vec<u8>,
+    /// The position of the record's host in `RecordSet::hosts`.
+    host: usize,
+}
+
+/// An answer record that was picked at random for one reply.
+struct Drawn {
+    /// The position of the record in `RecordSet::answers`.
+    position: usize,
+    /// True if no earlier pick has the same host, so this one brings the host's additional records.
+    is_first_of_host: bool,
+}
+
+/// What one picked answer adds to a reply: its own record, and additional records for its host.
+struct ReplyPart<'a> {
+    record: &'a [u8],
+    additional: &'a [Vec<u8>],
+}
+
+impl ReplyPart<'_> {
+    /// Returns the size of these records in a message, where each begins with a pointer to its
+    /// owner.
+    #[inline]
+    fn bytes(&self) -> usize {
+        let additional = self
+            .additional
+            .iter()
+            .map(|record| POINTER_BYTES + record.len());
+        POINTER_BYTES + self.record.len() + additional.sum::<usize>()
+    }
 }
 
 impl RecordSets {
@@ -59,7 +97,7 @@ impl RecordSets {
         self.sets.find(&self.key, |set| {
             let is_current = Arc::ptr_eq(&set.config, &source.config)
                 && set.caller == source.caller
-                && source.unix_s.abs_diff(set.made_s) < AGE_S_MAX
+                && source.unix_s.abs_diff(set.cached_at_s) < AGE_S_MAX
                 && source.memory.index(&set.basis.query) == Some(set.basis.index);
             if !is_current {
                 return None;
@@ -89,14 +127,17 @@ impl RecordSets {
                 hosts.push(encode_distinct(additional));
                 hosts.len() - 1
             });
-            answers.push((encode_without_owner(record), host));
+            answers.push(EncodedAnswer {
+                record: encode_without_owner(record),
+                host,
+            });
         }
 
         let mut bytes = SET_FIXED_BYTES + size_of_val(basis.instances.as_slice());
         // Add the size of the query twice: once for the query itself, and once as an estimate for
         // the DNS name in the cache key.
         bytes += 2 * tribune_state::codec::encoded_bytes(&basis.query);
-        let answer_records = answers.iter().map(|(record, _)| record);
+        let answer_records = answers.iter().map(|answer| &answer.record);
         for record in answer_records.chain(hosts.iter().flatten()) {
             bytes += record.len() + RECORD_FIXED_BYTES;
         }
@@ -105,7 +146,7 @@ impl RecordSets {
             basis,
             config: source.config.clone(),
             caller: source.caller.clone(),
-            made_s: source.unix_s,
+            cached_at_s: source.unix_s,
             answers,
             hosts,
         };
@@ -121,82 +162,95 @@ impl RecordSets {
 }
 
 impl RecordSet {
-    /// Picks instances at random, until it has up to `answers_max` different answer records. For
-    /// each record, returns its position in `answers`, and whether it is the first record picked
-    /// for its host.
-    fn draw(&mut self, answers_max: usize, shuffler: &mut Shuffler) -> Vec<(usize, bool)> {
+    /// Picks instances at random, until it has up to `answers_max` different answer records.
+    fn draw(&mut self, answers_max: usize, shuffler: &mut Shuffler) -> Vec<Drawn> {
         let answers_max = answers_max.min(self.answers.len());
         // One allocation holds a flag for each answer, followed by a flag for each host.
         let mut seen = vec![false; self.answers.len() + self.hosts.len()];
         let mut drawn = Vec::with_capacity(answers_max);
-        let mut rest = self.basis.instances.as_mut_slice();
+        let mut undrawn = self.basis.instances.as_mut_slice();
         while drawn.len() < answers_max {
-            let Some(&mut position) = shuffler.draw(&mut rest) else {
+            let Some(&mut position) = shuffler.draw(&mut undrawn) else {
                 break;
             };
-            let Some((_, host)) = self.answers.get(position) else {
+            let Some(answer) = self.answers.get(position) else {
                 continue;
             };
             let is_new_answer = mark_seen(&mut seen, position);
             if is_new_answer {
-                let is_new_host = mark_seen(&mut seen, self.answers.len() + host);
-                drawn.push((position, is_new_host));
+                let is_first_of_host = mark_seen(&mut seen, self.answers.len() + answer.host);
+                drawn.push(Drawn {
+                    position,
+                    is_first_of_host,
+                });
             }
         }
         drawn
     }
 
-    /// Encodes as many of the drawn answers as the limits allow. Returns `None` if none fits.
-    fn encode(
-        &self,
-        request: &Request,
-        limits: Limits,
-        drawn: &[(usize, bool)],
-    ) -> Option<Vec<u8>> {
-        // Yields each answer with its additional records and their total size. Each record takes
-        // two more bytes for the pointer to its owner name.
-        let parts = |additional_max: usize| {
-            drawn.iter().filter_map(move |(number, is_first)| {
-                let (record, host) = self.answers.get(*number)?;
-                let count = if *is_first { additional_max } else { 0 };
-                let additional = self.hosts.get(*host)?.iter().take(count);
-                let bytes: usize = additional
-                    .clone()
-                    .chain([record])
-                    .map(|one| 2 + one.len())
-                    .sum();
-                Some((record, additional, bytes))
-            })
-        };
-        let mut length = Writer::frame_bytes(request);
-        let whole = length + parts(usize::MAX).map(|(.., bytes)| bytes).sum::<usize>();
-        // If the whole message would exceed `bytes_with_texts_max`, leave out the TXT records. Each
-        // host then has only one additional record, its address.
-        let additional_max = if whole > limits.bytes_with_texts_max {
-            1
+    /// Looks up the records for a drawn answer, with at most `additional_max` additional records.
+    #[inline]
+    fn part(&self, drawn: &Drawn, additional_max: usize) -> Option<ReplyPart<'_>> {
+        let answer = self.answers.get(drawn.position)?;
+        let host_records = self.hosts.get(answer.host)?;
+        let additional_count = if drawn.is_first_of_host {
+            additional_max.min(host_records.len())
         } else {
-            usize::MAX
+            0
         };
-        let parts = parts(additional_max);
+        Some(ReplyPart {
+            record: &answer.record,
+            additional: host_records.get(..additional_count)?,
+        })
+    }
 
-        let mut count = 0;
+    /// Returns how many additional records each host may have in a reply. If the whole message
+    /// would exceed `bytes_with_texts_max`, the TXT records are left out, and only the address
+    /// remains.
+    #[inline]
+    fn additional_max(&self, frame_bytes: usize, limits: Limits, drawn: &[Drawn]) -> usize {
+        const ALL_RECORDS: usize = usize::MAX;
+        const ADDRESS_ONLY: usize = 1;
+        let parts = drawn.iter().filter_map(|pick| self.part(pick, ALL_RECORDS));
+        let record_bytes: usize = parts.map(|part| part.bytes()).sum();
+        if frame_bytes + record_bytes > limits.bytes_with_texts_max {
+            ADDRESS_ONLY
+        } else {
+            ALL_RECORDS
+        }
+    }
+
+    /// Encodes as many of the drawn answers as the limits allow. Returns `None` if none fits.
+    fn encode(&self, request: &Request, limits: Limits, drawn: &[Drawn]) -> Option<Vec<u8>> {
+        let frame_bytes = Writer::frame_bytes(request);
+        let additional_max = self.additional_max(frame_bytes, limits, drawn);
+        let parts = drawn
+            .iter()
+            .filter_map(|pick| self.part(pick, additional_max));
+
+        let mut message_bytes = frame_bytes;
+        let mut answer_count = 0;
         let mut additional_count = 0;
-        for (_, additional, bytes) in parts.clone() {
-            if length + bytes > limits.bytes_max {
+        for part in parts.clone() {
+            let part_bytes = part.bytes();
+            if message_bytes + part_bytes > limits.bytes_max {
                 break;
             }
-            length += bytes;
-            count += 1;
-            additional_count += additional.len();
+            message_bytes += part_bytes;
+            answer_count += 1;
+            additional_count += part.additional.len();
         }
-        if count == 0 {
+        if answer_count == 0 {
             return None;
         }
+        let fitting_parts = parts.take(answer_count);
 
-        let mut writer = Writer::new(false);
-        let is_cut = count < self.answers.len();
-        writer.out.reserve(length);
-        let counts = [count, 0, additional_count];
+        let compresses_names = false;
+        let mut writer = Writer::new(compresses_names);
+        let is_cut = answer_count < self.answers.len();
+        writer.out.reserve(message_bytes);
+        let authority_count = 0;
+        let counts = [answer_count, authority_count, additional_count];
         writer.head(
             request,
             &Reply::empty(Code::NoError),
@@ -206,15 +260,16 @@ impl RecordSet {
         );
         let mut answer_offset = writer.out.len();
         // The owner of every answer is the name in the question, which follows the header.
-        for (record, ..) in parts.clone().take(count) {
-            write_record(&mut writer.out, HEADER_BYTES, record);
+        for part in fitting_parts.clone() {
+            write_record(&mut writer.out, HEADER_BYTES, part.record);
         }
         // The owner of an additional record is the target of its SRV record.
-        for (record, additional, _) in parts.take(count) {
-            for extra in additional {
-                write_record(&mut writer.out, answer_offset + SRV_TARGET_OFFSET, extra);
+        for part in fitting_parts {
+            let target_offset = answer_offset + SRV_TARGET_OFFSET;
+            for record in part.additional {
+                write_record(&mut writer.out, target_offset, record);
             }
-            answer_offset += 2 + record.len();
+            answer_offset += POINTER_BYTES + part.record.len();
         }
         Some(writer.finish(request, &Reply::empty(Code::NoError)))
     }
@@ -247,7 +302,8 @@ fn encode_distinct(records: &[Record]) -> Vec<Vec<u8>> {
 }
 
 fn encode_without_owner(record: &Record) -> Vec<u8> {
-    let mut writer = Writer::new(false);
+    let compresses_names = false;
+    let mut writer = Writer::new(compresses_names);
     writer.record_after_owner(record);
     writer.out.to_vec()
 }
@@ -261,5 +317,7 @@ const RECORD_FIXED_BYTES: usize = 48;
 /// A cached set expires after this time even if its index is unchanged. A client agent may switch
 /// to another cluster, in which the same index stands for different records.
 const AGE_S_MAX: u32 = 10;
+/// The size of a compression pointer, which stands for a name earlier in the message.
+const POINTER_BYTES: usize = 2;
 /// The offset of the target name in an SRV record whose owner name is a compression pointer.
 const SRV_TARGET_OFFSET: usize = 18;

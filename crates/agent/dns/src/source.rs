@@ -21,6 +21,7 @@ pub struct Source {
     pub fetched: Fetched,
     /// The address that the request comes from.
     pub client: Option<IpAddr>,
+    /// The region and availability zone of each recent DNS client.
     pub zones: Arc<CallerZones>,
     /// True if there is no known leader, so the data may be out of date.
     pub is_stale: bool,
@@ -40,7 +41,8 @@ impl Source {
     /// How long resolvers may cache answers about a service. A `service_ttl` entry with the exact
     /// name wins, and otherwise the longest matching prefix, such as `web*` or just `*`.
     pub fn service_ttl_s(&self, service: &str) -> u32 {
-        let mut best = None;
+        // Matches are compared as tuples: an exact name ranks first, and then a longer pattern.
+        let mut best_match = None;
         for (pattern, ttl) in self.config.dns.service_ttl.iter() {
             let pattern = pattern.to_lowercase();
             let is_match = match pattern.strip_suffix('*') {
@@ -49,17 +51,22 @@ impl Source {
             };
             if is_match {
                 let is_exact = !pattern.ends_with('*');
-                best = best.max(Some((is_exact, pattern.len(), *ttl)));
+                best_match = best_match.max(Some((is_exact, pattern.len(), *ttl)));
             }
         }
-        best.map_or(0, |(_, _, ttl)| seconds(ttl))
+        match best_match {
+            Some((_is_exact, _length, ttl)) => seconds(ttl),
+            None => 0,
+        }
     }
 }
 
 /// Why the agent must not answer from the state of its datacenter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outdated {
+    /// There is no leader, and the data is older than `dns_config` allows.
     TooOld,
+    /// During a migration, Consul's servers may be in charge and have newer data.
     Superseded,
 }
 
@@ -76,17 +83,20 @@ impl Outdated {
 /// Puts instances in random order, to spread the load. The generator is SplitMix64, because the
 /// order does not need to be unpredictable.
 #[derive(Clone, Debug)]
-pub struct Shuffler(u64);
+pub struct Shuffler {
+    state: u64,
+}
 
 impl Shuffler {
     /// Creates a shuffler. The same seed always produces the same orders.
     pub fn new(seed: u64) -> Shuffler {
-        Shuffler(seed)
+        Shuffler { state: seed }
     }
 
+    /// Returns the next pseudo-random number. The constants and shifts are those of SplitMix64.
     pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.state ^ (self.state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
     }

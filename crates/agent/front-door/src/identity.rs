@@ -1,5 +1,8 @@
 //! Keeps the balancer's own mesh certificate, and the mesh's CA roots, up to date.
 //!
+//! Two tasks watch the agent, one for the certificate and one for the roots. Each stores what it
+//! fetches in the `Caller`, and publishes a `FetchState` that says whether the fetch works.
+//!
 //! Invariant: after a failure, the last certificate and roots stay in use.
 
 use std::sync::Arc;
@@ -16,6 +19,7 @@ use crate::agent_api::{AgentApi, Denial, PAUSE_MAX};
 /// The balancer's identity in the service mesh. It survives reloads that keep the service name.
 pub(crate) struct Identity {
     pub service: String,
+    /// Holds the certificate and the roots with which the balancer calls services in the mesh.
     pub caller: Arc<Caller>,
     /// The state of fetching the leaf certificate, and that of fetching the CA roots.
     states: [watch::Sender<FetchState>; 2],
@@ -24,12 +28,15 @@ pub(crate) struct Identity {
 
 #[derive(Default)]
 struct FetchState {
-    has_answer: bool,
+    /// True once any attempt has succeeded.
+    has_succeeded: bool,
     /// The error of the last attempt, if it failed.
     error: Option<String>,
+    /// Why the agent denied the last attempt, if it did.
     denial: Option<Denial>,
 }
 
+/// Stores the body of a response in the `Caller`, as its certificate or as its CA roots.
 type Setter = fn(&Caller, &[u8]) -> Result<(), CallerError>;
 
 impl Identity {
@@ -76,13 +83,15 @@ impl Identity {
     /// CA roots. It cannot call services in the mesh until it has both.
     pub fn refusal(&self) -> Option<&'static str> {
         let mut states = self.states.iter().map(watch::Sender::borrow);
-        states.find(|state| !state.has_answer).map(|state| match state.denial {
+        let missing = states.find(|state| !state.has_succeeded)?;
+        let message = match missing.denial {
             Some(Denial::Token) => {
                 "the load balancer has no certificate for the mesh: its token needs service:write \
                  on mesh_service"
             }
             _ => "the load balancer has no certificate for the mesh yet; see `tribune lb routes`",
-        })
+        };
+        Some(message)
     }
 
     /// Tells an operator why the mesh certificates are missing or cannot be renewed.
@@ -102,6 +111,8 @@ impl Identity {
 
 const WAITING: &str = "the balancer is waiting for its certificates for the mesh";
 
+/// Runs the watch `plan` forever. Passes each response to `set`, and reports in `state` how the
+/// last attempt went.
 async fn follow(
     plan: WatchPlan,
     api: Arc<dyn AgentApi>,
@@ -134,13 +145,17 @@ async fn follow(
         }
         is_failing = failure.is_some();
         state.send_modify(|state| {
-            state.has_answer |= !is_failing;
+            if !is_failing {
+                state.has_succeeded = true;
+            }
             state.error = failure.as_ref().map(ToString::to_string);
             state.denial = denial;
         });
     }
 }
 
+/// Returns a suffix for an error message that says how to fix `denial`, or nothing if there is
+/// none.
 fn advice(denial: Option<Denial>, service: &str) -> String {
     match denial {
         Some(blocked @ Denial::BlockedEndpoint) => format!(": {blocked}"),

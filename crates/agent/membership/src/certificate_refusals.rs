@@ -52,15 +52,27 @@ impl Proof {
 
 #[derive(Debug, Default)]
 pub(crate) struct CertificateRefusals {
-    /// The agents whose certificate or signing request this server has refused, by name. The value
-    /// is the time of the last refusal, and what the agent must do to count as repaired.
-    refused: SortedMap<String, (Instant, Proof)>,
+    /// The agents whose certificate or signing request this server has refused, by name.
+    refused: SortedMap<String, LastRefusal>,
     /// The latest evidence that each agent has a valid certificate. The key is the agent's address,
     /// because looking up its name in the gossip pool for every connection would take too long.
-    proofs: HashMap<IpAddr, (Instant, Proof)>,
+    proofs: HashMap<IpAddr, StoredProof>,
     /// The agents that this server currently lists in its gossip tag `CERTIFIED_AGENT`, to tell the
     /// other servers that their certificates work again.
     announced: HashSet<IpAddr>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LastRefusal {
+    at: Instant,
+    /// What the refused agent must do to count as repaired.
+    needs: Proof,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct StoredProof {
+    at: Instant,
+    proof: Proof,
 }
 
 /// The contents of two gossip tags of a server, with one line per Consul agent. `UNCERTIFIED_AGENT`
@@ -77,20 +89,24 @@ impl CertificateRefusals {
         self.refused.is_empty() && self.proofs.is_empty() && self.announced.is_empty()
     }
 
+    /// Records that this server has refused an agent, which counts as broken until it shows
+    /// `needs`.
     pub fn refuse(&mut self, name: &str, address: IpAddr, needs: Proof, now: Instant) {
         self.proofs.remove(&address);
         if self.refused.len() < NAMES_MAX || self.refused.contains_key(name) {
-            self.refused.insert(name.to_owned(), (now, needs));
+            self.refused
+                .insert(name.to_owned(), LastRefusal { at: now, needs });
         }
     }
 
+    /// Records evidence that an agent's certificate works, unless stronger evidence is stored.
     pub fn prove(&mut self, address: IpAddr, proof: Proof, now: Instant) {
         let should_store = match self.proofs.get(&address) {
-            Some((_, stored)) => proof >= *stored,
+            Some(stored) => proof >= stored.proof,
             None => self.proofs.len() < PROOFS_MAX,
         };
         if should_store {
-            self.proofs.insert(address, (now, proof));
+            self.proofs.insert(address, StoredProof { at: now, proof });
         }
     }
 
@@ -98,31 +114,44 @@ impl CertificateRefusals {
     /// refused recently. Returns the gossip tags that this server should publish. `own_name` is
     /// this server's name.
     pub fn update(&mut self, members: &Members, own_name: &str, now: Instant) -> CertificateTags {
-        let is_recent = |at: &Instant| now.duration_since(*at) < AGENT_SHOWN_FOR;
-        self.proofs.retain(|_, (at, _)| is_recent(at));
+        self.proofs.retain(|_, stored| is_recent(stored.at, now));
+        self.drop_settled_refusals(members, own_name, now);
+        let certified = self.announce_repairs(members, own_name);
+        CertificateTags {
+            uncertified: self.refused.keys().cloned().collect(),
+            certified,
+        }
+    }
 
+    /// Forgets each refusal that is old, or whose agent is gone or repaired.
+    fn drop_settled_refusals(&mut self, members: &Members, own_name: &str, now: Instant) {
         let announced_by_others = lines_of_others(members, own_name, CERTIFIED_AGENT);
-        self.refused.retain(|name, (at, needs)| {
+        self.refused.retain(|name, refusal| {
             let Some(address) = consul_agent_address(members, name) else {
                 return false;
             };
             let is_proven_here = self
                 .proofs
                 .get(&address)
-                .is_some_and(|(_, proof)| proof >= needs);
+                .is_some_and(|stored| stored.proof >= refusal.needs);
             let is_announced =
                 |proof: Proof| announced_by_others.contains(proof.line(name).as_str());
-            let is_repaired = is_proven_here || is_announced(*needs) || is_announced(Proof::Signed);
-            is_recent(at) && !is_repaired
+            let is_repaired =
+                is_proven_here || is_announced(refusal.needs) || is_announced(Proof::Signed);
+            is_recent(refusal.at, now) && !is_repaired
         });
+    }
 
+    /// Returns a line of the tag `CERTIFIED_AGENT` for each agent that another server reports as
+    /// broken, but whose certificate has worked at this server.
+    fn announce_repairs(&mut self, members: &Members, own_name: &str) -> Vec<String> {
         let mut certified = Vec::new();
         let mut announced = HashSet::new();
         for name in lines_of_others(members, own_name, UNCERTIFIED_AGENT) {
             if let Some(address) = consul_agent_address(members, name)
-                && let Some((_, proof)) = self.proofs.get(&address)
+                && let Some(stored) = self.proofs.get(&address)
             {
-                certified.push(proof.line(name));
+                certified.push(stored.proof.line(name));
                 announced.insert(address);
             }
         }
@@ -133,11 +162,12 @@ impl CertificateRefusals {
             self.proofs.remove(address);
         }
         self.announced = announced;
-        CertificateTags {
-            uncertified: self.refused.keys().cloned().collect(),
-            certified,
-        }
+        certified
     }
+}
+
+fn is_recent(at: Instant, now: Instant) -> bool {
+    now.duration_since(at) < AGENT_SHOWN_FOR
 }
 
 /// Returns the IP address of the member `name`, if that member is one of Consul's agents.

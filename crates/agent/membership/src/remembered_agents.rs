@@ -18,13 +18,14 @@ const RECORD_DELAY: Duration = Duration::from_secs(1);
 
 /// Joins the agents that were in the pool before a restart, until one answers.
 pub(crate) async fn rejoin(gossip: &Gossip, data_dir: Option<PathBuf>, retry_interval: Duration) {
-    let earlier = use_disk(data_dir, |dir| known_agents::read(dir, LAN))
+    let remembered = use_disk(data_dir, |dir| known_agents::read(dir, LAN))
         .await
         .unwrap_or_default();
-    let earlier: Vec<String> = earlier.iter().map(ToString::to_string).collect();
+    let remembered: Vec<String> = remembered.iter().map(ToString::to_string).collect();
     let mut delay = RETRY_DELAY_MIN;
-    while !earlier.is_empty() && gossip.watch().borrow().len() < 2 {
-        if gossip.join(&earlier).await.is_err() {
+    let is_alone = || gossip.watch().borrow().len() < 2;
+    while !remembered.is_empty() && is_alone() {
+        if gossip.join(&remembered).await.is_err() {
             return;
         }
         sleep(delay).await;
@@ -38,18 +39,18 @@ pub(crate) async fn record(
     own_name: &str,
     data_dir: Option<PathBuf>,
 ) {
-    let written = use_disk(data_dir.clone(), |dir| known_agents::read(dir, LAN)).await;
-    let mut written = written.unwrap_or_default();
+    let on_disk = use_disk(data_dir.clone(), |dir| known_agents::read(dir, LAN)).await;
+    let mut on_disk = on_disk.unwrap_or_default();
     while members.changed().await.is_ok() {
         // If no agents are on disk yet, save them without delay. At the next start, `check_label`
         // guards against a changed gossip label only if the file shows that this agent knew others.
-        if !written.is_empty() {
+        if !on_disk.is_empty() {
             sleep(RECORD_DELAY).await;
         }
         let others = known_agents::others(&members.borrow_and_update(), own_name);
         // An empty list is not written: if all other agents have failed, they may still come back.
-        if others != written && !others.is_empty() {
-            written.clone_from(&others);
+        if others != on_disk && !others.is_empty() {
+            on_disk.clone_from(&others);
             use_disk(data_dir.clone(), move |dir| {
                 known_agents::write(dir, LAN, &others)
             })
@@ -66,9 +67,10 @@ pub(crate) async fn use_disk<T: Send + 'static, E: Display + Send + 'static>(
 ) -> Option<T> {
     let dir = data_dir?;
     // Skip the work if the data directory has been removed, because a write would create a new one.
-    let work = move || dir.is_dir().then(|| work(&dir));
-    let done = spawn_blocking(work).await.ok()??;
-    done.inspect_err(|error| warn_of_disk(error)).ok()
+    let work_if_dir_exists = move || dir.is_dir().then(|| work(&dir));
+    let result_if_run = spawn_blocking(work_if_dir_exists).await.ok()?;
+    let result = result_if_run?;
+    result.inspect_err(|error| warn_of_disk(error)).ok()
 }
 
 fn warn_of_disk(error: &dyn Display) {

@@ -1,5 +1,10 @@
-//! Shares the roster of proxies between their updaters, keeps its records in a file, and passes the
-//! ports and the faults of proxies on to the agent's own services.
+//! Keeps the roster: the agent's list of the mesh proxies that are connected to it, or recently
+//! were.
+//!
+//! The task of each proxy's connection changes the roster under a lock, and wakes one background
+//! task. That task works in rounds. In each, it drops the proxies that are gone, reports the ports
+//! and configuration errors of the others to the agent's own services, and saves the list to a
+//! file.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -100,6 +105,8 @@ impl SharedRoster {
         self.lock().authorized(now_s())
     }
 
+    /// Reports the ports and configuration errors of all proxies to `local`, the agent's own
+    /// services, unless they are unchanged.
     async fn publish(&self, local: &Local) {
         let mut published = self.published.lock().await;
         let facts = {
@@ -140,23 +147,39 @@ impl SharedRoster {
         }
     }
 
+    /// Returns how long the background task may sleep after its round at `round_at_s`, if no proxy
+    /// changes in the meantime.
+    fn pause_after_round(&self, round_at_s: u64) -> Duration {
+        let is_timeout_pending = !self.lock().is_settled(round_at_s);
+        let pause = if is_timeout_pending {
+            SHORT_PAUSE
+        } else {
+            LONG_PAUSE
+        };
+        // A proxy counts as hung at this time, unless it sends a heartbeat first.
+        let Some(hung_at_s) = self.lock().next_silence_s(round_at_s) else {
+            return pause;
+        };
+        pause.min(Duration::from_secs(hung_at_s.saturating_sub(round_at_s)))
+    }
+
     /// Waits until the background task should go through all proxies again. That is when `pause`
     /// has elapsed, the list of proxies changes, or a proxy misses its deadline for acknowledging a
-    /// configuration. Deadlines up to `passed_s`, the time of the task's previous round, are
+    /// configuration. Deadlines up to `round_at_s`, the time of the task's previous round, are
     /// ignored.
-    async fn await_next_pass(&self, passed_s: u64, pause: Duration) {
+    async fn await_next_round(&self, round_at_s: u64, pause: Duration) {
         let end = Instant::now() + pause;
         while Instant::now() < end {
-            let overdue_s = self.lock().next_overdue_s(passed_s);
-            let next_look = match overdue_s {
-                Some(overdue_s) if overdue_s <= now_s() => return,
+            let next_due_at_s = self.lock().next_overdue_s(round_at_s);
+            let wake_at = match next_due_at_s {
+                Some(due_at_s) if due_at_s <= now_s() => return,
                 Some(_) => end.min(Instant::now() + SHORT_PAUSE),
                 None => end,
             };
             tokio::select! {
                 () = self.changed.notified() => return,
                 () = self.plans_changed.notified() => {}
-                () = sleep_until(next_look) => {}
+                () = sleep_until(wake_at) => {}
             }
         }
     }
@@ -171,39 +194,36 @@ pub async fn restore(
     data_dir: Option<&Path>,
 ) -> impl Future<Output = ()> + use<> {
     let path = data_dir.map(|directory| directory.join(FILE_NAME));
-    let mut saved = path.as_deref().map(read).unwrap_or_default();
+    let mut saved = path.as_deref().map(load).unwrap_or_default();
     *memory.roster.lock() = Roster::restore(saved.clone(), now_s());
     memory.roster.publish(&local).await;
     async move {
         let shared = &memory.roster;
         loop {
-            let passed_s = now_s();
+            let round_at_s = now_s();
             shared
                 .lock()
-                .prune(&|id| local.service(id).is_some(), passed_s);
-            let is_settled = shared.lock().is_settled(passed_s);
-            let mut pause = if is_settled { LONG_PAUSE } else { SHORT_PAUSE };
-            if let Some(silence_s) = shared.lock().next_silence_s(passed_s) {
-                pause = pause.min(Duration::from_secs(silence_s.saturating_sub(passed_s)));
-            }
+                .prune(&|id| local.service(id).is_some(), round_at_s);
+            let mut pause = shared.pause_after_round(round_at_s);
             shared.publish(&local).await;
             let records = shared.lock().records();
             if records != saved
                 && let Some(path) = path.clone()
             {
-                if let Ok(Some(written)) = spawn_blocking(move || write(&path, records)).await {
+                if let Ok(Some(written)) = spawn_blocking(move || save(&path, records)).await {
                     saved = written;
                 } else {
                     pause = pause.min(WRITE_RETRY_PAUSE);
                 }
             }
-            shared.await_next_pass(passed_s, pause).await;
+            shared.await_next_round(round_at_s, pause).await;
             sleep(BATCH_TIME).await;
         }
     }
 }
 
-fn read(path: &Path) -> Vec<ProxyRecord> {
+/// Reads the saved list of proxies. If that fails, logs a warning and returns an empty list.
+fn load(path: &Path) -> Vec<ProxyRecord> {
     match read_records(path) {
         Ok(records) => records,
         Err(error) => {
@@ -226,7 +246,7 @@ fn read_records(path: &Path) -> std::io::Result<Vec<ProxyRecord>> {
 
 /// Saves the agent's list of proxies to `path`, and returns the list. If that fails, logs a warning
 /// and returns `None`.
-fn write(path: &Path, records: Vec<ProxyRecord>) -> Option<Vec<ProxyRecord>> {
+fn save(path: &Path, records: Vec<ProxyRecord>) -> Option<Vec<ProxyRecord>> {
     let bytes = serde_json::to_vec(&records).map_err(std::io::Error::from);
     if let Err(error) = bytes.and_then(|bytes| private_file::write(path, &bytes)) {
         tracing::warn!(%error, "cannot save the list of proxies: check the agent's disk");
@@ -258,6 +278,8 @@ impl ConnectionGuard {
         Ok((admission, guard))
     }
 
+    /// Records the proxy's current registration and status, and wakes the background task if they
+    /// have changed anything.
     pub fn update(&self, proxy: &Registration, status: &UpdaterStatus) {
         let shared = &self.memory.roster;
         let change = shared
@@ -294,6 +316,7 @@ fn steady_ms() -> u64 {
     *START_MS + whole_ms(SINCE_START.now())
 }
 
+/// Returns the current offset of the wall clock from the monotonic clock of `now_s`.
 fn calendar() -> Calendar {
     let offset_ms = wall_ms().cast_signed() - steady_ms().cast_signed();
     Calendar {

@@ -53,6 +53,7 @@ pub enum TakeoverError {
     /// Files of Consul's agent cannot be used. Each message gives a file, its fault and the remedy.
     #[error("{}{}", tribune_api::messages::TAKEOVER_FAILED, error_list(.0))]
     Unusable(Vec<String>),
+    /// One of Tribune's own files is damaged. The text says what deleting the file leads to.
     #[error("{0:?} is damaged: restore it from a copy, or delete it to {1}")]
     OwnFile(PathBuf, &'static str),
     #[error(transparent)]
@@ -72,7 +73,8 @@ impl Takeover {
         }
         let dir = config.role.data_dir.as_ref()?;
         let has = |file: &str| dir.join(file).exists();
-        if has(IDENTITY_FILE) || CONSUL_SERVER_FILES.into_iter().any(has) {
+        let belongs_to_tribune = has(IDENTITY_FILE);
+        if belongs_to_tribune || CONSUL_SERVER_FILES.into_iter().any(has) {
             return None;
         }
         // If Tribune has imported this directory before, the operator may have deleted Consul's
@@ -108,8 +110,9 @@ impl Takeover {
         dir: &mut DataDir,
     ) -> Result<Option<Report>, TakeoverError> {
         let own_dir = self.own_dir();
+        // Complete an earlier import that was interrupted after its commit.
         staging::finish(&own_dir)?;
-        let Some((earlier, snapshot)) = self.pending_import()? else {
+        let Some((last_import, snapshot)) = self.pending_import()? else {
             return Ok(None);
         };
         self.refuse_running_agent(config, &snapshot)?;
@@ -117,7 +120,7 @@ impl Takeover {
         let snapshot = SerfSnapshot::read(&self.consul_dir)?;
         let files = ConsulFiles::read(&self.consul_dir, config, snapshot)?;
         import::adopt_identity(&own_dir, &mut dir.identity, files.node_id)?;
-        let (own_files, report) = import::convert(files, &earlier, &own_dir, config)?;
+        let (own_files, report) = import::convert(files, &last_import, &own_dir, config)?;
         staging::commit(&own_dir, &own_files)?;
         staging::finish(&own_dir)?;
         Ok(Some(report))
@@ -143,13 +146,15 @@ impl Takeover {
     /// run.
     fn pending_import(&self) -> Result<Option<(Record, SerfSnapshot)>, TakeoverError> {
         let snapshot = SerfSnapshot::read(&self.consul_dir)?;
-        match Record::read(&self.own_dir())? {
-            None => Ok(Some((Record::default(), snapshot))),
-            Some(record) if snapshot.digest.is_none() || snapshot.digest == record.snapshot => {
-                Ok(None)
-            }
-            Some(record) => Ok(Some((record, snapshot))),
+        let Some(last_import) = Record::read(&self.own_dir())? else {
+            return Ok(Some((Record::default(), snapshot)));
+        };
+        let has_snapshot_file = snapshot.digest.is_some();
+        let has_consul_run = has_snapshot_file && snapshot.digest != last_import.snapshot;
+        if !has_consul_run {
+            return Ok(None);
         }
+        Ok(Some((last_import, snapshot)))
     }
 
     /// Fails if Consul's agent is still running. A Consul client agent locks no file, so this tests

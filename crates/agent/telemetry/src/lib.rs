@@ -142,23 +142,26 @@ impl Telemetry {
         collectors: Vec<Collector>,
         shutdown: CancellationToken,
     ) {
-        let mut sending = JoinSet::new();
+        let mut senders = JoinSet::new();
         for collector in collectors {
-            sending.spawn(boxed(collector.run(self.clone(), shutdown.clone())));
+            senders.spawn(boxed(collector.run(self.clone(), shutdown.clone())));
         }
-        let next_end = || tokio::time::sleep(INTERVAL.saturating_sub(elapsed_in_interval()));
-        while shutdown.run_until_cancelled(next_end()).await.is_some() {
+        let end_of_interval = || tokio::time::sleep(INTERVAL.saturating_sub(elapsed_in_interval()));
+        while shutdown
+            .run_until_cancelled(end_of_interval())
+            .await
+            .is_some()
+        {
             self.registry.rotate();
         }
         // The agent is exiting. End the current interval early, and give the sending tasks a moment
         // to deliver its metrics.
         self.registry.rotate();
-        let _ = timeout(END_TIME_MAX, async {
-            while sending.join_next().await.is_some() {}
-        })
-        .await;
+        let all_sent = async { while senders.join_next().await.is_some() {} };
+        let _ = timeout(END_TIME_MAX, all_sent).await;
     }
 
+    /// Returns the registry's metrics, without those that the configured filter excludes.
     fn snapshot(&self) -> Snapshot {
         let filter = self
             .filter
@@ -178,7 +181,8 @@ impl Telemetry {
 /// remain; otherwise a timer that fires slightly early would end the same interval twice.
 fn elapsed_in_interval() -> Duration {
     let elapsed_ns = u64::try_from(unix_time().as_nanos() % INTERVAL.as_nanos()).unwrap_or(0);
-    Duration::from_nanos(elapsed_ns).min(INTERVAL.saturating_sub(Duration::from_millis(100)))
+    let elapsed_max = INTERVAL.saturating_sub(Duration::from_millis(100));
+    Duration::from_nanos(elapsed_ns).min(elapsed_max)
 }
 
 #[cfg(test)]

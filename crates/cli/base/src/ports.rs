@@ -1,7 +1,9 @@
 //! Chooses local ports for a command that starts an agent of its own.
 //!
 //! The agent opens these ports some time after they are chosen. Binding port 0 and releasing it is
-//! not enough, because the system can give that port to another program in the meantime.
+//! not enough, because the system can give that port to another program in the meantime. So a
+//! command claims a block of ports that the system never assigns, by listening on the first of
+//! them.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};

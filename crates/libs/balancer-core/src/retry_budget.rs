@@ -26,22 +26,24 @@ impl RetryBudget {
         if saved < SAVED_MAX {
             // The load and the store are not one atomic step, so a race between threads can lose a
             // small update to the budget.
-            self.saved.store(saved + EARNED, Relaxed);
+            self.saved.store(saved + EARNED_PER_REQUEST, Relaxed);
         }
     }
 
     /// Takes one retry from the budget. Returns false if the budget is exhausted.
     pub fn spend(&self) -> bool {
-        let spent = |saved: u64| saved.checked_sub(100);
-        self.saved.fetch_update(Relaxed, Relaxed, spent).is_ok()
+        let pay = |saved: u64| saved.checked_sub(RETRY_COST);
+        self.saved.fetch_update(Relaxed, Relaxed, pay).is_ok()
     }
 }
 
+/// The budget is counted in hundredths of a retry, so one retry costs this much.
+const RETRY_COST: u64 = 100;
 /// Each request earns this many hundredths of a retry, so one request in five may be retried.
-const EARNED: u64 = 20;
+const EARNED_PER_REQUEST: u64 = 20;
 /// The maximum budget, in hundredths of a retry. It allows a burst of 1,000 retries, so that the
 /// requests in progress at an instance can be retried if that instance dies.
-const SAVED_MAX: u64 = 100 * 1000;
+const SAVED_MAX: u64 = 1000 * RETRY_COST;
 
 #[cfg(test)]
 mod tests {

@@ -16,6 +16,7 @@ pub struct NoticeSocket {
     pub socket: UnixDatagram,
     /// The value for `NOTIFY_SOCKET`.
     pub address: String,
+    /// The socket file to remove on drop, or `None` for an abstract address.
     file: Option<PathBuf>,
 }
 
@@ -79,8 +80,8 @@ pub fn cpu_time(pid: u32) -> io::Result<Duration> {
     // The program's name is in parentheses and may contain spaces. The user time and the system
     // time are the 12th and 13th fields after it.
     let (_, after_name) = stat.rsplit_once(')').ok_or(io::ErrorKind::InvalidData)?;
-    let times = after_name.split_whitespace().skip(11).take(2);
-    let ticks: u64 = times
+    let user_and_system_ticks = after_name.split_whitespace().skip(11).take(2);
+    let ticks: u64 = user_and_system_ticks
         .map(str::parse::<u64>)
         .sum::<Result<_, _>>()
         .map_err(io::Error::other)?;
@@ -141,11 +142,12 @@ pub fn shut_down_file_system(directory: &File) -> io::Result<()> {
 pub fn allocate(file: &File, part: std::ops::Range<u64>) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
     require_linux()?;
+    let length = part.end - part.start;
     Ok(fallocate(
         file,
         FallocateFlags::empty(),
         part.start,
-        part.end - part.start,
+        length,
     )?)
 }
 
@@ -157,6 +159,8 @@ fn require_linux() -> io::Result<()> {
     }
 }
 
+/// Finds the line `<figure>: <number>` in the text of a `/proc` status file, and returns the
+/// number.
 fn status_figure(status: &str, figure: &str) -> io::Result<u64> {
     let line = status
         .lines()

@@ -1,5 +1,7 @@
 //! Work that only a server can do, and that is neither a command nor a query: it needs the gossip
 //! pool of the servers, uses a stored secret, makes a private key, or writes to a server's disk.
+//!
+//! This file defines the messages: an agent sends a `ServerCall`, and gets a `CallOutcome` back.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,6 +35,7 @@ use tribune_state::{Index, Key, Secret};
 /// This enum is serialised: append new variants, and never reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum ServerCall {
+    /// Lists or changes the keys that encrypt gossip.
     Keyring(KeyringRequest),
     /// Replaces the signing root of the built-in CA with a new one.
     RotateRoot,
@@ -61,6 +64,7 @@ pub enum ServerCall {
     WhyDatacenter(String),
     /// Tests whether this server can reach and use the named datacenter. This call needs no token.
     TestLinks(String),
+    /// Removes the named datacenter at an operator's request.
     RemoveDatacenter(String),
     /// Runs a prepared query like `Execute`, but returns the instances in a fixed order, together
     /// with the data that they depend on.
@@ -73,6 +77,7 @@ pub enum ServerCall {
     ClusterTrend,
     /// Asks how many instances the named service had over the last hour, passing and in total.
     ServiceTrend(String),
+    /// A request about the data that datacenters replicate from each other.
     Copies(Box<CopyCall>),
     /// Runs a prepared query like `Execute`, but replies with `CallOutcome::ExecutedForWatch`,
     /// because that variant also lists the datacenters that did not answer.
@@ -107,6 +112,7 @@ pub enum CallOutcome {
     /// A permit to use or be a keeper (a client agent that stores services for others during an
     /// outage), the permit's signature, and the public keys of the servers.
     KeeperNote(Note, Bytes, ServerKeys),
+    /// The work is not finished yet, so the caller should repeat the call.
     Pending,
     /// The name of the server that saved a backup, and the path of the file. A server that keeps
     /// its data only in memory saves no backup, and returns `Done` instead.
@@ -121,6 +127,7 @@ pub enum CallOutcome {
     ClusterTrend(ClusterTrend),
     ServiceTrend {
         trend: ServiceTrend,
+        /// True if `trend` was left empty, because the caller may not read every node.
         is_filtered: bool,
     },
     Copies(CopyOutcome),
@@ -141,6 +148,7 @@ pub enum CopyCall {
     /// Compares the rows that this datacenter replicates with the originals in other datacenters,
     /// and lists the rows that differ.
     Differences,
+    /// Makes replicated rows equal to their originals, keeping the side that an operator chose.
     Settle(Settlement),
     /// Makes this datacenter the primary.
     Promote(PromoteOptions),
@@ -164,6 +172,7 @@ pub enum CopyCall {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PromoteOptions {
+    /// True to make this datacenter the primary even if the checks find obstacles.
     pub is_forced: bool,
     pub is_dry_run: bool,
 }
@@ -190,7 +199,9 @@ pub enum CopyOutcome {
 pub enum MeshCall {
     /// Asks for the mesh settings that an agent needs. This call needs no token.
     Status,
+    /// Changes configuration entries.
     Write(EntryWrite),
+    /// Asks for the settings of the CA.
     CaConfig,
     /// Changes the settings of the CA. The value is the `Config` field of the request, as JSON.
     SetCaConfig(Secret<String>),
@@ -275,11 +286,13 @@ pub struct KeyringRequest {
     #[serde(with = "SentAction")]
     pub action: KeyAction,
     pub key: Secret<Vec<u8>>,
+    /// The number of other members that relay a copy of each answer, in case it gets lost.
     pub relay_factor: u8,
     /// True to leave out the WAN pool, which spans all datacenters.
     pub is_local_only: bool,
 }
 
+/// Mirrors `KeyAction`, so that serde can serialise that type from another crate.
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "KeyAction")]
 enum SentAction {

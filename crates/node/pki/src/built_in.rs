@@ -1,5 +1,6 @@
 //! The built-in CA. Its roots are in the replicated state, so every server can sign. This file
-//! signs for client agents. No certificate from this CA lets its holder act as a server.
+//! creates roots, and signs the certificates of client agents. No certificate from this CA lets its
+//! holder act as a server.
 //!
 //! Invariant: only the key and the checked names of a request go into the certificate.
 
@@ -66,11 +67,13 @@ pub fn new_key() -> Result<(String, Vec<u8>), AuthorityError> {
 /// # Errors
 /// If the operating system provides no entropy.
 pub fn new_root(cluster_id: Uuid, valid_for: Duration) -> Result<CaRoot, AuthorityError> {
-    root_row(root_spec(cluster_id, valid_for).create(None)?)
+    let existing_key = None;
+    root_row(root_spec(cluster_id, valid_for).create(existing_key)?)
 }
 
 pub fn root_spec(cluster_id: Uuid, valid_for: Duration) -> RootSpec {
-    let common_name = format!("pri-{:08x}.consul.ca", random_u64() >> 32);
+    let random_32_bits = random_u64() >> 32;
+    let common_name = format!("pri-{random_32_bits:08x}.consul.ca");
     let uri = Some(format!("spiffe://{cluster_id}.consul"));
     RootSpec {
         common_name,
@@ -85,8 +88,9 @@ pub fn root_row(root: super::PemPair) -> Result<CaRoot, AuthorityError> {
     let der = CertificateDer::from_pem_slice(root.certificate.as_bytes())
         .map_err(|_| rcgen::Error::CouldNotParseCertificate)?;
     let info = CertificateInfo::parse(&der).ok_or(rcgen::Error::CouldNotParseCertificate)?;
+    let fingerprint = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &der);
     Ok(CaRoot {
-        id: colons(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &der).as_ref()),
+        id: hex_with_colons(fingerprint.as_ref()),
         name: ROOT_NAME.to_owned(),
         // An operator's root may have a serial number of more than 64 bits, which is shown as 0.
         serial_number: u64::from_str_radix(&info.serial.replace(':', ""), 16).unwrap_or_default(),
@@ -186,7 +190,7 @@ pub fn sign(
     let key = requested_key(&request.signing_request).map_err(SignError::InvalidRequest)?;
     let cluster = trust_domain_id(&root.root_cert).ok_or(SignError::NoClusterId)?;
 
-    let id = uri_part(node);
+    let encoded_node = uri_part(node);
     let loopback = [
         IpAddr::from(Ipv4Addr::LOCALHOST),
         Ipv6Addr::LOCALHOST.into(),
@@ -197,7 +201,7 @@ pub fn sign(
         dns_names: [&["localhost".to_owned()], &dns_names[..]].concat(),
         addresses: [&loopback, &addresses[..]].concat(),
         uri: Some(format!(
-            "spiffe://{cluster}.consul/agent/client/dc/{datacenter}{NODE_MARK}{id}"
+            "spiffe://{cluster}.consul/agent/client/dc/{datacenter}{NODE_MARK}{encoded_node}"
         )),
         used_by: LeafUse::Agent,
         valid_for,
@@ -213,6 +217,8 @@ pub fn sign(
 
 /// True if the certificate identifies an agent, and false if it identifies a service.
 pub fn is_of_agent(certificate: &CertificateInfo) -> bool {
+    // An agent's URI begins with `spiffe://<trust domain>/agent`, so `agent` follows the third
+    // slash.
     certificate
         .uris
         .iter()
@@ -250,7 +256,7 @@ fn percent_encode(byte: u8) -> String {
 }
 
 /// Formats bytes as hexadecimal pairs with colons between them.
-fn colons(bytes: &[u8]) -> String {
+fn hex_with_colons(bytes: &[u8]) -> String {
     bytes
         .iter()
         .map(|byte| format!("{byte:02x}"))

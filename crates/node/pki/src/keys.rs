@@ -8,29 +8,41 @@ use rustls::pki_types::pem::PemObject as _;
 use yasna::Tag;
 use yasna::models::ObjectIdentifier;
 
+/// The object identifier of elliptic-curve keys, `id-ecPublicKey`.
 const EC_KEY: &[u64] = &[1, 2, 840, 10045, 2, 1];
+/// The object identifier of the curve P-256, `prime256v1`.
 const P256: &[u64] = &[1, 2, 840, 10045, 3, 1, 7];
+const PKCS8_VERSION: u8 = 0;
+/// The tag of the field in which a SEC 1 key names its curve.
+const SEC1_CURVE_TAG: u64 = 0;
 
 /// Converts a PEM key in PKCS #8 or SEC 1 format to PKCS #8 bytes. Returns `None` unless it is a
 /// P-256 key.
 pub fn pkcs8(pem: &str) -> Option<Vec<u8>> {
     let der = match PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()? {
-        PrivateKeyDer::Sec1(key) => yasna::construct_der(|out| {
-            out.write_sequence(|out| {
-                out.next().write_u8(0);
-                out.next().write_sequence(|out| {
-                    for id in [EC_KEY, P256] {
-                        out.next().write_oid(&ObjectIdentifier::from_slice(id));
-                    }
-                });
-                out.next().write_bytes(key.secret_sec1_der());
-            });
-        }),
+        PrivateKeyDer::Sec1(key) => wrap_in_pkcs8(key.secret_sec1_der()),
         key => key.secret_der().to_vec(),
     };
     let key_pair = rcgen::KeyPair::try_from(&*der).ok()?;
     let is_p256 = key_pair.is_compatible(&rcgen::PKCS_ECDSA_P256_SHA256);
     is_p256.then_some(der)
+}
+
+/// Builds a PKCS #8 key, which has three fields: a version, the algorithm, and the SEC 1 key.
+fn wrap_in_pkcs8(sec1_der: &[u8]) -> Vec<u8> {
+    yasna::construct_der(|out| {
+        out.write_sequence(|fields| {
+            fields.next().write_u8(PKCS8_VERSION);
+            fields.next().write_sequence(|algorithm| {
+                for id in [EC_KEY, P256] {
+                    algorithm
+                        .next()
+                        .write_oid(&ObjectIdentifier::from_slice(id));
+                }
+            });
+            fields.next().write_bytes(sec1_der);
+        });
+    })
 }
 
 /// Converts a key from [`super::built_in::new_key`] to SEC 1, as an `EC PRIVATE KEY` in PEM form.
@@ -41,13 +53,15 @@ pub fn sec1(pem: &str) -> Option<String> {
     let [version, secret, public] = sequence_fields(&inner)?.try_into().ok()?;
 
     let der = yasna::construct_der(|out| {
-        out.write_sequence(|out| {
-            out.next().write_der(&version);
-            out.next().write_der(&secret);
-            out.next().write_tagged(Tag::context(0), |writer| {
-                writer.write_oid(&ObjectIdentifier::from_slice(P256))
-            });
-            out.next().write_der(&public);
+        out.write_sequence(|fields| {
+            fields.next().write_der(&version);
+            fields.next().write_der(&secret);
+            fields
+                .next()
+                .write_tagged(Tag::context(SEC1_CURVE_TAG), |curve| {
+                    curve.write_oid(&ObjectIdentifier::from_slice(P256))
+                });
+            fields.next().write_der(&public);
         });
     });
     Some(to_pem("EC PRIVATE KEY", &der))

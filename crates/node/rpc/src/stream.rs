@@ -23,7 +23,10 @@ impl Stream {
     pub fn socket(&self) -> &TcpStream {
         match self {
             Stream::Plain(socket) => socket,
-            Stream::Tls(stream) => stream.get_ref().0,
+            Stream::Tls(stream) => {
+                let (socket, _session) = stream.get_ref();
+                socket
+            }
         }
     }
 
@@ -40,16 +43,22 @@ impl Stream {
         let Stream::Tls(stream) = self else {
             return None;
         };
-        Some(stream.get_ref().1.peer_certificates().unwrap_or_default())
+        let (_socket, session) = stream.get_ref();
+        Some(session.peer_certificates().unwrap_or_default())
     }
 
     /// Moves the connection to the caller's tokio runtime, which drives it from now on.
     pub fn move_here(&mut self) -> io::Result<()> {
         let socket = match self {
             Stream::Plain(socket) => socket,
-            Stream::Tls(stream) => stream.get_mut().0,
+            Stream::Tls(stream) => {
+                let (socket, _session) = stream.get_mut();
+                socket
+            }
         };
-        *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        // `from_std` registers a duplicate of the descriptor with the current runtime.
+        let duplicate = socket.as_fd().try_clone_to_owned()?;
+        *socket = TcpStream::from_std(duplicate.into())?;
         Ok(())
     }
 
@@ -91,7 +100,7 @@ impl AsyncRead for Stream {
                 // Accept a TLS connection that closes without `close_notify`. Truncated data is
                 // still detected, because each frame carries its length.
                 Poll::Ready(Err(error)) if error.kind() == ErrorKind::UnexpectedEof => {
-                    Ok(()).into()
+                    Poll::Ready(Ok(()))
                 }
                 result => result,
             },

@@ -1,4 +1,6 @@
-//! Answers the challenges of all balancers' orders, since the CA may reach any of them.
+//! Prepares the responses to ACME challenges, with which a CA verifies control of a host name.
+//!
+//! The CA may reach any load balancer, so each one answers the challenges of all balancers' orders.
 
 use std::sync::Arc;
 
@@ -30,9 +32,9 @@ impl Responder {
     /// state that all balancers share. Returns their tokens, which this balancer publishes to tell
     /// the others that it can answer them.
     pub fn follow(&mut self, snapshot: &Snapshot) -> Presence {
-        let locks = snapshot.orders.iter();
-        let open: Vec<_> = locks
-            .filter_map(|(name, lock)| Some((name.clone(), lock.challenge.clone()?)))
+        let orders = snapshot.orders.iter();
+        let open: Vec<_> = orders
+            .filter_map(|(name, order)| Some((name.clone(), order.challenge.clone()?)))
             .collect();
         if open != self.open {
             self.store.answers.store(Arc::new(answers(&open)));
@@ -50,6 +52,7 @@ impl Responder {
 
 impl Drop for Responder {
     fn drop(&mut self) {
+        // An empty snapshot has no challenges, so this withdraws all responses.
         self.follow(&Snapshot::default());
     }
 }
@@ -79,15 +82,15 @@ fn certificate(name: &str, answer: &str) -> Option<Arc<CertifiedKey>> {
     params
         .custom_extensions
         .push(CustomExtension::new_acme_identifier(hash.as_ref()));
-    let key = KeyPair::generate().ok()?;
-    let certificate = params.self_signed(&key).ok()?;
-    let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-    let key = tribune_client::tls::provider()
+    let key_pair = KeyPair::generate().ok()?;
+    let certificate = params.self_signed(&key_pair).ok()?;
+    let key_der = PrivatePkcs8KeyDer::from(key_pair.serialize_der()).into();
+    let signing_key = tribune_client::tls::provider()
         .key_provider
-        .load_private_key(key)
+        .load_private_key(key_der)
         .ok()?;
     Some(Arc::new(CertifiedKey::new(
         vec![certificate.der().clone()],
-        key,
+        signing_key,
     )))
 }

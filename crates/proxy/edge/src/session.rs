@@ -1,5 +1,6 @@
-//! The session of one client connection. An HTTP session holds no reference to the route table, so
-//! each request sees the newest routes.
+//! Handles one client connection to an edge proxy. An HTTP connection gets an `HttpSession`, which
+//! holds no reference to the route table, so each request sees the newest routes. A TCP connection
+//! is routed only once, by `choose_for_connection`.
 
 use std::cell::OnceCell;
 use std::net::IpAddr;
@@ -74,12 +75,13 @@ impl HttpSession {
         )))
     }
 
+    /// Formats `origin`, the address of a request's original client, as a header value.
     pub fn address_header(&self, origin: IpAddr) -> Option<HeaderValue> {
-        let write = || origin.to_string().try_into().ok();
+        let to_header = || origin.to_string().try_into().ok();
         if origin == self.addresses.client.ip() {
-            self.address_header.get_or_init(write).clone()
+            self.address_header.get_or_init(to_header).clone()
         } else {
-            write()
+            to_header()
         }
     }
 }
@@ -115,21 +117,22 @@ pub(crate) fn choose_for_connection(
     entry: &Arc<Entry>,
     addresses: Addresses,
 ) -> Result<Forward, Refusal> {
-    let client = addresses.client.ip();
+    let client_ip = addresses.client.ip();
     let recorder = port.shared.routing.load().config.recorder.clone();
     let exchange = match recorder {
         Some(recorder) => {
             let client = Client {
-                address: client,
+                address: client_ip,
                 is_trusted: false,
                 is_tls: false,
             };
-            OpenExchange::recording(Record::begin(recorder, client, None))
+            let no_http_head = None;
+            OpenExchange::recording(Record::begin(recorder, client, no_http_head))
         }
-        None => Rc::default(),
+        None => Rc::<OpenExchange>::default(),
     };
     exchange.set_route(entry);
-    let backend = choose_tcp_backend(entry, client, &exchange).inspect_err(|refusal| {
+    let backend = choose_tcp_backend(entry, client_ip, &exchange).inspect_err(|refusal| {
         exchange.answer(refusal.status, &mut HeaderMap::new(), refusal.text());
     })?;
     let mut forward = Forward::to(backend);
@@ -137,6 +140,7 @@ pub(crate) fn choose_for_connection(
     Ok(forward)
 }
 
+/// Runs the steps of a TCP route, and picks one of its weighted destinations (splits) at random.
 fn choose_tcp_backend(
     entry: &Entry,
     client: IpAddr,
@@ -157,7 +161,9 @@ fn choose_tcp_backend(
     let Action::Forward(forward) = &entry.route.action else {
         return Err(closed());
     };
-    let position = split::choose(forward, &plan.splits, random(), None);
+    let preferred_split = None;
+    let position = split::choose(forward, &plan.splits, random(), preferred_split);
     exchange.set_split(position);
-    plan.splits.get(position).ok_or_else(closed)?.slot.backend()
+    let chosen = plan.splits.get(position).ok_or_else(closed)?;
+    chosen.slot.backend()
 }

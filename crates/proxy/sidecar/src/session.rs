@@ -1,4 +1,8 @@
-//! One connection to the proxy, and its requests.
+//! One connection to a mesh proxy: checks its requests against the intentions, and routes them.
+//!
+//! The agent sends the proxy a plan, which is its configuration. For each listener, the plan has
+//! virtual hosts, each with the routes and intentions of one destination. A connection watches for
+//! new plans, and remembers its open requests (exchanges) so that it can check them again.
 //!
 //! Invariant: the newest plan decides on each new request, and also on each request that is still
 //! open. A new plan ends only the requests and the connections that it denies.
@@ -36,7 +40,8 @@ use crate::routing::{SelectedTarget, check_slashes, choose, find_route, with_req
 
 pub(crate) struct Connection {
     monitor: Arc<Monitor>,
-    changes: RefCell<watch::Receiver<Arc<VirtualHosts>>>,
+    /// Receives the listener's virtual hosts whenever the proxy's configuration changes.
+    plan_changes: RefCell<watch::Receiver<Arc<VirtualHosts>>>,
     current: RefCell<Current>,
     /// The kind of listener (such as inbound or ingress) that accepted the connection. `role` and
     /// `is_http` stay fixed even if the proxy's configuration changes later.
@@ -45,11 +50,13 @@ pub(crate) struct Connection {
     addresses: Addresses,
     /// The service in the client's certificate; empty without one.
     pub caller: String,
+    /// The identity in the client's certificate as a header value, `URI=<SPIFFE id>`.
     caller_header: Option<HeaderValue>,
     counters: Arc<Counters>,
     /// True once the intentions have allowed this connection, or a request on it.
     was_allowed: Cell<bool>,
-    open: RefCell<Vec<Weak<OpenExchange>>>,
+    /// The requests that are in progress. The entries of finished ones are removed only later.
+    open_exchanges: RefCell<Vec<Weak<OpenExchange>>>,
     /// Counts this connection towards the listener's limit until it is dropped.
     _counted: Arc<()>,
 }
@@ -58,7 +65,7 @@ pub(crate) struct Connection {
 /// configuration.
 struct Current {
     virtual_host: Arc<VirtualHost>,
-    decision: Arc<intention::Decision>,
+    intention: Arc<intention::Decision>,
     /// False if `virtual_host` has been removed from the proxy's configuration, for example along
     /// with a service subset. Open requests may finish, but its routes are out of date.
     is_host_planned: bool,
@@ -78,12 +85,14 @@ pub(crate) struct Peer {
     pub identity: Option<ServiceIdentity>,
 }
 
+/// A request or TCP connection that is being forwarded. It is logged when this value is dropped.
 struct OpenExchange {
     connection: Rc<Connection>,
     response_headers: Arc<HeaderChanges>,
     /// The head of the request. It is kept only if the access log needs it, or if a later change of
     /// intentions may have to decide on the request again.
     head: Option<Parts>,
+    /// True once a change of the intentions has denied this request.
     is_revoked: Cell<bool>,
     /// Wakes the task that serves the request's HTTP/2 stream when a change of the intentions
     /// denies the request while it is in progress.
@@ -109,14 +118,15 @@ impl Connection {
             .as_ref()
             .and_then(|id| format!("URI={id}").try_into().ok());
         let caller = identity.unwrap_or_default().service;
-        let mut changes = listener.virtual_hosts.subscribe();
-        changes.mark_changed();
+        let mut plan_changes = listener.virtual_hosts.subscribe();
+        // Make the first `refresh` look up the intention, in place of the default that denies all.
+        plan_changes.mark_changed();
         Connection {
             monitor: listener.monitor.clone(),
-            changes: changes.into(),
+            plan_changes: plan_changes.into(),
             current: RefCell::new(Current {
                 virtual_host: virtual_host.clone(),
-                decision: Arc::default(),
+                intention: Arc::default(),
                 is_host_planned: true,
             }),
             role,
@@ -128,7 +138,7 @@ impl Connection {
             caller,
             caller_header,
             was_allowed: Cell::new(false),
-            open: RefCell::default(),
+            open_exchanges: RefCell::default(),
             _counted: listener.connections.clone(),
         }
     }
@@ -147,7 +157,7 @@ impl Connection {
         self.refresh();
         let Current {
             virtual_host,
-            decision,
+            intention,
             is_host_planned,
         } = &*self.current.borrow();
         if let Some(head) = request.as_deref_mut()
@@ -156,7 +166,7 @@ impl Connection {
         {
             return Ok(Decision::Respond(redirect));
         }
-        self.authorize(virtual_host, decision, request.as_deref_mut())?;
+        self.authorize(virtual_host, intention, request.as_deref_mut())?;
         if !is_host_planned {
             let text = "the gateway no longer serves this subset of the service";
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
@@ -164,11 +174,7 @@ impl Connection {
 
         let is_from_outside_mesh = self.role != Role::Inbound && self.role != Role::Upstream;
         if is_from_outside_mesh && let Some(head) = request.as_deref_mut() {
-            remove_identity(&mut head.headers);
-            if self.role.is_ingress() {
-                virtual_host.normalizer.normalize_path(head)?;
-                check_slashes(&virtual_host.routes, head)?;
-            }
+            self.clean_outside_request(virtual_host, head)?;
         }
 
         let keeps_head = self.role == Role::Inbound || virtual_host.access_log.is_some();
@@ -210,18 +216,38 @@ impl Connection {
             status: Cell::new(None),
             outcome: CallOutcome::new(planned.sent.clone(), is_for_application),
         });
-        let mut open = self.open.borrow_mut();
-        // Remove finished requests only when the vector is about to reallocate. A connection may
-        // have a thousand open requests, so scanning them for each new one would be slow.
-        if open.len() == open.capacity() {
-            open.retain(|earlier| earlier.strong_count() > 0);
-        }
-        open.push(Rc::downgrade(&exchange));
+        self.remember(&exchange);
         let mut forward = Forward::to(planned.backend.clone());
         forward.key = key;
         forward.retries = retries;
         forward.exchange = Some(exchange);
         Ok(Decision::Forward(forward))
+    }
+
+    /// Removes any identity that a request from outside the mesh claims. At an ingress gateway,
+    /// also normalizes and checks the request's path.
+    fn clean_outside_request(
+        &self,
+        virtual_host: &VirtualHost,
+        head: &mut Parts,
+    ) -> Result<(), Refusal> {
+        remove_identity(&mut head.headers);
+        if self.role.is_ingress() {
+            virtual_host.normalizer.normalize_path(head)?;
+            check_slashes(&virtual_host.routes, head)?;
+        }
+        Ok(())
+    }
+
+    /// Remembers an open request, so that a change of the intentions can end it.
+    fn remember(&self, exchange: &Rc<OpenExchange>) {
+        let mut open = self.open_exchanges.borrow_mut();
+        // Remove finished requests only when the vector is about to reallocate. A connection may
+        // have a thousand open requests, so scanning them for each new one would be slow.
+        if open.len() == open.capacity() {
+            open.retain(|earlier| earlier.strong_count() > 0);
+        }
+        open.push(Rc::downgrade(exchange));
     }
 
     /// Returns a future that completes when the intentions change so that this connection must be
@@ -230,10 +256,11 @@ impl Connection {
         if self.role != Role::Inbound {
             return Box::pin(pending());
         }
-        let mut changes = self.changes.borrow().clone();
+        let mut plan_changes = self.plan_changes.borrow().clone();
         Box::pin(async move {
             while self.enforce_intentions() == Verdict::Keep {
-                if changes.changed().await.is_err() {
+                // If the sender is gone, the intentions cannot change again.
+                if plan_changes.changed().await.is_err() {
                     pending::<()>().await;
                 }
             }
@@ -242,9 +269,9 @@ impl Connection {
 
     /// Updates `self.current` if the proxy's configuration has changed since the last call.
     fn refresh(&self) {
-        let mut changes = self.changes.borrow_mut();
-        if changes.has_changed().unwrap_or(false) {
-            let next = self.current_under(&changes.borrow_and_update());
+        let mut plan_changes = self.plan_changes.borrow_mut();
+        if plan_changes.has_changed().unwrap_or(false) {
+            let next = self.current_under(&plan_changes.borrow_and_update());
             self.current.replace(next);
         }
     }
@@ -256,7 +283,7 @@ impl Connection {
         let earlier = self.current.borrow().virtual_host.clone();
         let denied = Current {
             virtual_host: earlier.clone(),
-            decision: Arc::default(),
+            intention: Arc::default(),
             is_host_planned: false,
         };
         if virtual_hosts.role != self.role {
@@ -269,17 +296,19 @@ impl Connection {
             self.role != Role::Inbound || virtual_host.service == earlier.service
         };
         if let Some(virtual_host) = virtual_hosts.find(&earlier.server_name).filter(may_serve) {
-            let decision = virtual_host.policy.of(&self.caller);
+            let intention = virtual_host.policy.of(&self.caller);
             return Current {
                 virtual_host: virtual_host.clone(),
-                decision,
+                intention,
                 is_host_planned: true,
             };
         }
+        // The connection's virtual host is gone. Another one for the same service still supplies
+        // the intentions, so that open requests can finish.
         match virtual_hosts.of_service(&earlier.service) {
             Some(other) => Current {
                 virtual_host: earlier,
-                decision: other.policy.of(&self.caller),
+                intention: other.policy.of(&self.caller),
                 is_host_planned: false,
             },
             None => denied,
@@ -293,26 +322,31 @@ impl Connection {
         self.refresh();
         let Current {
             virtual_host,
-            decision,
+            intention,
             ..
         } = &*self.current.borrow();
         let log_closing = || {
             self.monitor.denied(
                 "closed a connection",
                 self.call(virtual_host),
-                &decision.name,
+                &intention.name,
             )
         };
-        if self.was_allowed.get() && !decision.allows_connection(self.is_http) {
+        if self.was_allowed.get() && !intention.allows_connection(self.is_http) {
             log_closing();
             return Verdict::Close;
         }
-        if !decision.reads_requests() {
+        if !intention.reads_requests() {
             return Verdict::Keep;
         }
-        for exchange in self.open.borrow().iter().filter_map(Weak::upgrade) {
+        for exchange in self
+            .open_exchanges
+            .borrow()
+            .iter()
+            .filter_map(Weak::upgrade)
+        {
             let Some(head) = &exchange.head else { continue };
-            if exchange.is_revoked.get() || allows(decision, head) {
+            if exchange.is_revoked.get() || allows(intention, head) {
                 continue;
             }
             if head.version != Version::HTTP_2 {
@@ -320,24 +354,29 @@ impl Connection {
                 return Verdict::Close;
             }
             self.monitor
-                .denied("ended a request", self.call(virtual_host), &decision.name);
+                .denied("ended a request", self.call(virtual_host), &intention.name);
             exchange.revoke();
         }
         Verdict::Keep
     }
 
+    /// Checks a request against the intentions, or the whole connection if `head` is `None`. Counts
+    /// the result, and logs a denial.
     fn authorize(
         &self,
         virtual_host: &VirtualHost,
-        decision: &intention::Decision,
+        intention: &intention::Decision,
         mut head: Option<&mut Parts>,
     ) -> Result<(), Refusal> {
         let is_allowed = match head.as_deref_mut() {
-            Some(head) if decision.reads_requests() => {
+            Some(head) if intention.reads_requests() => {
                 virtual_host.normalizer.normalize_path(head)?;
-                allows(decision, head)
+                allows(intention, head)
             }
-            _ => decision.allows_connection(false),
+            _ => {
+                let can_check_each_request = false;
+                intention.allows_connection(can_check_each_request)
+            }
         };
         self.counters.add_request(is_allowed);
         if is_allowed {
@@ -351,7 +390,7 @@ impl Connection {
             "denied a connection"
         };
         self.monitor
-            .denied(what, self.call(virtual_host), &decision.name);
+            .denied(what, self.call(virtual_host), &intention.name);
         self.log(head.as_deref(), Some(StatusCode::FORBIDDEN), Instant::now());
         let Call {
             source,
@@ -370,10 +409,11 @@ impl Connection {
         }
     }
 
+    /// Writes a line to the access log, if the connection's virtual host has one.
     fn log(&self, head: Option<&Parts>, status: Option<StatusCode>, began: Instant) {
         let Current {
             virtual_host,
-            decision,
+            intention,
             ..
         } = &*self.current.borrow();
         let Some(log) = &virtual_host.access_log else {
@@ -385,7 +425,7 @@ impl Connection {
             client: self.addresses.client,
             source: &self.caller,
             destination: &virtual_host.service,
-            intention: &decision.name,
+            intention: &intention.name,
             method: head.map(|head| head.method.as_str()),
             path: head.map(|head| head.uri.path()),
             status: status.map(|status| status.as_u16()),
@@ -394,8 +434,8 @@ impl Connection {
     }
 }
 
-fn allows(decision: &intention::Decision, head: &Parts) -> bool {
-    with_request(head, |request| decision.allows_request(request))
+fn allows(intention: &intention::Decision, head: &Parts) -> bool {
+    with_request(head, |request| intention.allows_request(request))
 }
 
 impl Handler for Connection {
@@ -454,11 +494,9 @@ impl Exchange for OpenExchange {
     }
 
     fn fail(&self, failure: Failure) {
-        self.outcome.fail(
-            &self.connection.counters,
-            failure,
-            self.status.get().is_some(),
-        );
+        let has_response_head = self.status.get().is_some();
+        self.outcome
+            .fail(&self.connection.counters, failure, has_response_head);
     }
 
     fn note_departure(&self, since_upload: Option<Duration>) {
@@ -507,7 +545,8 @@ impl Exchange for OpenExchange {
 
 impl Drop for OpenExchange {
     fn drop(&mut self) {
-        if self.connection.is_http && self.status.get().is_none() {
+        let is_unanswered = self.status.get().is_none();
+        if self.connection.is_http && is_unanswered {
             let waited = self.began.elapsed();
             self.outcome.leave(waited);
             // Abandoned requests count towards the latency too, because they tend to be the

@@ -1,5 +1,8 @@
-//! Records a tracing span for each HTTP request. The code wraps a connection's session, so a proxy
-//! without tracing runs none of it.
+//! Records a tracing span for each HTTP request that passes through a mesh proxy.
+//!
+//! `TracedSession` wraps the handler of a connection, and `TracedExchange` wraps the observer of
+//! one forwarded request. A proxy without tracing uses neither wrapper, so it runs none of this
+//! code.
 
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -24,6 +27,7 @@ use tribune_request_log::{
 
 use crate::session::Connection;
 
+/// Handles the requests of one connection like `inner`, and begins a span for each of them.
 pub(crate) struct TracedSession {
     pub inner: Rc<Connection>,
     pub recorder: Arc<Recorder>,
@@ -32,9 +36,11 @@ pub(crate) struct TracedSession {
     pub service: String,
 }
 
+/// Reports a request's progress both to `inner` and to its span, which ends when this is dropped.
 struct TracedExchange {
     inner: Rc<dyn Exchange>,
     session: Rc<TracedSession>,
+    /// Collects the data of the request's span.
     record: Record,
 }
 
@@ -56,7 +62,10 @@ pub fn of_environment(lookup: &dyn Fn(&str) -> Option<String>) -> Option<TraceSe
     if !flag.trim().eq_ignore_ascii_case("true") {
         return None;
     }
-    traces_of_environment(lookup, None).inspect_err(warn).ok()?
+    let explicit_collector = None;
+    traces_of_environment(lookup, explicit_collector)
+        .inspect_err(warn)
+        .ok()?
 }
 
 /// Returns the settings for sending spans to `endpoint`. All other settings come from the
@@ -71,12 +80,15 @@ pub fn of_endpoint(
     traces_of_environment(lookup, Some(Collector::at(endpoint)?))
 }
 
+/// Starts to export the spans of the proxy with the id `proxy`. If that fails, logs a warning and
+/// returns `None`.
 pub(crate) fn start(mut settings: TraceSettings, proxy: &str) -> Option<Arc<Recorder>> {
-    let instance = "service.instance.id";
-    if settings.resource.iter().all(|(key, _)| key != instance) {
+    let instance_key = "service.instance.id";
+    let has_instance_id = settings.resource.iter().any(|(key, _)| key == instance_key);
+    if !has_instance_id {
         settings
             .resource
-            .push((instance.to_owned(), proxy.to_owned()));
+            .push((instance_key.to_owned(), proxy.to_owned()));
     }
     let tracer = Tracer::start(settings, proxy).inspect_err(warn).ok()?;
     Some(Arc::new(Recorder {
@@ -85,7 +97,7 @@ pub(crate) fn start(mut settings: TraceSettings, proxy: &str) -> Option<Arc<Reco
     }))
 }
 
-/// Checks and scrapes of metrics are not part of any trace.
+/// True if a listener with this role records spans. Health checks and scrapes of metrics do not.
 pub(crate) fn is_traced(role: Role) -> bool {
     matches!(role, Role::Inbound | Role::Upstream) || role.is_ingress()
 }
@@ -148,7 +160,10 @@ impl Handler for TracedSession {
                     }));
                 }
             }
-            Ok(Decision::Respond(reply)) => self.end_unforwarded(&record, reply.status(), ""),
+            Ok(Decision::Respond(reply)) => {
+                let no_problem = "";
+                self.end_unforwarded(&record, reply.status(), no_problem);
+            }
             Err(refusal) => self.end_unforwarded(&record, refusal.status, refusal.text()),
         }
         MaybePending::Ready(decision)

@@ -1,6 +1,12 @@
-//! Replaces the files of a directory, either all of them or none. The module `moves` guarantees
-//! that after a failure or crash, `tree` keeps names inside the directory, `spelling` handles names
-//! that a file system treats as equal, and `permissions` decides who may read the files.
+//! Replaces the files of a directory, either all of them or none.
+//!
+//! An update locks a hidden staging directory (`Folder::lock`), compares the wanted files with
+//! those on disk (`compare`), makes the changes (`apply`), and removes the staging directory
+//! (`finish`). A staging directory that is left over shows that an update was interrupted.
+//!
+//! The module `moves` rolls back after a failure or crash, `tree` keeps names inside the directory,
+//! `spelling` handles names that a file system treats as equal (such as `DB` and `db`), and
+//! `permissions` decides who may read the files.
 
 mod ledger;
 mod moves;
@@ -31,6 +37,8 @@ pub type Files = BTreeMap<String, Bytes>;
 
 /// The prefix of Tribune's own hidden files. No path segment of a key may start with it.
 const RESERVED: &str = ".tribune-";
+/// The relative path of the synced directory itself.
+const ROOT: &str = "";
 /// Linux's limit for the length of one path segment.
 const PART_BYTES_MAX: usize = 255;
 /// The maximum number of segments in a path. This limit is Tribune's choice, not the file system's.
@@ -138,10 +146,10 @@ impl Folder {
     /// # Errors
     /// If the directory cannot be opened or created, or the rollback fails.
     pub fn open(path: &Path, tag: &str, permissions: Permissions) -> Result<Folder, FolderError> {
-        // An empty `tag` means that the whole directory is synced. Otherwise only one file in it
-        // is, and the directory may also hold other people's files, so it does not get the
-        // configured mode and owner.
-        let root_permissions = if tag.is_empty() {
+        // If only one file in the directory is synced, the directory may also hold other people's
+        // files, so it does not get the configured mode and owner.
+        let is_whole_directory_synced = tag.is_empty();
+        let root_permissions = if is_whole_directory_synced {
             permissions
         } else {
             permissions.defaults()
@@ -171,7 +179,7 @@ impl Folder {
         let name = staging_name(&self.tag);
         let began = Instant::now();
         while self.lock.is_none() {
-            let failed = |error| self.tree.failure("", &error);
+            let failed = |error| self.tree.failure(ROOT, &error);
             let staging = self.tree.hidden_directory(&name).map_err(failed)?;
             // Any other locking error is ignored, because some network file systems have no locks.
             let is_busy = matches!(staging.try_lock(), Err(TryLockError::WouldBlock));
@@ -214,22 +222,28 @@ impl Folder {
             ..Changes::default()
         };
         for (name, content) in files {
-            if changes.respelled_path(name).is_some() {
+            let is_respelled = changes.respelled_path(name).is_some();
+            if is_respelled || self.needs_write(name, content, &changes.deleted)? {
                 changes.written.insert(name.clone(), content.clone());
-                continue;
             }
-            let deleted = &changes.deleted;
-            match self.is_current(name, content) {
-                Ok(true) => continue,
-                Ok(false) => {}
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                // A file becomes a directory, or a directory becomes a file.
-                Err(error) if is_other_type(&error) && self.is_replaced(name, deleted) => {}
-                Err(error) => return Err(self.tree.failure(name, &error)),
-            }
-            changes.written.insert(name.clone(), content.clone());
         }
         Ok(changes)
+    }
+
+    /// Returns true if the file `name` is missing on disk, or has other contents or permissions.
+    fn needs_write(
+        &self,
+        name: &str,
+        content: &[u8],
+        deleted: &BTreeSet<String>,
+    ) -> Result<bool, FolderError> {
+        match self.is_current(name, content) {
+            Ok(is_current) => Ok(!is_current),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
+            // A file becomes a directory, or a directory becomes a file.
+            Err(error) if is_other_type(&error) && self.is_replaced(name, deleted) => Ok(true),
+            Err(error) => Err(self.tree.failure(name, &error)),
+        }
     }
 
     /// Decides which files to delete, given the wanted `files` and the names that are `gone`.
@@ -244,7 +258,8 @@ impl Folder {
     ) -> Result<Option<Removals>, FolderError> {
         let scratch = format!("{}/{RESERVED}names", staging_name(&self.tag));
         let mut spellings = Spellings::new(&self.tree, &scratch);
-        if self.lock.is_none() {
+        let is_locked = self.lock.is_some();
+        if !is_locked {
             let has_alias = files
                 .keys()
                 .chain(&gone)
@@ -262,10 +277,10 @@ impl Folder {
         if spellings.has_written() {
             self.tree
                 .remove_all(&scratch)
-                .map_err(|error| self.tree.failure("", &error))?;
+                .map_err(|error| self.tree.failure(ROOT, &error))?;
         }
         resolved.map(Some).map_err(|error| match error {
-            SpellingError::Io(error) => self.tree.failure("", &error),
+            SpellingError::Io(error) => self.tree.failure(ROOT, &error),
             clash @ SpellingError::Clash { .. } => FolderError(clash.to_string()),
         })
     }
@@ -281,6 +296,7 @@ impl Folder {
             Ok(entries) => entries
                 .iter()
                 .all(|entry| self.is_fully_deleted(entry, deleted)),
+            // `name` cannot be listed, so it is treated as a file.
             Err(_) => deleted.contains(name),
         }
     }

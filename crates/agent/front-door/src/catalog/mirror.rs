@@ -44,6 +44,7 @@ pub(crate) struct Update {
     pub nodes: Vec<(String, bool)>,
 }
 
+/// Why a snapshot was sent instead of single changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ResetCause {
     /// The snapshot was sent because the token's permissions may have changed. A node that is
@@ -82,11 +83,10 @@ impl Mirror {
             mut rows,
             nodes,
         } = update;
-        if reset.is_some() {
-            let present: HashSet<&RowId> = rows.iter().map(|(id, _)| id).collect();
-            let gone = self.rows.keys().filter(|id| !present.contains(id));
-            let gone: Vec<_> = gone.map(|id| (id.clone(), None)).collect();
-            rows.extend(gone);
+        let is_snapshot = reset.is_some();
+        if is_snapshot {
+            let removals = self.removals_for_snapshot(&rows);
+            rows.extend(removals);
             self.nodes.clear();
         }
         for (name, exists) in nodes {
@@ -100,24 +100,47 @@ impl Mirror {
             if self.rows.get(&id) == row.as_ref() {
                 continue;
             }
-            if let Some(Row(old)) = self.rows.remove(&id) {
-                let CheckServiceNode { node, service, .. } = old.row();
-                self.by_service
-                    .remove(&(service.service.clone(), id.clone()));
-                let has_left =
-                    reset != Some(ResetCause::Permissions) && !self.nodes.contains(&id.node);
-                let left = changed.entry(service.service.clone()).or_default();
-                if has_left {
-                    left.insert(node.node.clone());
-                }
-            }
+            self.remove(&id, reset, changed);
             if let Some(row) = row {
-                let name = row.0.row().service.service.clone();
-                changed.entry(name.clone()).or_default();
-                self.by_service.insert((name, id.clone()));
-                self.rows.insert(id, row);
+                self.insert(id, row, changed);
             }
         }
+    }
+
+    /// Returns a removal for each stored instance that is missing from `snapshot`.
+    fn removals_for_snapshot(
+        &self,
+        snapshot: &[(RowId, Option<Row>)],
+    ) -> Vec<(RowId, Option<Row>)> {
+        let present: HashSet<&RowId> = snapshot.iter().map(|(id, _)| id).collect();
+        let gone = self.rows.keys().filter(|id| !present.contains(id));
+        gone.map(|id| (id.clone(), None)).collect()
+    }
+
+    /// Removes an instance if it is stored. Adds its service to `changed`, together with its node
+    /// if that has left the cluster.
+    fn remove(&mut self, id: &RowId, reset: Option<ResetCause>, changed: &mut Changed) {
+        let Some(Row(old)) = self.rows.remove(id) else {
+            return;
+        };
+        let CheckServiceNode { node, service, .. } = old.row();
+        self.by_service
+            .remove(&(service.service.clone(), id.clone()));
+        let may_be_hidden = reset == Some(ResetCause::Permissions);
+        let has_node_left = !may_be_hidden && !self.nodes.contains(&id.node);
+        let departed_nodes = changed.entry(service.service.clone()).or_default();
+        if has_node_left {
+            departed_nodes.insert(node.node.clone());
+        }
+    }
+
+    /// Stores an instance, and adds its service to `changed`.
+    fn insert(&mut self, id: RowId, row: Row, changed: &mut Changed) {
+        let Row(instance) = &row;
+        let service_name = instance.row().service.service.clone();
+        changed.entry(service_name.clone()).or_default();
+        self.by_service.insert((service_name, id.clone()));
+        self.rows.insert(id, row);
     }
 
     /// Returns the service name of each instance, so a name may appear several times.
@@ -136,8 +159,10 @@ impl Mirror {
             .collect()
     }
 
+    /// Returns the ids of a service's instances.
     fn ids<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a RowId> {
-        let first = (service.to_owned(), RowId::default());
+        let lowest_id = RowId::default();
+        let first = (service.to_owned(), lowest_id);
         let from_first = self.by_service.iter_from(Bound::Included(&first));
         from_first
             .take_while(move |(name, _)| name == service)

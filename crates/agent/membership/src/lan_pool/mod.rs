@@ -1,4 +1,8 @@
 //! The handle through which the rest of the agent uses the gossip pool of its datacenter.
+//!
+//! The pool is the set of agents that watch each other by gossip. `LanPool` joins it, lists its
+//! members, and publishes this agent's tags. If gossip is disabled, the same methods work on a
+//! fixed member list that holds only this agent.
 
 #[cfg(test)]
 mod tests;
@@ -68,6 +72,7 @@ pub struct LanPool {
     pub(crate) has_answer: watch::Sender<bool>,
     /// Broadcasts the name of each agent that answers a join.
     found: broadcast::Sender<NodeName>,
+    /// True while this server may answer the calls of Consul's agents.
     pub(crate) answers_consul_agents: watch::Sender<bool>,
     /// True if this server's cluster has taken over from Consul's servers, and all other servers of
     /// the cluster are alive in the gossip pool. While it is true, `retry_join` is paused.
@@ -109,7 +114,6 @@ impl LanPool {
         sockets: Option<(SocketAddr, GossipSockets)>,
     ) -> Result<LanPool, Failure> {
         let name = config.node.name.clone();
-        let advertise = config.network.advertise;
         let mut own_tags = self_registration::tags(config, identity);
         let cluster = own_cluster::first_tag(config, identity);
         if let Some(value) = cluster.value() {
@@ -121,39 +125,11 @@ impl LanPool {
         let asks_for_standby = own_tags.contains_key(agents::ASKS_FOR_STANDBY);
         let tags = Tags::new(&own_tags)?;
         let (gossip, members) = if let Some((bind, sockets)) = sockets {
-            let (keyring, key_file) = keyring(config, "lan")?;
-            let settings = PoolConfig {
-                name,
-                address: SocketAddr::new(advertise, bind.port()),
-                tags,
-                label: config.join.label.clone(),
-                keyring,
-                tag_rules: agents::TAG_RULES,
-                allowed_networks: AllowedNetworks {
-                    networks: config.join.allowed_networks.clone(),
-                    setting: "serf_lan_allowed_cidrs",
-                },
-                timing: timing(&config.join),
-            };
-            let gossip = Gossip::start(sockets, settings, key_file)?;
+            let gossip = start_gossip(config, name, tags, bind, sockets)?;
             let members = gossip.watch();
             (Some(gossip), members)
         } else {
-            let name = name.as_str().into();
-            let address = SocketAddr::new(advertise, 0);
-            let description = NodeDescription {
-                name,
-                address,
-                tags,
-                versions: VERSIONS,
-            }
-            .into();
-            let own_member = Member {
-                description,
-                status: MemberStatus::Alive,
-            };
-            let members = Members::from([(own_member.name.clone(), own_member)]);
-            (None, watch::channel(members).1)
+            (None, members_without_gossip(config, &name, tags))
         };
         let data_dir = if gossip.is_some() {
             own_cluster::data_dir(config).map(Path::to_owned)
@@ -202,16 +178,16 @@ impl LanPool {
     }
 
     async fn join_until_given_up(&self, config: &JoinConfig, datacenter: &str) -> Failure {
-        let agents = &config.agents;
+        let join_targets = &config.agents;
         let interval = config.retry_interval;
         let retry_max = config.retry_max;
         let Some(gossip) = &self.gossip else {
             return pending().await;
         };
         let has_server = |members: &Members| agents::has_server(members, datacenter, &self.name);
-        let loss = format!("no other server of datacenter {datacenter:?} answers");
+        let loss_message = format!("no other server of datacenter {datacenter:?} answers");
         // The entries of `retry_join` that have not turned out to be this agent itself.
-        let others: SortedSet<&str> = agents.iter().map(String::as_str).collect();
+        let others: SortedSet<&str> = join_targets.iter().map(String::as_str).collect();
         let others = &Mutex::new(others);
         let join = |agent| {
             let answered = move |names: Vec<NodeName>| {
@@ -220,6 +196,7 @@ impl LanPool {
                 if is_this_agent {
                     let was_listed = others.remove(agent);
                     if was_listed && others.is_empty() && !self.knew_other_agents() {
+                        // There is nobody to join, so record that the member list is complete.
                         gossip.is_alone();
                     }
                 }
@@ -231,19 +208,21 @@ impl LanPool {
                 interval,
                 &has_server,
                 Box::new(answered),
-                &loss,
+                &loss_message,
             )
         };
         let joins = consul_agents::join_until_settled(self, || {
-            join_all(agents.iter().map(|agent| join(agent)))
+            join_all(join_targets.iter().map(|agent| join(agent)))
         });
+        // Completes after `retry_max` intervals, but only if no agent has answered by then.
         let give_up = async {
             sleep(interval.saturating_mul(retry_max)).await;
-            let never_ends = retry_max == 0 || agents.is_empty();
+            let never_ends = retry_max == 0 || join_targets.is_empty();
             if never_ends || *self.has_answer.borrow() || self.members.borrow().len() > 1 {
                 pending::<()>().await;
             }
         };
+        // Joins the agents known from before a restart, then keeps their list on disk. Never ends.
         let rejoins = async {
             remembered_agents::rejoin(gossip, self.data_dir.clone(), interval).await;
             remembered_agents::record(self.watch(), &self.name, self.data_dir.clone()).await;
@@ -259,9 +238,11 @@ impl LanPool {
     /// Returns a receiver of the address of another living agent that has this agent's name, if
     /// any.
     pub fn name_holder(&self) -> watch::Receiver<Option<SocketAddr>> {
-        self.gossip
-            .as_ref()
-            .map_or_else(|| watch::channel(None).1, Gossip::name_holder)
+        if let Some(gossip) = &self.gossip {
+            return gossip.name_holder();
+        }
+        let (_sender, always_none) = watch::channel(None);
+        always_none
     }
 
     /// Returns the pool's encryption keys, or `None` if gossip is disabled.
@@ -302,19 +283,21 @@ impl LanPool {
     /// True if the data directory lists other members of the gossip pool, which this agent knew
     /// before it restarted.
     fn knew_other_agents(&self) -> bool {
-        let known = self
+        let remembered = self
             .data_dir
             .as_deref()
             .and_then(|dir| known_agents::read(dir, LAN).ok());
-        known.is_some_and(|known| !known.is_empty())
+        remembered.is_some_and(|addresses| !addresses.is_empty())
     }
 
     /// Returns a flag that becomes true once this agent has received another agent's member list,
     /// or knows that it is alone. Until then, it may know only a few of the members.
     pub fn knows_pool(&self) -> watch::Receiver<bool> {
-        self.gossip
-            .as_ref()
-            .map_or_else(|| watch::channel(false).1, Gossip::knows_pool)
+        if let Some(gossip) = &self.gossip {
+            return gossip.knows_pool();
+        }
+        let (_sender, always_false) = watch::channel(false);
+        always_false
     }
 
     /// Waits until an agent in `retry_join` has answered, or has turned out to be this one.
@@ -399,9 +382,9 @@ impl LanPool {
         let Some(name) = join_one(gossip, address).await? else {
             return Ok(());
         };
-        let clusters = clusters::apart(&self.members.borrow(), [&self.name, &name]);
+        let different_clusters = clusters::apart(&self.members.borrow(), [&self.name, &name]);
         self.record_answer(vec![name.clone()]);
-        let Some([own_cluster, other]) = clusters else {
+        let Some([own_cluster, other]) = different_clusters else {
             return Ok(());
         };
         Err(JoinError::OtherCluster {
@@ -476,6 +459,54 @@ impl LanPool {
             .await;
         }
     }
+}
+
+/// Starts the gossip protocol on `sockets`, which are bound to the address `bind`.
+fn start_gossip(
+    config: &RuntimeConfig,
+    name: String,
+    tags: Tags,
+    bind: SocketAddr,
+    sockets: GossipSockets,
+) -> Result<Gossip, Failure> {
+    let (keyring, key_file) = keyring(config, "lan")?;
+    let settings = PoolConfig {
+        name,
+        address: SocketAddr::new(config.network.advertise, bind.port()),
+        tags,
+        label: config.join.label.clone(),
+        keyring,
+        tag_rules: agents::TAG_RULES,
+        allowed_networks: AllowedNetworks {
+            networks: config.join.allowed_networks.clone(),
+            setting: "serf_lan_allowed_cidrs",
+        },
+        timing: timing(&config.join),
+    };
+    let gossip = Gossip::start(sockets, settings, key_file)?;
+    Ok(gossip)
+}
+
+/// Returns a member list that holds only this agent, and never changes.
+fn members_without_gossip(
+    config: &RuntimeConfig,
+    name: &str,
+    tags: Tags,
+) -> watch::Receiver<Members> {
+    let no_port = 0;
+    let description = NodeDescription {
+        name: name.into(),
+        address: SocketAddr::new(config.network.advertise, no_port),
+        tags,
+        versions: VERSIONS,
+    };
+    let own_member = Member {
+        description: description.into(),
+        status: MemberStatus::Alive,
+    };
+    let members = Members::from([(own_member.name.clone(), own_member)]);
+    let (_sender, receiver) = watch::channel(members);
+    receiver
 }
 
 fn timing(config: &JoinConfig) -> Timing {

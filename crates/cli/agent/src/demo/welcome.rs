@@ -24,10 +24,10 @@ pub(super) struct Shell {
 
 impl Shell {
     pub(super) fn of_process(console: &Console) -> Shell {
-        let called = std::env::args_os().next().unwrap_or_default();
+        let called_as = std::env::args_os().next().unwrap_or_default();
         let address = console.variable("CONSUL_HTTP_ADDR");
         Shell {
-            program: invocation(called.as_ref()),
+            program: invocation(called_as.as_ref()),
             usual_address: address.unwrap_or_else(|| ADDRESS_DEFAULT.to_owned()),
         }
     }
@@ -35,18 +35,20 @@ impl Shell {
 
 /// Returns the command that starts this program from another shell. A relative path, as after
 /// `cargo run`, is made absolute, because that shell may be in another directory.
-fn invocation(called: &Path) -> String {
-    let is_on_path = called.parent() == Some(Path::new(""));
+fn invocation(called_as: &Path) -> String {
+    // A bare name without a directory means that the shell has found the program in `PATH`.
+    let is_on_path = called_as.parent() == Some(Path::new(""));
     if is_on_path {
-        return shell_word(&called.to_string_lossy());
+        return shell_word(&called_as.to_string_lossy());
     }
-    let absolute = std::path::absolute(called).unwrap_or_else(|_| called.to_owned());
+    let absolute = std::path::absolute(called_as).unwrap_or_else(|_| called_as.to_owned());
     shell_word(&absolute.to_string_lossy())
 }
 
+/// Builds the welcome text. `http` is the address of the demo agent's HTTP API.
 pub(super) fn text(shell: &Shell, http: &str, config: &RuntimeConfig, fleet: &Fleet) -> String {
     let program = &shell.program;
-    let addresses = addresses(http, config, fleet);
+    let addresses = address_lines(http, config, fleet);
     let export = if http == shell.usual_address {
         String::new()
     } else {
@@ -72,7 +74,8 @@ Ctrl-C stops everything. To see the log, start the demo with -log-level=info.
     )
 }
 
-fn addresses(http: &str, config: &RuntimeConfig, fleet: &Fleet) -> String {
+/// Lists the ways to reach the demo, one per line: its web UI, HTTP API, DNS and canary.
+fn address_lines(http: &str, config: &RuntimeConfig, fleet: &Fleet) -> String {
     let mut text = String::new();
     if !http.starts_with("unix://") {
         text.push_str(&format!(

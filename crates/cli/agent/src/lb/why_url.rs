@@ -60,7 +60,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let reports = loop {
         let reports: Vec<UrlReport> =
             fetch_reports(console, flags, &call, "Error explaining the URL")?;
-        if !reports.iter().any(|report| report.is_pending) || Instant::now() >= deadline {
+        let is_pending = reports.iter().any(|report| report.is_pending);
+        if !is_pending || Instant::now() >= deadline {
             break reports;
         }
         std::thread::sleep(PENDING_PAUSE);
@@ -75,6 +76,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
 }
 
+/// True if the request would reach an instance, or get a redirect or a fixed response.
 fn is_served(report: &UrlReport) -> bool {
     if !report.obstacle.is_empty() {
         return false;
@@ -105,6 +107,7 @@ fn result_text(report: &UrlReport) -> String {
     }
 }
 
+/// Formats a report as lines, each with a label and a value.
 fn text(report: &UrlReport) -> String {
     let explanation = &report.explanation;
     let mut rows = vec![
@@ -117,8 +120,8 @@ fn text(report: &UrlReport) -> String {
     for problem in &report.problems {
         rows.push(("Problem", problem.clone()));
     }
-    if let Some(row) = &report.certificate {
-        rows.push(("Certificate", certificate(row)));
+    if let Some(served) = &report.certificate {
+        rows.push(("Certificate", certificate(served)));
     }
     if let Some(route) = &explanation.route {
         rows.push(("Route", route.condition.clone()));
@@ -135,7 +138,8 @@ fn text(report: &UrlReport) -> String {
     }
     for instance in report.instances() {
         let name = format!("{} on {}, {}", instance.id, instance.node, instance.address);
-        rows.push(match instance.out.as_str() {
+        let why_out_of_rotation = instance.out.as_str();
+        rows.push(match why_out_of_rotation {
             "" => ("Instance", name),
             reason if report.is_used(instance) => ("Instance", format!("{name}: {reason}")),
             reason => ("Unused", format!("{name}: {reason}")),

@@ -52,7 +52,7 @@ impl Schema {
     pub fn of<T: DeserializeOwned>() -> Schema {
         let root = Cell::default();
         let objects = RefCell::default();
-        let read = T::deserialize(Walk {
+        let read = T::deserialize(TypeRecorder {
             found: &root,
             objects: &objects,
         });
@@ -75,20 +75,25 @@ impl Schema {
 
 /// A deserializer that returns default values and records the requested types.
 #[derive(Clone, Copy)]
-struct Walk<'w> {
+struct TypeRecorder<'w> {
     /// The output of this deserializer. It stores here which type the `Deserialize` implementation
     /// has asked for, such as a string or a struct.
     found: &'w Cell<Type>,
+    /// The fields of each struct that has been met so far, by the struct's name.
     objects: &'w RefCell<BTreeMap<&'static str, Vec<Field>>>,
 }
 
-/// A struct field that is being recorded: its name and aliases, and a cell in which the `Walk`
-/// deserializer stores the field's type.
-type OpenField = (Vec<&'static str>, Cell<Type>);
+/// A struct field that is being recorded.
+struct OpenField {
+    /// The field's name and aliases.
+    names: Vec<&'static str>,
+    /// The cell in which the deserializer stores the field's type.
+    found: Cell<Type>,
+}
 
 // These methods are not generic over the visitor, so they are compiled once instead of once for
 // each struct.
-impl<'w> Walk<'w> {
+impl<'w> TypeRecorder<'w> {
     /// Starts to record a struct, and returns the fields to visit. Returns `None` if the struct was
     /// seen before, which ends the recursion for a struct that contains itself.
     fn enter(self, name: &'static str, names: &'static [&'static str]) -> Option<Vec<OpenField>> {
@@ -99,17 +104,19 @@ impl<'w> Walk<'w> {
         self.objects.borrow_mut().insert(name, Vec::new());
         let fields = by_field(names)
             .into_iter()
-            .map(|names| (names, Cell::default()))
+            .map(|names| OpenField {
+                names,
+                found: Cell::default(),
+            })
             .collect();
         Some(fields)
     }
 
+    /// Presents `fields` to a visitor as a map, in which reading a value records that field's type.
     fn values<'de>(self, fields: &'w [OpenField]) -> impl MapAccess<'de, Error = Error> {
-        MapDeserializer::new(fields.iter().map(move |(names, found)| {
-            (
-                names.first().copied().unwrap_or_default(),
-                Walk { found, ..self },
-            )
+        MapDeserializer::new(fields.iter().map(move |OpenField { names, found }| {
+            let name = names.first().copied().unwrap_or_default();
+            (name, TypeRecorder { found, ..self })
         }))
     }
 
@@ -118,16 +125,16 @@ impl<'w> Walk<'w> {
         let Some(fields) = fields else { return };
         let fields = fields
             .into_iter()
-            .map(|(names, holds)| Field {
+            .map(|OpenField { names, found }| Field {
                 names,
-                holds: holds.take(),
+                holds: found.take(),
             })
             .collect();
         self.objects.borrow_mut().insert(name, fields);
     }
 }
 
-impl<'de> IntoDeserializer<'de, Error> for Walk<'_> {
+impl<'de> IntoDeserializer<'de, Error> for TypeRecorder<'_> {
     type Deserializer = Self;
 
     fn into_deserializer(self) -> Self {
@@ -135,6 +142,7 @@ impl<'de> IntoDeserializer<'de, Error> for Walk<'_> {
     }
 }
 
+/// Defines the `deserialize_*` method for each integer type, which records the type's range.
 macro_rules! integer_methods {
     ($($method:ident $visit:ident $number:ty),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -144,7 +152,7 @@ macro_rules! integer_methods {
     )*};
 }
 
-impl<'de> Deserializer<'de> for Walk<'_> {
+impl<'de> Deserializer<'de> for TypeRecorder<'_> {
     type Error = Error;
 
     integer_methods!(
@@ -193,26 +201,27 @@ impl<'de> Deserializer<'de> for Walk<'_> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let item = Cell::default();
-        let read = visitor.visit_seq(SeqDeserializer::new(once(Walk {
-            found: &item,
+        // Offer the visitor one item, in order to learn the type of the items.
+        let item_type = Cell::default();
+        let item = TypeRecorder {
+            found: &item_type,
             ..self
-        })))?;
-        self.found.set(Type::List(Box::new(item.take())));
+        };
+        let read = visitor.visit_seq(SeqDeserializer::new(once(item)))?;
+        self.found.set(Type::List(Box::new(item_type.take())));
         Ok(read)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let entry = Cell::default();
-        let entries = once((
-            "",
-            Walk {
-                found: &entry,
-                ..self
-            },
-        ));
-        let read = visitor.visit_map(MapDeserializer::new(entries))?;
-        self.found.set(Type::Map(Box::new(entry.take())));
+        // Offer the visitor one entry, in order to learn the type of the values.
+        let value_type = Cell::default();
+        let key = "";
+        let value = TypeRecorder {
+            found: &value_type,
+            ..self
+        };
+        let read = visitor.visit_map(MapDeserializer::new(once((key, value))))?;
+        self.found.set(Type::Map(Box::new(value_type.take())));
         Ok(read)
     }
 
@@ -231,9 +240,9 @@ impl<'de> Deserializer<'de> for Walk<'_> {
 }
 
 /// Groups serde's flat list of field names and aliases by the field that they refer to.
-fn by_field(all: &'static [&'static str]) -> Vec<Vec<&'static str>> {
+fn by_field(names_and_aliases: &'static [&'static str]) -> Vec<Vec<&'static str>> {
     let mut fields: Vec<Vec<&str>> = Vec::new();
-    for name in all {
+    for name in names_and_aliases {
         match fields
             .iter_mut()
             .find(|names| names.iter().any(|known| is_same_field(known, name)))

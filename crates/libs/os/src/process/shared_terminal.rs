@@ -1,6 +1,8 @@
 //! Handles Ctrl-Z for a program that shares the process group and the terminal of this process.
-//! Invariant: workers in other groups, which Ctrl-Z does not reach, are stopped before this process
-//! stops, because a stopped process cannot renew a lock.
+//!
+//! That program may start workers in other process groups, which Ctrl-Z does not reach.
+//! Invariant: those workers are stopped before this process stops, because a stopped process cannot
+//! renew the lock under which they run.
 
 use std::io;
 
@@ -44,7 +46,7 @@ fn stop_other_groups() -> Vec<Pid> {
     // Several rounds are needed, because a worker may start another one before its signal arrives.
     for _ in 0..ROUNDS_MAX {
         let mut running = process_table::descendants();
-        running.retain(|id| !stopped.contains(id) && getpgid(Some(*id)) != Ok(getpgrp()));
+        running.retain(|id| !stopped.contains(id) && !is_in_own_group(*id));
         if running.is_empty() {
             break;
         }
@@ -54,6 +56,10 @@ fn stop_other_groups() -> Vec<Pid> {
         stopped.extend(running);
     }
     stopped
+}
+
+fn is_in_own_group(id: Pid) -> bool {
+    getpgid(Some(id)) == Ok(getpgrp())
 }
 
 /// How often `stop_other_groups` looks for more descendants to suspend. The limit only matters if a

@@ -9,7 +9,9 @@ use std::{mem, ptr};
 use rustix::process::{Signal, kill_current_process_group};
 
 pub(super) fn is_ignored(signal: Signal) -> bool {
-    exchange(signal, None).sa_sigaction == libc::SIG_IGN
+    let no_new_action = None;
+    let current_action = exchange(signal, no_new_action);
+    current_action.sa_sigaction == libc::SIG_IGN
 }
 
 /// Sends a signal to this thread as if it had no handler. After a signal that stops the process,
@@ -30,13 +32,13 @@ pub(super) fn stop_with_own_group(stop: Signal) {
     // SAFETY: the signal sets are valid, and no handler runs. The thread's mask is restored.
     unsafe {
         let mut blocked = mem::zeroed();
-        let mut earlier = mem::zeroed();
+        let mut earlier_mask = mem::zeroed();
         libc::sigemptyset(&raw mut blocked);
         libc::sigaddset(&raw mut blocked, stop.as_raw());
-        libc::pthread_sigmask(libc::SIG_BLOCK, &raw const blocked, &raw mut earlier);
+        libc::pthread_sigmask(libc::SIG_BLOCK, &raw const blocked, &raw mut earlier_mask);
         libc::raise(stop.as_raw());
         let _ = kill_current_process_group(stop);
-        libc::pthread_sigmask(libc::SIG_SETMASK, &raw const earlier, ptr::null_mut());
+        libc::pthread_sigmask(libc::SIG_SETMASK, &raw const earlier_mask, ptr::null_mut());
     }
 }
 

@@ -1,4 +1,8 @@
-//! The requests of a client agent that are in flight: frames them, and matches their answers.
+//! Sends a client agent's requests to the servers, and matches the answers to the waiting callers.
+//!
+//! Each request has a number, which the server repeats in the head of its answer. A long answer
+//! arrives in several parts, and a streaming request gets many answers. A server also reports the
+//! cluster's status without being asked.
 
 use std::io;
 use std::sync::Arc;
@@ -23,6 +27,8 @@ use super::parts::Parts;
 /// Long answers arrive in parts. This limits the total size of the partly received answers on one
 /// connection.
 const PARTS_BYTES_MAX: usize = 4 * ANSWER_BYTES_MAX;
+/// The Raft id that stands for an unknown leader.
+const NO_LEADER: u64 = 0;
 
 /// The mutable state of the link to the servers: its requests, its connections, and what a server
 /// last reported about the leader and the cluster.
@@ -52,7 +58,7 @@ impl Traffic {
             is_loss_reported: false,
             rate: None,
             status: Status::default(),
-            status_leader: 0,
+            status_leader: NO_LEADER,
         }
     }
 
@@ -78,9 +84,9 @@ impl Traffic {
             return self.add_part(now, id, head.number, &bytes);
         }
 
-        let bytes = self.complete(id, head.number, bytes);
+        let bytes = self.join_parts(id, head.number, bytes);
+        let known_leader = head.leader != NO_LEADER;
         let received = if head.content == Content::Rows {
-            let known_leader = head.leader != 0;
             let contact = Contact {
                 known_leader,
                 last_contact_ms: head.last_contact_ms,
@@ -90,7 +96,8 @@ impl Traffic {
             let reply = agent_message::decode(&bytes);
             // When a request is cancelled, the earlier parts of its answer are dropped. The last
             // part then cannot be decoded, which is not an error.
-            if reply.is_err() && self.requests.kind(head.number).is_none() {
+            let is_cancelled = || self.requests.kind(head.number).is_none();
+            if reply.is_err() && is_cancelled() {
                 return Ok(PendingWork::Handled);
             }
             match reply.map_err(io::Error::other)? {
@@ -102,18 +109,23 @@ impl Traffic {
                     self.status = *status;
                     self.status_leader = head.leader;
                     self.requests
-                        .answered_status(now, head.number, head.leader != 0);
+                        .answered_status(now, head.number, known_leader);
                     return Ok(PendingWork::Status);
                 }
                 reply => ReceivedAnswer::Reply(Arc::new(reply)),
             }
         };
+        Ok(self.deliver(id, head.number, received))
+    }
 
-        let is_stream = match self.requests.stream(id, head.number) {
+    /// Passes a complete answer to the stream that consumes it, or else finishes the request
+    /// `number` and returns its callers with their result.
+    fn deliver(&mut self, id: ConnectionId, number: u64, received: ReceivedAnswer) -> PendingWork {
+        let is_stream = match self.requests.stream(id, number) {
             Some(Recipient::Stream(stream)) => {
                 let sent = stream.try_send(received.clone());
                 if sent.is_ok() {
-                    return Ok(PendingWork::Handled);
+                    return PendingWork::Handled;
                 }
                 true
             }
@@ -124,20 +136,20 @@ impl Traffic {
         // channel did not accept the answer, as when it is full. The stream is then cancelled, and
         // its consumer opens a new one from the last change that it received.
         let answered = if received.is_failure() && !is_stream {
-            self.requests.refused(id, head.number)
+            self.requests.refused(id, number)
         } else if received.is_owned_elsewhere() {
-            self.requests.declined(id, head.number)
+            self.requests.declined(id, number)
         } else {
-            self.requests.answered(id, head.number)
+            self.requests.answered(id, number)
         };
         if is_stream {
-            self.send_work(id, head.number, &AgentWork::Cancel);
+            self.send_work(id, number, &AgentWork::Cancel);
         }
         let Some(answered) = answered else {
-            return Ok(PendingWork::Handled);
+            return PendingWork::Handled;
         };
         let result = received.into_result(answered.is_uncertain);
-        Ok(PendingWork::Answer(answered.callers, result))
+        PendingWork::Answer(answered.callers, result)
     }
 
     /// Handles a report of the cluster's status that a server has sent without being asked.
@@ -151,7 +163,7 @@ impl Traffic {
         let Reply::Status(status) = agent_message::decode(bytes).map_err(io::Error::other)? else {
             return Ok(PendingWork::Handled);
         };
-        let has_same_leader = head.leader != 0 && head.leader == self.contact.leader;
+        let has_same_leader = head.leader != NO_LEADER && head.leader == self.contact.leader;
         if !self.requests.reported_status(now, id, has_same_leader) {
             return Ok(PendingWork::Handled);
         }
@@ -197,7 +209,7 @@ impl Traffic {
             ));
         }
 
-        let total_bytes: usize = parts.values().map(|parts| parts.as_ref().len()).sum();
+        let total_bytes: usize = parts.values().map(|answer| answer.as_ref().len()).sum();
         if total_bytes > PARTS_BYTES_MAX {
             return Err(io::Error::other(
                 "the server sends too many long answers at a time",
@@ -218,7 +230,7 @@ impl Traffic {
     }
 
     /// Joins the last part of an answer to its earlier parts, if any, and returns the whole answer.
-    fn complete(&mut self, id: ConnectionId, number: u64, last: Bytes) -> Bytes {
+    fn join_parts(&mut self, id: ConnectionId, number: u64, last: Bytes) -> Bytes {
         let connection = self.connections.get_mut(&id);
         match connection.and_then(|connection| connection.parts.remove(&number)) {
             Some(parts) => parts.complete(&last),
@@ -226,6 +238,7 @@ impl Traffic {
         }
     }
 
+    /// Encodes a request, and queues it on the connection `id` if that is still open.
     pub fn send(&self, id: ConnectionId, request: SentRequest) {
         let SentRequest {
             number,
@@ -264,9 +277,11 @@ impl Traffic {
 
 /// What remains to be done about a received message once the lock on `Traffic` is released.
 pub enum PendingWork {
+    /// Nothing remains to be done.
     Handled,
     /// The server has sent its status, so it accepts this agent.
     Status,
+    /// A request is finished, and these callers must be given its result.
     Answer(Vec<Recipient>, Result<ReceivedAnswer, ClusterError>),
 }
 

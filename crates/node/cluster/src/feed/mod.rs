@@ -1,8 +1,9 @@
-//! Follows the change feed for many readers. Readers with the same topics and token form a group:
-//! one task waits for the next batch, and all readers share that batch and its encodings.
+//! Follows the change feed, the ordered stream of changes to rows, for many subscribers (readers).
 //!
-//! A group keeps only its last batch. A reader that has missed one reads for itself, from its own
-//! position, so a slow reader needs no queue.
+//! Readers with the same query and token form a group. One task waits for the group's next batch of
+//! changes, and publishes it in a watch channel, so all readers share that batch and its encodings.
+//! A group keeps only its last batch. A reader that has missed one fetches it for itself, from its
+//! own position in the feed, so a slow reader needs no queue.
 //!
 //! A reader that is ahead of its server asks the leader. If it is ahead of the leader too, the
 //! cluster has lost writes, and the reader gets a snapshot.
@@ -57,10 +58,12 @@ pub struct Feeds(Arc<Mutex<HashMap<GroupKey, Weak<Group>>>>);
 struct Group {
     source: FeedSource,
     latest: watch::Receiver<Latest>,
+    /// The waiting subscribers for which the task sends changes itself, without waking them.
     direct: Arc<DirectReaders>,
     _task: AbortOnDropHandle<()>,
 }
 
+/// Fetches changes from the cluster with one query and token.
 #[derive(Clone)]
 struct FeedSource {
     cluster: Arc<dyn Cluster>,
@@ -69,25 +72,35 @@ struct FeedSource {
 
 /// The most recent changes that a shared background task has fetched for its subscribers.
 struct Latest {
-    /// The most recently fetched changes, with the position from which they start. After an error,
-    /// no more changes are fetched, and all subscribers get the error.
-    batch: Result<Option<(Position, Rows<Batch>)>, ClusterError>,
-    /// The start and the end of the most recent stretch of the change history in which the
-    /// subscribed data did not change.
-    quiet: (Position, Position),
+    /// The most recently fetched changes, or `None` before the first ones. After an error, no more
+    /// changes are fetched, and all subscribers get the error.
+    fetched: Result<Option<FetchedBatch>, ClusterError>,
+    /// The position of the last change of the subscribed data, or else where the subscription
+    /// began.
+    quiet_from: Position,
+    /// The position up to which the subscribed data is known not to have changed since
+    /// `quiet_from`.
+    quiet_until: Position,
     /// Counts how often the servers may have lost writes that were already passed to subscribers.
     /// When it rises, each subscriber checks its position with the leader.
     rewinds: u64,
 }
 
+/// A batch of changes, with the position after which they begin.
+struct FetchedBatch {
+    from: Position,
+    batch: Rows<Batch>,
+}
+
 impl Latest {
     /// True if a new subscriber at the position `reader` can share this subscription. A subscriber
-    /// that is behind notices what it has missed by comparing its position with `self.batch`. So
+    /// that is behind notices what it has missed by comparing its position with the last batch. So
     /// while there is no batch yet, a subscriber from before the start of the subscription is
     /// refused.
     fn serves(&self, reader: Position) -> bool {
-        match &self.batch {
-            Ok(batch) => batch.is_some() || self.quiet.0.index <= reader.whole_index(),
+        match &self.fetched {
+            Ok(Some(_)) => true,
+            Ok(None) => self.quiet_from.index <= reader.whole_index(),
             Err(_) => false,
         }
     }
@@ -97,6 +110,7 @@ impl Latest {
 #[derive(Clone, Copy, Debug)]
 pub struct ReaderStart {
     position: Position,
+    /// True if the server had not reached `position`, so that the leader must be asked about it.
     is_ahead: bool,
 }
 
@@ -214,18 +228,23 @@ impl FeedReader {
     /// everything.
     pub fn position(&mut self) -> Position {
         let Latest {
-            quiet: (from, until),
+            quiet_from,
+            quiet_until,
             rewinds,
             ..
         } = *self.latest.borrow();
-        if rewinds != self.rewinds {
+        let may_have_lost_writes = rewinds != self.rewinds;
+        if may_have_lost_writes {
             return self.position;
         }
-        let is_within =
-            from.index <= self.position.whole_index() && self.position.index <= until.index;
-        let is_whole = until.place.is_none() && self.catching_up.is_none();
-        if is_within && is_whole && self.position.scope == until.scope {
-            self.position = until;
+        // A subscriber inside a stretch without changes can skip to the end of that stretch.
+        let is_in_quiet_stretch = quiet_from.index <= self.position.whole_index()
+            && self.position.index <= quiet_until.index;
+        let ends_after_whole_write = quiet_until.place.is_none();
+        let is_catching_up = self.catching_up.is_some();
+        let has_same_scope = self.position.scope == quiet_until.scope;
+        if is_in_quiet_stretch && ends_after_whole_write && !is_catching_up && has_same_scope {
+            self.position = quiet_until;
         }
         self.position
     }
@@ -259,10 +278,11 @@ impl FeedReader {
     async fn next_of_group(&mut self) -> Result<Option<Rows<Batch>>, ClusterError> {
         let (last_batch, rewinds) = {
             let latest = self.latest.borrow_and_update();
-            let last_batch = latest.batch.as_ref().map_err(ClusterError::clone)?;
-            let last_batch = last_batch
-                .as_ref()
-                .map(|(from, batch)| (*from, batch.share()));
+            let last_batch = match &latest.fetched {
+                Ok(Some(fetched)) => Some((fetched.from, fetched.batch.share())),
+                Ok(None) => None,
+                Err(error) => return Err(error.clone()),
+            };
             (last_batch, latest.rewinds)
         };
         if rewinds != self.rewinds {
@@ -270,17 +290,20 @@ impl FeedReader {
             self.check_position();
             return Ok(None);
         }
-        let fit = match last_batch {
+        let reuse = match last_batch {
             Some((from, batch)) => match batch.fit(from, self.position) {
                 BatchReuse::Next => return Ok(Some(batch)),
-                fit => fit,
+                reuse => reuse,
             },
             None => BatchReuse::Known,
         };
-        if fit == BatchReuse::Gap {
+        if reuse == BatchReuse::Gap {
             let source = self.group.source.clone();
             let after = self.position;
-            self.catching_up = Some(Box::pin(async move { source.read(after, None).await }));
+            self.catching_up = Some(Box::pin(async move {
+                let no_wait = None;
+                source.read(after, no_wait).await
+            }));
             return Ok(None);
         }
         if let Some(send_now) = &self.send_now {
@@ -316,8 +339,9 @@ impl Feeds {
             key: key.clone(),
         };
         let (sender, latest) = watch::channel(Latest {
-            batch: Ok(None),
-            quiet: (position, position),
+            fetched: Ok(None),
+            quiet_from: position,
+            quiet_until: position,
             rewinds: 0,
         });
         let direct = Arc::<DirectReaders>::default();
@@ -403,6 +427,8 @@ impl FeedSource {
         }
     }
 
+    /// Fetches the changes since `after` from the leader. If even the leader has not reached that
+    /// position, fetches a snapshot of all rows instead.
     async fn ask_leader(&self, after: Position) -> Result<Rows<Batch>, ClusterError> {
         let (_, caller) = &self.key;
         let batch = self.ask(after, Read::of(caller)).await?;
@@ -445,25 +471,31 @@ async fn follow(
             Ok(Some(batch)) => batch,
             Ok(None) => continue,
             Err(error) => {
-                latest.send_modify(|latest| latest.batch = Err(error));
+                latest.send_modify(|latest| latest.fetched = Err(error));
                 direct.wake_all();
                 return;
             }
         };
-        let from = latest.borrow().quiet.0;
+        let from = latest.borrow().quiet_from;
         let is_rewind = batch.rewinds(position);
         position = batch.end;
-        let has_news = latest.send_if_modified(|latest| {
+        let has_news = !batch.is_empty();
+        // An empty batch advances `quiet_until` without waking the subscribers.
+        latest.send_if_modified(|latest| {
             latest.rewinds += u64::from(is_rewind);
-            latest.quiet.1 = position;
-            if !batch.is_empty() {
-                latest.quiet.0 = position;
-                latest.batch = Ok(Some((from, batch.share())));
+            latest.quiet_until = position;
+            if has_news {
+                latest.quiet_from = position;
+                latest.fetched = Ok(Some(FetchedBatch {
+                    from,
+                    batch: batch.share(),
+                }));
             }
-            !batch.is_empty()
+            has_news
         });
         if has_news {
-            let pause = READER_TIME * u32::try_from(latest.receiver_count()).unwrap_or(u32::MAX);
+            let subscribers = u32::try_from(latest.receiver_count()).unwrap_or(u32::MAX);
+            let pause = READER_TIME * subscribers;
             let until = Instant::now() + pause;
             direct.offer(from, &batch).await;
             if pause >= PAUSE_MIN {

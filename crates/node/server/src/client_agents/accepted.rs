@@ -39,24 +39,26 @@ impl ClientConnections {
         let memory = AgentsMemory::new();
         let counts = ConnectionCounts::default();
         let mut agents = JoinSet::new();
-        let reports = Reports::default();
-        while let Some(Some(connection)) = shutdown.run_until_cancelled(self.0.recv()).await {
+        let logged_refusals = LoggedRefusals::default();
+        while let Some(connection) = shutdown.run_until_cancelled(self.0.recv()).await.flatten() {
+            // Remove the tasks that have ended, so that `agents.len()` counts only connected
+            // agents.
             while agents.try_join_next().is_some() {}
             let Ok(address) = connection.stream.peer_ip() else {
                 continue;
             };
-            let counted = match CountedConnection::of(&counts, &connection.first, address, &server)
-            {
+            let first = &connection.first;
+            let admission = match CountedConnection::of(&counts, first, address, &server) {
                 Ok(_) if agents.len() >= AGENTS_MAX => Err(AgentRefusal::TooManyAgents(AGENTS_MAX)),
-                counted => counted,
+                admission => admission,
             };
             let agent = NewAgent {
                 server: server.clone(),
                 memory: memory.clone(),
-                reports: reports.clone(),
+                logged_refusals: logged_refusals.clone(),
                 address,
             };
-            match counted {
+            match admission {
                 Ok(counted) => {
                     agents.spawn(boxed(async move {
                         if let Err(error) = agent.serve(connection).await {
@@ -77,13 +79,13 @@ impl ClientConnections {
 }
 
 /// Remembers which refusals were logged for which address, so that retries do not flood the log.
-type Reports = Arc<Mutex<ReportedAddresses>>;
+type LoggedRefusals = Arc<Mutex<ReportedAddresses>>;
 
 /// Handles the first message of a newly connected agent: a greeting or a certificate request.
 struct NewAgent {
     server: Server,
     memory: AgentsMemory,
-    reports: Reports,
+    logged_refusals: LoggedRefusals,
     address: IpAddr,
 }
 
@@ -115,6 +117,7 @@ impl NewAgent {
             ..
         } = connection;
         let serve = async {
+            // The agent may ask this server to relay its connection to another datacenter.
             if let Some(Hop::To(address)) = hop {
                 let settings = &self.server.profile.calls;
                 return Box::pin(datacenter_tunnel::pass_on(
@@ -131,17 +134,13 @@ impl NewAgent {
 
     /// Checks the first message of a connecting agent, which names its node and datacenter. Returns
     /// the reason to refuse the agent, if there is one.
-    fn refusal(
-        &self,
-        Greeting {
+    fn refusal(&self, greeting: &Greeting, hop: Option<Hop>, session: &Session) -> Option<String> {
+        let Greeting {
             node, datacenter, ..
-        }: &Greeting,
-        hop: Option<Hop>,
-        session: &Session,
-    ) -> Option<String> {
+        } = greeting;
         let server_datacenter = &self.server.profile.datacenter;
-        let is_passed_on = matches!(hop, Some(Hop::To(_)));
-        if !is_passed_on && !is_same_datacenter(datacenter, server_datacenter) {
+        let is_relayed_to_other_datacenter = matches!(hop, Some(Hop::To(_)));
+        if !is_relayed_to_other_datacenter && !is_same_datacenter(datacenter, server_datacenter) {
             return Some(format!(
                 "its datacenter is {datacenter:?}, but the server's is {server_datacenter:?}"
             ));
@@ -183,7 +182,7 @@ impl NewAgent {
         }
         let address = self.address;
         let should_log = self
-            .reports
+            .logged_refusals
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .claim_report(address, message);
@@ -218,10 +217,12 @@ impl CountedConnection {
         address: IpAddr,
         server: &Server,
     ) -> Result<CountedConnection, AgentRefusal> {
-        if matches!(first, FirstMessage::Greeting(_, Some(Hop::FromServer))) {
-            let all_remote = Ipv4Addr::UNSPECIFIED.into();
+        let is_remote = matches!(first, FirstMessage::Greeting(_, Some(Hop::FromServer)));
+        if is_remote {
+            // All these agents are counted under 0.0.0.0, which no real peer has.
+            let shared_address = Ipv4Addr::UNSPECIFIED.into();
             let limit = REMOTE_AGENTS_MAX;
-            return CountedConnection::new(counts, all_remote, limit)
+            return CountedConnection::new(counts, shared_address, limit)
                 .ok_or(AgentRefusal::TooManyRemoteAgents(limit));
         }
         let limit = server.agents_per_address_max();

@@ -22,14 +22,16 @@ use crate::job_queue::ReplicaJob;
 /// members may change at once, and the pause lets one read cover all those changes.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Reacts to each change of the gossip pool, until this agent has left the pool.
+/// Reacts to each change of the gossip pool, until this agent has left the pool. `knows_pool`
+/// becomes true once `members` lists the whole pool.
 pub(super) async fn follow_pool(
     peers: &Arc<Peers>,
     mut members: watch::Receiver<Members>,
     mut knows_pool: watch::Receiver<bool>,
     datacenter: &str,
 ) {
-    let mut introductions = HashMap::new();
+    // The task that dials each server, by address. Removing an entry aborts its task.
+    let mut dial_tasks = HashMap::new();
     loop {
         // Read the flag before the members, because it is set only after the members are complete.
         let is_complete = *knows_pool.borrow_and_update();
@@ -46,18 +48,30 @@ pub(super) async fn follow_pool(
         }));
         // A server that is alone in the pool does not dial itself if TLS is required, so that it
         // needs no certificate that other servers would accept.
-        let is_single = servers.len() == 1 && peers.access.needs_tls();
-        let servers = if is_single { BTreeSet::new() } else { servers };
+        let skips_dialling = servers.len() == 1 && peers.access.needs_tls();
+        let servers = if skips_dialling {
+            BTreeSet::new()
+        } else {
+            servers
+        };
         peers.keep_found(&servers);
-        introductions.retain(|address, _| servers.contains(address));
+        dial_tasks.retain(|address, _| servers.contains(address));
         for address in servers {
-            introductions.entry(address).or_insert_with(|| {
-                AbortOnDropHandle::new(tokio::spawn(boxed(meet(peers.clone(), address))))
+            dial_tasks.entry(address).or_insert_with(|| {
+                AbortOnDropHandle::new(tokio::spawn(boxed(dial_until_answered(
+                    peers.clone(),
+                    address,
+                ))))
             });
         }
         sleep(UPDATE_INTERVAL).await;
         tokio::select! {
-            changed = members.changed() => if changed.is_err() { return },
+            changed = members.changed() => {
+                let has_left_pool = changed.is_err();
+                if has_left_pool {
+                    return;
+                }
+            }
             // Keep waiting if the sender of `knows_pool` is gone. That is normal for an agent
             // without gossip, which never learns of other members.
             Ok(()) = knows_pool.changed() => {}
@@ -67,13 +81,14 @@ pub(super) async fn follow_pool(
 
 /// Dials `address` until a server there answers and identifies itself. Then adds that server to
 /// `peers`, which keeps connections to it open.
-async fn meet(peers: Arc<Peers>, address: SocketAddr) {
+async fn dial_until_answered(peers: Arc<Peers>, address: SocketAddr) {
     let address = address.to_string();
     let mut retry = Retry::new(RETRY_DELAY_MAX);
+    let may_warn = true;
     loop {
         match peers.introduce(&address, Channel::Requests).await {
             Ok((id, _)) => return peers.add_found(id, &address),
-            Err(error) => sleep(retry.failed(&address, &error, true)).await,
+            Err(error) => sleep(retry.failed(&address, &error, may_warn)).await,
         }
     }
 }

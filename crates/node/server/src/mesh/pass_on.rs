@@ -18,15 +18,19 @@ use super::{MeshError, MeshHost, ask_primary, store};
 use crate::copies::COPY_WAIT_MAX;
 
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// A check-and-set index that no entry has, so that a write with it is refused.
+const UNMATCHABLE_INDEX: u64 = u64::MAX;
 
+/// Sends a write to the primary datacenter. If it deletes an entry that differs from the primary's,
+/// also applies it here.
 pub(super) async fn write(
     server: &dyn MeshHost,
     write: &EntryWrite,
     caller: Caller,
 ) -> Result<MeshOutcome, MeshError> {
-    let route = || entry_route(server.context().context(), write, &|id| server.is_own(id));
-    let at_primary = send(server, write, caller.clone());
-    match route() {
+    let current_route = || entry_route(server.context().context(), write, &|id| server.is_own(id));
+    let write_at_primary = send_to_primary(server, write, caller.clone());
+    match current_route() {
         // This datacenter became the primary after the caller chose to forward the write. Despite
         // its name, `NotPrimary` is the error that makes the caller retry, and the retry stores the
         // write here.
@@ -35,9 +39,13 @@ pub(super) async fn write(
                 server.mesh().settings.datacenter.clone(),
             ));
         }
-        EntryRoute::Primary => return at_primary.await,
-        EntryRoute::PrimaryAndHere => _ = timeout(COPY_WAIT_MAX, at_primary).await,
-        EntryRoute::PrimaryThenHere => match at_primary.await {
+        EntryRoute::Primary => return write_at_primary.await,
+        // Only this datacenter has the entry, so it is deleted here whatever the primary answers.
+        EntryRoute::PrimaryAndHere => {
+            let _ = timeout(COPY_WAIT_MAX, write_at_primary).await;
+        }
+        // The entry here differs from the primary's, so the primary must answer first.
+        EntryRoute::PrimaryThenHere => match write_at_primary.await {
             // A refusal means that the primary has no such intention, which may still exist here.
             Ok(_) | Err(MeshError::Refused(_)) => {}
             Err(error) => return Err(error),
@@ -46,7 +54,7 @@ pub(super) async fn write(
 
     // The primary has been asked to delete the entry. If replication has removed the local entry in
     // the meantime, nothing is left to delete here.
-    if route() == EntryRoute::Primary {
+    if current_route() == EntryRoute::Primary {
         return Ok(MeshOutcome::Written(Vec::new()));
     }
     let permissions = server.permissions(caller, Consistency::Default).await?;
@@ -55,12 +63,12 @@ pub(super) async fn write(
 
 /// Sends a write to the primary, and then waits until the change is copied back, so that the
 /// caller's next request sees it.
-async fn send(
+async fn send_to_primary(
     server: &dyn MeshHost,
     write: &EntryWrite,
     caller: Caller,
 ) -> Result<MeshOutcome, MeshError> {
-    let before = server.state();
+    let state_before = server.state();
     let primary = server.context().context().primary().to_owned();
     let ask = async {
         let write = with_index_of(server, &primary, write.clone(), &caller).await?;
@@ -75,10 +83,10 @@ async fn send(
 
     if let MeshOutcome::Written(keys) = &outcome {
         let is_unchanged = |EntryKey { kind, name }: &EntryKey| {
-            server.state().entries().get(kind, name) == before.entries().get(kind, name)
+            server.state().entries().get(kind, name) == state_before.entries().get(kind, name)
         };
-        let until = Instant::now() + COPY_WAIT_MAX;
-        while keys.iter().any(is_unchanged) && Instant::now() < until {
+        let deadline = Instant::now() + COPY_WAIT_MAX;
+        while keys.iter().any(is_unchanged) && Instant::now() < deadline {
             sleep(COPY_POLL_INTERVAL).await;
         }
     }
@@ -112,7 +120,7 @@ async fn with_index_of(
         let identical = remote_rows
             .first()
             .filter(|remote| remote.json == local.json);
-        *cas = identical.map_or(u64::MAX, |remote| remote.modify_index.0);
+        *cas = identical.map_or(UNMATCHABLE_INDEX, |remote| remote.modify_index.0);
     }
     Ok(write)
 }

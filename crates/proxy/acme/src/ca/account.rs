@@ -1,4 +1,8 @@
 //! Creates, loads and deletes the single ACME account that all balancers share at a CA.
+//!
+//! The account and its private key are stored in the KV store. A local mutex lets one task of this
+//! balancer read or create it at a time, and a lock in the KV store lets only one balancer create
+//! it.
 
 use std::time::Duration;
 
@@ -15,6 +19,8 @@ use crate::shared::Shared;
 
 /// How long to wait before reading the account again while another balancer is creating it.
 const LOCK_PAUSE: Duration = Duration::from_millis(250);
+/// The check-and-set index with which a write succeeds only if its key does not exist yet.
+const ONLY_IF_ABSENT: u64 = 0;
 
 /// Reads the ACME account, or creates it if there is none. The caller must apply a timeout.
 pub(crate) async fn open(
@@ -23,21 +29,23 @@ pub(crate) async fn open(
     session: &str,
 ) -> Result<Versioned<Account>, AcmeError> {
     let config = &shared.config;
-    let key = shared.config.keys.account();
+    let kv_key = shared.config.keys.account();
     let Versioned {
         value: mut secret,
         index,
     } = {
         let _guard = shared.account_mutex.lock().await;
         loop {
-            match read_secret::<AccountSecret>(&shared.cluster, &key, Consistency::Newest).await? {
+            match read_secret::<AccountSecret>(&shared.cluster, &kv_key, Consistency::Newest)
+                .await?
+            {
                 Some(found) => break found,
                 None => create_with_lock(shared, transport, session).await?,
             }
         }
     };
 
-    let damaged = |_| AcmeError::Damaged(key.clone());
+    let damaged = |_| AcmeError::Damaged(kv_key.clone());
     let private_key = KeyPair::from_pem(&secret.key)
         .map_err(damaged)?
         .serialize_der();
@@ -54,10 +62,10 @@ pub(crate) async fn open(
         match account.update_contacts(contact.as_deref().as_slice()).await {
             Ok(()) => {
                 secret.email.clone_from(&config.email);
-                shared.require_no_history(&key).await?;
+                shared.require_no_history(&kv_key).await?;
                 // Store the changed email address. A failure is ignored, because a concurrent
                 // certificate order may have stored it first.
-                let ops = [txn::cas(&key, to_json(&secret), index)];
+                let ops = [txn::cas(&kv_key, to_json(&secret), index)];
                 drop(shared.cluster.commit(&ops).await);
             }
             // The order continues, because an outdated contact address is not a reason to let a
@@ -108,12 +116,13 @@ async fn create_with_lock(
         outcome => outcome?,
     }
 
+    // The block catches errors, so that the lock is released even if the creation fails.
     let created = async {
         let existing = cluster.read(&keys.account(), Consistency::Newest).await?;
         if existing.is_none() {
             let secret = create(shared, transport).await?;
             cluster
-                .commit(&[txn::cas(keys.account(), to_json(&secret), 0)])
+                .commit(&[txn::cas(keys.account(), to_json(&secret), ONLY_IF_ABSENT)])
                 .await?;
             tracing::info!(account = secret.url, "created an account at the CA");
         }
@@ -129,11 +138,12 @@ async fn create_with_lock(
     created.and(unlocked)
 }
 
+/// Registers a new account at the CA, and returns what must be stored in order to use it.
 async fn create(shared: &Shared, transport: &Transport) -> Result<AccountSecret, AcmeError> {
     let config = &shared.config;
     let contact = contact(shared);
     let contact = contact.as_deref();
-    let new = NewAccount {
+    let request = NewAccount {
         contact: contact.as_slice(),
         terms_of_service_agreed: true,
         only_return_existing: false,
@@ -141,7 +151,7 @@ async fn create(shared: &Shared, transport: &Transport) -> Result<AccountSecret,
     let external = config.external_account.as_ref();
     let created = transport
         .builder()
-        .create(&new, config.directory.clone(), external)
+        .create(&request, config.directory.clone(), external)
         .await;
     let (account, credentials) = created.map_err(|error| transport.explain(error))?;
     let key = KeyPair::try_from(credentials.private_key())

@@ -1,12 +1,15 @@
-//! The steps of an order for one name. Each does nothing if the order is past it, so that they
-//! also continue an order that was interrupted. Source: RFC 8555, sections 7.4 and 7.5.
+//! The steps that get a certificate for one host name from an ACME CA: place an order, pick its
+//! challenge, request validation, finalize the order, and download the certificate.
+//!
+//! Each step does nothing if the order is past it, so that the steps also continue an order that
+//! was interrupted. Source: RFC 8555, sections 7.4 and 7.5.
 
 use std::time::Duration;
 
 use hyper::StatusCode;
 use instant_acme::{
-    Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error,
-    Identifier, NewOrder, Order, OrderStatus,
+    Account, AuthorizationStatus, CertificateIdentifier, Challenge, ChallengeStatus, ChallengeType,
+    Error, Identifier, NewOrder, Order, OrderStatus,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use tokio::time::sleep;
@@ -47,9 +50,9 @@ pub(crate) async fn place(
         // If the `replaces` field may have caused the error, order again without it. The CA may
         // lack the feature, ignore the field, or already know of another replacement.
         let status = transport.last_response().status;
-        let is_about_field = matches!(error, Error::Unsupported(_))
-            || status == StatusCode::CREATED
-            || is_permanent_refusal(status);
+        let lacks_feature = matches!(error, Error::Unsupported(_));
+        let has_ignored_field = status == StatusCode::CREATED;
+        let is_about_field = lacks_feature || has_ignored_field || is_permanent_refusal(status);
         if !is_about_field {
             return Err(transport.explain(error));
         }
@@ -99,15 +102,9 @@ pub(crate) async fn challenge(
         return Ok(None);
     }
 
-    let offers = kinds.iter().filter_map(|kind| {
-        let mut challenges = authorization.challenges.iter();
-        let offered = challenges.find(|challenge| challenge.r#type == type_of(*kind))?;
-        Some((*kind, offered.status))
-    });
-    let chosen = offers.min_by_key(|(_, status)| *status != ChallengeStatus::Processing);
     let no_offer =
         || AcmeError::Refusal("it offers no challenge that a listener answers".to_owned());
-    let (kind, _) = chosen.ok_or_else(no_offer)?;
+    let kind = choose_kind(&authorization.challenges, kinds).ok_or_else(no_offer)?;
     let challenge = authorization
         .challenge(type_of(kind))
         .ok_or_else(no_offer)?;
@@ -119,6 +116,23 @@ pub(crate) async fn challenge(
     }))
 }
 
+/// Returns the first of `kinds` that the CA is already validating, or else the first that it
+/// offers.
+fn choose_kind(offers: &[Challenge], kinds: &[ChallengeKind]) -> Option<ChallengeKind> {
+    let mut first_offered = None;
+    for &kind in kinds {
+        let Some(offer) = offers.iter().find(|offer| offer.r#type == type_of(kind)) else {
+            continue;
+        };
+        if offer.status == ChallengeStatus::Processing {
+            return Some(kind);
+        }
+        first_offered = first_offered.or(Some(kind));
+    }
+    first_offered
+}
+
+/// Tells the CA that the challenge of this kind is ready to be validated, if it is still pending.
 pub(crate) async fn request_validation(
     order: &mut Order,
     transport: &Transport,
@@ -167,6 +181,7 @@ pub(crate) async fn wait(
     Ok(order.state().status)
 }
 
+/// Sends the CA a signing request for `name` and `key`, and waits until the CA has handled it.
 pub(crate) async fn finalize(
     order: &mut Order,
     transport: &Transport,
@@ -214,7 +229,7 @@ pub(crate) fn describe(
 ) -> Result<IssuedCertificate, AcmeError> {
     let unusable = || AcmeError::Refusal("its certificate is damaged, or for another key".into());
     let Certificate { key, info } = Certificate::parse(secret).ok_or_else(unusable)?;
-    let id = key
+    let renewal_id = key
         .cert
         .first()
         .and_then(|leaf| CertificateIdentifier::try_from(leaf).ok());
@@ -227,11 +242,12 @@ pub(crate) fn describe(
     Ok(IssuedCertificate::new(
         info.serial,
         validity_ms,
-        id.map(|id| id.to_string()),
+        renewal_id.map(|id| id.to_string()),
         now_ms,
     ))
 }
 
+/// Returns the CA's reason for failing a challenge of the order, if it gives one.
 async fn validation_error(order: &mut Order) -> Option<String> {
     let mut authorizations = order.authorizations();
     let mut authorization = authorizations.next().await?.ok()?;

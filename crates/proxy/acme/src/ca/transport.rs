@@ -1,6 +1,6 @@
-//! Sends the requests of one attempt with Tribune's HTTP client for external servers, so that
-//! proxies and `ca_file` apply. The transport also records the `Retry-After` header, which
-//! `instant-acme` leaves out of its errors.
+//! Sends requests to an ACME CA, during one attempt to get a certificate. It uses Tribune's HTTP
+//! client for external servers, so that proxies and `ca_file` apply. The transport also records the
+//! `Retry-After` header, which `instant-acme` leaves out of its errors.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::header::{RETRY_AFTER, USER_AGENT};
-use hyper::{Request, Response, StatusCode};
+use hyper::{HeaderMap, Request, Response, StatusCode};
 use instant_acme::{
     Account, AccountBuilder, BodyWrapper, BytesResponse, Error, HttpClient, Problem,
 };
@@ -42,6 +42,19 @@ pub(crate) struct LastResponse {
     pub retry_after_ms: Option<u64>,
 }
 
+impl LastResponse {
+    fn of(response: &Response<Bytes>) -> LastResponse {
+        let retry_after = response
+            .headers()
+            .get(RETRY_AFTER)
+            .and_then(|value| value.to_str().ok());
+        LastResponse {
+            status: response.status(),
+            retry_after_ms: retry_after.and_then(|text| pause_ms(text, SystemTime::now())),
+        }
+    }
+}
+
 impl Transport {
     pub fn new(trusted: Arc<Credentials>) -> Transport {
         Transport {
@@ -60,17 +73,7 @@ impl Transport {
 
     pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
         let response = outside::send(request, &self.trusted, LIMITS).await;
-        let last = response.as_ref().map(|response| {
-            let text = response
-                .headers()
-                .get(RETRY_AFTER)
-                .and_then(|value| value.to_str().ok());
-            let retry_after_ms = text.and_then(|text| pause_ms(text, SystemTime::now()));
-            LastResponse {
-                status: response.status(),
-                retry_after_ms,
-            }
-        });
+        let last = response.as_ref().map(LastResponse::of);
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = last.unwrap_or_default();
         response.map_err(Error::Other)
     }
@@ -90,15 +93,7 @@ impl HttpClient for Transport {
         Box::pin(async move {
             let (mut head, body) = request.into_parts();
             let Ok(body) = body.collect().await;
-            // RFC 8555 asks for a `User-Agent` that names both the program and its library.
-            let library = head
-                .headers
-                .get(USER_AGENT)
-                .and_then(|value| value.to_str().ok());
-            let user_agent = format!("{} {}", *OWN_USER_AGENT, library.unwrap_or_default());
-            if let Ok(user_agent) = user_agent.parse() {
-                head.headers.insert(USER_AGENT, user_agent);
-            }
+            add_own_user_agent(&mut head.headers);
             let response = transport
                 .send(Request::from_parts(head, body.to_bytes()))
                 .await?;
@@ -108,6 +103,17 @@ impl HttpClient for Transport {
                 body: Box::new(body),
             })
         })
+    }
+}
+
+/// Puts this program's name before the library's in `User-Agent`, because RFC 8555 asks for both.
+fn add_own_user_agent(headers: &mut HeaderMap) {
+    let library = headers
+        .get(USER_AGENT)
+        .and_then(|value| value.to_str().ok());
+    let user_agent = format!("{} {}", *OWN_USER_AGENT, library.unwrap_or_default());
+    if let Ok(user_agent) = user_agent.parse() {
+        headers.insert(USER_AGENT, user_agent);
     }
 }
 
@@ -144,6 +150,8 @@ fn is_about_deactivated_account(problem: &Problem) -> bool {
     detail.contains("account") && detail.contains("deactivated")
 }
 
+/// Returns the last part of a problem's type, as `badNonce` in
+/// `urn:ietf:params:acme:error:badNonce`.
 fn kind(problem: &Problem) -> &str {
     problem
         .r#type
@@ -152,17 +160,19 @@ fn kind(problem: &Problem) -> &str {
         .unwrap_or_default()
 }
 
+/// Describes a problem that the CA has reported, and its subproblems, in one line.
 pub(super) fn detail(problem: &Problem) -> String {
-    let parts = problem.subproblems.iter().map(|part| &part.detail);
+    let subproblem_details = problem.subproblems.iter().map(|part| &part.detail);
     let details: Vec<_> = [&problem.detail]
         .into_iter()
-        .chain(parts)
+        .chain(subproblem_details)
         .flatten()
         .cloned()
         .collect();
     shorten(&format!("{} ({})", details.join(": "), kind(problem)))
 }
 
+/// Cuts a text to `DETAIL_CHARS_MAX`, and replaces its control characters with spaces.
 fn shorten(text: &str) -> String {
     let plain = |letter: char| if letter.is_control() { ' ' } else { letter };
     text.chars().take(DETAIL_CHARS_MAX).map(plain).collect()

@@ -1,5 +1,6 @@
-//! Measures on a monotonic clock how long this balancer has seen each record unchanged. The times
-//! inside a record come from the wall clock of some balancer, which may have been wrong.
+//! Measures on a monotonic clock how long this balancer has seen each host name's certificate
+//! record unchanged in the KV store. The times inside a record cannot be used for that: they come
+//! from the wall clock of some balancer, which may have been wrong.
 
 use std::collections::HashMap;
 
@@ -8,6 +9,7 @@ use crate::snapshot::Snapshot;
 #[derive(Default)]
 pub(crate) struct Ages {
     first_seen: HashMap<String, FirstSeen>,
+    /// The time on the monotonic clock at the last call of `observe`.
     elapsed_ms: u64,
 }
 
@@ -39,6 +41,8 @@ impl Ages {
         }
     }
 
+    /// Returns how long the record of `name` had been unchanged at the last call of `observe`, or 0
+    /// if there was no such record.
     pub fn age_ms(&self, name: &str) -> u64 {
         self.first_seen
             .get(name)

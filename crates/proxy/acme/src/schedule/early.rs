@@ -1,6 +1,7 @@
-//! Decides when a name that the CA could not reach is retried before its pause has ended. The CA
-//! may reach the name now if a balancer has started to listen on port 80 or 443, or if a client has
-//! asked for the certificate in a handshake (a "visit").
+//! Decides when to order a certificate again ahead of the normal backoff (an "early" retry), after
+//! the CA has failed to reach the host name. The CA may reach it now if a balancer has started to
+//! listen on port 80 or 443, or if a client has asked for the certificate in a handshake (a
+//! "visit").
 //!
 //! Invariants: no number of restarts or clients exceeds the CA's limits on failed validations, and
 //! clients never use up the validation that is needed after a move to one of these ports.
@@ -62,6 +63,7 @@ struct LastFailure {
     /// `None` if the host name has failed too often for that.
     #[serde(rename = "VisitMs")]
     visit_at_ms: Option<u64>,
+    /// True if the failed attempt was itself a retry ahead of the normal backoff.
     was_early: bool,
 }
 
@@ -74,6 +76,7 @@ pub(crate) struct ReachabilityHints<'a> {
     pub is_visited: bool,
 }
 
+/// When and how to order a certificate again, ahead of the normal backoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EarlyRetry {
     pub at_ms: u64,
@@ -89,6 +92,7 @@ pub(crate) struct EarlyRetry {
 pub(crate) struct AttemptContext<'a> {
     /// The ports on which the load balancer was listening when it tried to order the certificate.
     pub ports: &'a BTreeSet<u16>,
+    /// True if the attempt was a retry ahead of the normal backoff.
     pub was_early: bool,
     /// The pause that the CA has asked for, or 0.
     pub retry_after_ms: u64,
@@ -110,12 +114,15 @@ impl FailedValidations {
         self.ports
             .extend(validation_ports(attempt.ports).map(|(port, _)| port));
 
-        let allowed_at_ms = now_ms + wait_for_room_ms(debt_ms, 1).max(attempt.retry_after_ms);
+        let next_failure = 1;
+        let rate_limit_wait_ms = wait_for_room_ms(debt_ms, next_failure);
+        let allowed_at_ms = now_ms + rate_limit_wait_ms.max(attempt.retry_after_ms);
         // If no load balancer has listened on port 80 or on port 443 yet, opening that port may fix
         // the validation. Retries that clients trigger must then leave room in the CA's rate limit
         // for one more validation.
-        let reserved_failures = u64::from(self.ports.len() < VALIDATION_PORTS.len());
-        let room_at_ms = now_ms + wait_for_room_ms(debt_ms, 1 + reserved_failures);
+        let has_untried_port = self.ports.len() < VALIDATION_PORTS.len();
+        let reserved_failures = u64::from(has_untried_port);
+        let room_at_ms = now_ms + wait_for_room_ms(debt_ms, next_failure + reserved_failures);
         let visit_at_ms = visit_pause_ms(debt_ms, refusals)
             .map(|pause_ms| (now_ms + pause_ms).max(allowed_at_ms).max(room_at_ms));
         self.last = Some(LastFailure {
@@ -134,6 +141,7 @@ impl FailedValidations {
             .is_some_and(|last| last.visit_at_ms.is_some())
     }
 
+    /// Returns a retry ahead of the normal backoff, if `hints` suggest that it may succeed.
     pub fn early_retry(&self, hints: ReachabilityHints<'_>) -> Option<EarlyRetry> {
         let last = self.last.as_ref()?;
         let new_port = validation_ports(hints.ports).find(|(port, _)| !self.ports.contains(port));
@@ -168,6 +176,8 @@ fn wait_for_room_ms(debt_ms: u64, failures: u64) -> u64 {
     (debt_ms + failures * DEBT_PER_FAILURE_MS).saturating_sub(DEBT_MS_MAX)
 }
 
+/// Returns how long after a failure a client's handshake may trigger a new order, or `None` if the
+/// CA has refused the name too often for that.
 fn visit_pause_ms(debt_ms: u64, refusals: usize) -> Option<u64> {
     if refusals > VISIT_REFUSALS_MAX {
         return None;

@@ -1,8 +1,10 @@
-//! Rate limits. A token bucket is one number: the time at which it is full again.
+//! Limits the rate of requests with token buckets. A bucket is stored as one number: the time at
+//! which it is full again. Taking a token moves that time later.
 //!
-//! All limits of an edge proxy share one table of a fixed size, which needs no cleaning. A new
-//! bucket replaces the fullest one in its set, so a flood of new clients does not reset the buckets
-//! of clients that are being limited.
+//! All limits of an edge proxy share one table of a fixed size, which needs no cleaning. The table
+//! is divided into small sets of buckets, and a bucket's key selects its set. A new bucket replaces
+//! the fullest one in its set, so a flood of new clients does not reset the buckets of clients that
+//! are being limited.
 //! Source: the generic cell rate algorithm of ITU-T I.371, annex A.
 
 use std::net::IpAddr;
@@ -34,10 +36,14 @@ pub(crate) struct RateLimit {
 
 /// The table of all token buckets. It is allocated when the first rate-limited request arrives.
 #[derive(Default)]
-pub(crate) struct Buckets(OnceLock<Box<[Mutex<[Bucket; BUCKETS_PER_SET]>]>>);
+pub(crate) struct Buckets(OnceLock<Box<[BucketSet]>>);
+
+/// The few places in the table where the bucket for a given key can be.
+type BucketSet = Mutex<[Bucket; BUCKETS_PER_SET]>;
 
 #[derive(Clone, Copy, Default)]
 struct Bucket {
+    /// A hash of the limit and of the client or header value that this bucket counts.
     key: u64,
     full_at_ns: u64,
 }
@@ -46,10 +52,9 @@ impl RateLimit {
     pub fn new(limit: &model::RateLimit, counter: Arc<Counter>) -> RateLimit {
         let interval_ns = (whole_ns(limit.period) / limit.requests.max(1)).max(1);
         let tolerance_ns = interval_ns.saturating_mul(limit.burst.saturating_sub(1));
-        let id = hash_of(
-            format!("{} {interval_ns} {tolerance_ns}", counter.id).as_bytes(),
-            0,
-        );
+        let identity = format!("{} {interval_ns} {tolerance_ns}", counter.id);
+        let seed = 0;
+        let id = hash_of(identity.as_bytes(), seed);
         RateLimit {
             id,
             _counter: counter,
@@ -71,9 +76,9 @@ impl RateLimit {
     ) -> Result<(), Refusal> {
         let key = limit_key(&self.per, self.id, client, headers);
         self.take(buckets, key, now()).map_err(|wait| {
-            let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
+            let seconds_rounded_up = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
             let refusal = Refusal::new(StatusCode::TOO_MANY_REQUESTS, "too many requests");
-            refusal.with_header(RETRY_AFTER, HeaderValue::from(seconds))
+            refusal.with_header(RETRY_AFTER, HeaderValue::from(seconds_rounded_up))
         })
     }
 
@@ -84,6 +89,7 @@ impl RateLimit {
         let Some(mut set) = buckets.set_of(key).map(lock) else {
             return Ok(());
         };
+        // The bucket for `key` sorts first, since `false < true`. Of the others, the fullest does.
         let own_or_fullest = set
             .iter_mut()
             .min_by_key(|other| (other.key != key, other.full_at_ns));
@@ -108,12 +114,12 @@ impl RateLimit {
 }
 
 impl Buckets {
-    fn set_of(&self, key: u64) -> Option<&Mutex<[Bucket; BUCKETS_PER_SET]>> {
-        let count = BUCKETS_MAX / BUCKETS_PER_SET;
+    fn set_of(&self, key: u64) -> Option<&BucketSet> {
+        let set_count = BUCKETS_MAX / BUCKETS_PER_SET;
         let sets = self
             .0
-            .get_or_init(|| (0..count).map(|_| Mutex::default()).collect());
-        sets.get(usize::try_from(key % count as u64).ok()?)
+            .get_or_init(|| (0..set_count).map(|_| Mutex::default()).collect());
+        sets.get(usize::try_from(key % set_count as u64).ok()?)
     }
 }
 

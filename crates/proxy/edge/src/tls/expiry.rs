@@ -1,5 +1,5 @@
-//! Limits a connection to the validity of the certificate that authenticated its peer, which is a
-//! client or an instance outside the mesh.
+//! Closes a TLS connection when its peer's certificate expires. The peer is a client, or an
+//! instance outside the mesh.
 
 use std::time::Duration;
 
@@ -24,9 +24,9 @@ fn lifetime_at(peer_chain: &[CertificateDer<'static>], now_ms: u64) -> Lifetime 
         .and_then(|leaf| CertificateInfo::parse(leaf));
     // A certificate that cannot be read counts as expired.
     let time_left = leaf.map_or(Duration::ZERO, |leaf| validity_left(&leaf, now_ms));
-    let use_time = (time_left / 2).max(USE_TIME_MIN);
+    let time_for_new_requests = (time_left / 2).max(USE_TIME_MIN);
     Lifetime {
-        retirement: Box::pin(sleep(use_time)),
+        retirement: Box::pin(sleep(time_for_new_requests)),
         end: Box::pin(sleep(time_left)),
     }
 }

@@ -1,5 +1,8 @@
 //! The settings for the TLS handshakes between an edge proxy and its clients.
 //!
+//! Loading has two steps. `PreparedTls::load` reads the files and may fail, while
+//! `ServerTls::activate` cannot fail, and puts the result into effect.
+//!
 //! Invariant: a session is resumed only under the client CAs that it began with.
 
 use std::path::PathBuf;
@@ -29,6 +32,7 @@ struct Template {
     resumption: Resumption,
 }
 
+/// The TLS configurations that are in effect.
 pub(crate) struct ServerTls {
     /// The configurations for handshakes that do not ask for a client certificate.
     pub(super) without_client_auth: Configs,
@@ -74,19 +78,23 @@ impl PreparedTls {
         };
         let mut with_client_auth = None;
         if let Some(file) = &settings.client_ca_file {
-            let found = roots(&TlsFiles {
+            let ca_roots = roots(&TlsFiles {
                 ca_file: Some(file.into()),
                 ..TlsFiles::default()
-            })?;
-            let found = found.filter(|roots| !roots.is_empty());
-            let found = found.ok_or_else(|| TlsSetupError::NoClientCa(file.clone()))?;
-            let cas = ClientVerifier::new(found, provider().signature_verification_algorithms);
-            let cas = Arc::new(cas.with_required(settings.requires_client_certificate));
-            with_client_auth = Some((cas.clone(), Template::new(Some(cas))?));
+            })?
+            .filter(|store| !store.is_empty())
+            .ok_or_else(|| TlsSetupError::NoClientCa(file.clone()))?;
+            let algorithms = provider().signature_verification_algorithms;
+            let verifier = Arc::new(
+                ClientVerifier::new(ca_roots, algorithms)
+                    .with_required(settings.requires_client_certificate),
+            );
+            with_client_auth = Some((verifier.clone(), Template::new(Some(verifier))?));
         }
+        let no_verifier = None;
         Ok(Some(PreparedTls {
             files: files.load()?,
-            without_client_auth: Template::new(None)?,
+            without_client_auth: Template::new(no_verifier)?,
             with_client_auth,
         }))
     }
@@ -113,29 +121,33 @@ impl ServerTls {
         if let Some(earlier) = earlier {
             without_client_auth.resumption = earlier.without_client_auth.resumption.clone();
         }
-        let with_client_auth = with_client_auth.map(|(cas, template)| {
+        let with_client_auth = with_client_auth.map(|(verifier, template)| {
             // If a reload leaves the client CAs unchanged, reuse the previous TLS configurations,
             // so that clients can still resume their TLS sessions.
             match earlier.and_then(|earlier| earlier.with_client_auth.clone()) {
-                Some((earlier_cas, configs)) if earlier_cas.is_like(&cas) => (earlier_cas, configs),
-                _ => (cas, template.with(store)),
+                Some((earlier_verifier, configs)) if earlier_verifier.is_like(&verifier) => {
+                    (earlier_verifier, configs)
+                }
+                _ => (verifier, template.complete(store)),
             }
         });
         Some(Arc::new(ServerTls {
-            without_client_auth: without_client_auth.with(store),
+            without_client_auth: without_client_auth.complete(store),
             with_client_auth,
         }))
     }
 }
 
 impl Template {
-    fn new(cas: Option<Arc<ClientVerifier>>) -> Result<Template, rustls::Error> {
+    /// Builds a configuration that asks clients for a certificate only if there is a `verifier`.
+    fn new(verifier: Option<Arc<ClientVerifier>>) -> Result<Template, rustls::Error> {
         let builder = ServerConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions()?;
-        let builder = match cas {
-            Some(cas) => builder.with_client_cert_verifier(cas),
+        let builder = match verifier {
+            Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
         };
+        // `complete` replaces this empty store with the real one.
         let config = builder.with_cert_resolver(Arc::<CertificateStore>::default());
         Ok(Template {
             config,
@@ -143,7 +155,8 @@ impl Template {
         })
     }
 
-    fn with(self, store: &Arc<CertificateStore>) -> Configs {
+    /// Adds the certificate store, and derives the configurations for HTTP and TCP routes.
+    fn complete(self, store: &Arc<CertificateStore>) -> Configs {
         let Template {
             mut config,
             resumption,

@@ -1,4 +1,7 @@
 //! The method `DiscoveryChain.Get`: where an agent's proxies send the traffic for a service.
+//!
+//! The answer, a discovery chain, is compiled from the service's configuration entries. The request
+//! may override the chain's protocol, connect timeout and mesh gateway mode.
 
 mod rows;
 
@@ -65,6 +68,7 @@ async fn get(context: Context, mut arguments: ChainArguments) -> Result<Reply, R
             .clone_from(&api.config.node.datacenter);
     }
 
+    // Calls share one encoded reply if they read the same rows and have the same `variant`.
     let variant = format!("{arguments:?} {facts:?}");
     let home = context.home.clone();
     let encode = move |rows: &Vec<Arc<EntryRow>>| {
@@ -94,7 +98,7 @@ fn compile(
         rows,
         agents_datacenter,
     };
-    let plain = compiler.compile(ChainOverrides::default())?;
+    let without_overrides = compiler.compile(ChainOverrides::default())?;
     let mut effective = ChainOverrides::default();
 
     let protocol = Keyword::parse(&arguments.override_protocol.to_lowercase());
@@ -102,7 +106,7 @@ fn compile(
         protocol: protocol.clone(),
         ..ChainOverrides::default()
     };
-    if compiler.has_effect(only_protocol, &plain)? {
+    if compiler.has_effect(only_protocol, &without_overrides)? {
         effective.protocol = protocol;
     }
 
@@ -111,7 +115,7 @@ fn compile(
         connect_timeout,
         ..ChainOverrides::default()
     };
-    if compiler.has_effect(only_connect_timeout, &plain)? {
+    if compiler.has_effect(only_connect_timeout, &without_overrides)? {
         effective.connect_timeout = connect_timeout;
     }
 
@@ -122,14 +126,14 @@ fn compile(
         mesh_gateway: mesh_gateway.clone(),
         ..ChainOverrides::default()
     };
-    if compiler.has_effect(only_mesh_gateway, &plain)? {
+    if compiler.has_effect(only_mesh_gateway, &without_overrides)? {
         effective.mesh_gateway = mesh_gateway;
     }
 
     if effective.is_set() {
         compiler.compile(effective)
     } else {
-        Ok(plain)
+        Ok(without_overrides)
     }
 }
 

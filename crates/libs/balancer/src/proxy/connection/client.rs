@@ -25,21 +25,25 @@ use crate::proxy::tls::{ClientStream, socket_of};
 pub struct Client {
     pub address: SocketAddr,
     pub has_tls: bool,
+    /// Monitors the client's socket without owning it.
     pub probe: Probe,
     /// Decides whether to allow each request on this connection, and where to send it. If this is
     /// `None`, the listener's settings decide. Those settings are looked up for each request,
     /// because a configuration reload replaces them.
     pub handler: Option<Rc<dyn Handler>>,
     pub forwarded: LastForwarded,
+    /// The upstream connections that this client has authenticated with NTLM or Negotiate.
     pub logins: Rc<Logins>,
+    /// The upstream connections that only this client may use, such as those with a PROXY header.
     pub private_upstreams: PrivateUpstreams,
     /// The limits that were in effect when the connection was accepted.
     pub limits: Limits,
+    /// Limits how long the client may go without reading its response.
     pub(super) pause_limit: PauseLimit,
     /// Counts the connection against `max_connections` until it closes.
     _permit: Permit,
     /// The number of requests in progress.
-    open: Cell<u64>,
+    open_requests: Cell<u64>,
     /// True once the connection has started its graceful shutdown.
     pub(super) is_ending: Cell<bool>,
     /// When the last request finished, or the last part of a request body arrived.
@@ -53,7 +57,7 @@ pub struct Client {
 /// The client connections of one thread.
 #[derive(Default)]
 pub struct Clients {
-    all: RefCell<HashMap<u64, Rc<Client>>>,
+    by_number: RefCell<HashMap<u64, Rc<Client>>>,
     last_number: Cell<u64>,
 }
 
@@ -61,29 +65,30 @@ pub struct Clients {
 pub(super) struct ClientRequest(pub Rc<Client>);
 
 impl Clients {
+    /// Adds a connection, and returns the number with which to remove it.
     pub(super) fn add(&self, client: Rc<Client>) -> u64 {
         let number = self.last_number.get() + 1;
         self.last_number.set(number);
-        self.all.borrow_mut().insert(number, client);
+        self.by_number.borrow_mut().insert(number, client);
         number
     }
 
     pub(super) fn remove(&self, number: u64) {
-        self.all.borrow_mut().remove(&number);
+        self.by_number.borrow_mut().remove(&number);
     }
 
     /// Closes the idle upstream connections whose instances are gone, in each client's private
     /// connection pools.
     pub fn close_unused(&self) {
-        for client in self.all.borrow().values() {
+        for client in self.by_number.borrow().values() {
             client.private_upstreams.close_unused();
         }
     }
 
     /// Asks the client connections that have been idle the longest to close.
     pub fn evict_idle(&self) {
-        let all = self.all.borrow();
-        let mut idle: Vec<_> = all
+        let clients = self.by_number.borrow();
+        let mut idle: Vec<_> = clients
             .values()
             .filter(|client| client.is_evictable())
             .collect();
@@ -101,9 +106,11 @@ impl Client {
         limits: Limits,
         permit: Permit,
     ) -> Client {
+        // A `ClientStream` is plain TCP on the left, or TLS on the right.
+        let has_tls = matches!(stream, Either::Right(_));
         Client {
             address: addresses.client,
-            has_tls: matches!(stream, Either::Right(_)),
+            has_tls,
             probe: socket_of(stream).probe(),
             handler,
             forwarded: LastForwarded::default(),
@@ -112,7 +119,7 @@ impl Client {
             limits,
             pause_limit: permit.pause_limit(&limits),
             _permit: permit,
-            open: Cell::new(0),
+            open_requests: Cell::new(0),
             is_ending: Cell::new(false),
             last_at: Cell::new(Instant::now()).into(),
             eviction: Notify::new(),
@@ -149,6 +156,7 @@ impl Client {
         }
     }
 
+    /// Completes when the connection must close immediately.
     pub(super) async fn until_cut(&self) {
         tokio::select! {
             () = self.revoked() => {}
@@ -157,7 +165,7 @@ impl Client {
     }
 
     pub(super) fn has_requests(&self) -> bool {
-        self.open.get() > 0
+        self.open_requests.get() > 0
     }
 
     /// Returns true if the connection is idle and may be closed to admit another client. A client
@@ -167,15 +175,18 @@ impl Client {
         !is_in_use && self.last_at.get().elapsed() >= EVICTABLE_AFTER
     }
 
-    /// Waits until the client has sent no request for too long.
+    /// Waits until the client has sent no request for too long, or is idle and must make room for
+    /// another client.
     pub(super) async fn until_idle_timeout(&self) {
         // Up to 12 % of jitter keeps clients that connected together from reconnecting together.
-        let jitter = self.limits.idle_timeout / 1000 * u32::try_from(random() % 120).unwrap_or(0);
+        let jitter_per_mille = u32::try_from(random() % 120).unwrap_or(0);
+        let jitter = self.limits.idle_timeout / 1000 * jitter_per_mille;
         let idle_time = self.limits.idle_timeout + jitter;
         loop {
-            let idle_left = match self.open.get() {
-                0 => idle_time.saturating_sub(self.last_at.get().elapsed()),
-                _ => idle_time,
+            let idle_left = if self.has_requests() {
+                idle_time
+            } else {
+                idle_time.saturating_sub(self.last_at.get().elapsed())
             };
             if idle_left.is_zero() {
                 return;
@@ -190,19 +201,21 @@ impl Client {
 
 impl ClientRequest {
     pub(super) fn begin(client: &Rc<Client>) -> ClientRequest {
-        client.open.set(client.open.get() + 1);
+        client.open_requests.set(client.open_requests.get() + 1);
         ClientRequest(client.clone())
     }
 }
 
 impl Drop for ClientRequest {
     fn drop(&mut self) {
-        self.0.open.set(self.0.open.get() - 1);
-        self.0.last_at.set(Instant::now());
+        let client = &self.0;
+        client.open_requests.set(client.open_requests.get() - 1);
+        client.last_at.set(Instant::now());
     }
 }
 
 /// While clients wait for the connection limit, each thread closes up to this many idle connections
 /// at a time.
 const EVICTIONS_MAX: usize = 16;
+/// How long a connection must be idle before it may be closed to admit another client.
 const EVICTABLE_AFTER: Duration = Duration::from_secs(1);

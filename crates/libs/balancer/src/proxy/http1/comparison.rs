@@ -26,6 +26,7 @@ struct Content {
     is_complete: bool,
 }
 
+/// A parsed response: its status, headers and body.
 type Message = (StatusCode, HeaderMap, Content);
 
 /// Checks that our parser and hyper read the same response from these bytes, apart from the known
@@ -34,8 +35,8 @@ type Message = (StatusCode, HeaderMap, Content);
 /// # Panics
 /// Panics if the two parsers differ in any other way.
 pub fn compare_response(bytes: &[u8]) {
-    let ours = run(read_ourselves(bytes));
-    let hypers = run(read_with_hyper(bytes));
+    let ours = block_on(read_ourselves(bytes));
+    let hypers = block_on(read_with_hyper(bytes));
     let has = |text: &[u8]| contains_ignore_case(bytes, text);
     // Our parser rejects control characters, because a header line with one would otherwise be
     // dropped silently.
@@ -78,14 +79,16 @@ pub fn compare_response(bytes: &[u8]) {
 /// # Panics
 /// Panics if a body changes or is lost.
 pub fn compare_requests(bytes: &[u8]) {
-    let plain = run(bodies_of_requests(bytes));
+    let plain = block_on(bodies_of_requests(bytes));
     for reader in [request_lines::Reader::Proxy, request_lines::Reader::Api] {
         let mut lines = RequestLines::new(reader);
         let mut encoded_bytes = Vec::new();
-        for part in bytes.chunks(1 + bytes.len() % 50) {
+        // The size of the pieces depends on the input, so that many split points are tried.
+        let piece_bytes = 1 + bytes.len() % 50;
+        for part in bytes.chunks(piece_bytes) {
             encoded_bytes.extend(lines.encode(part).unwrap_or_else(|| part.to_vec()));
         }
-        let encoded = run(bodies_of_requests(&encoded_bytes));
+        let encoded = block_on(bodies_of_requests(&encoded_bytes));
         // Once the URLs are percent-encoded, hyper may accept requests that it rejected in the
         // original bytes. So `encoded` may have additional bodies at its end.
         assert!(
@@ -104,9 +107,8 @@ fn contains_ignore_case(bytes: &[u8], text: &[u8]) -> bool {
 /// Returns the headers in a comparable form. `Content-Length` is left out because the bodies are
 /// compared anyway, and whitespace is removed because folded lines may be joined differently.
 fn fields(headers: &HeaderMap) -> BTreeSet<(&str, Vec<u8>)> {
-    let fields = headers.iter().filter(|(name, _)| **name != CONTENT_LENGTH);
-    fields
-        .map(|(name, value)| (name.as_str(), without_whitespace(value.as_bytes())))
+    let kept = headers.iter().filter(|(name, _)| **name != CONTENT_LENGTH);
+    kept.map(|(name, value)| (name.as_str(), without_whitespace(value.as_bytes())))
         .collect()
 }
 
@@ -121,15 +123,18 @@ fn without_whitespace(value: &[u8]) -> Vec<u8> {
 /// Returns true if the bytes may contain a length beyond `i64::MAX`. Our parser rejects such a
 /// length, because most clients would read it as negative.
 fn has_huge_number(bytes: &[u8]) -> bool {
+    const DIGITS_OF_I64_MAX: usize = 19;
     bytes
         .split(|byte| !byte.is_ascii_digit())
-        .any(|digits| digits.len() >= 19)
+        .any(|digits| digits.len() >= DIGITS_OF_I64_MAX)
 }
 
 async fn read_ourselves(bytes: &[u8]) -> Option<Message> {
     let mut reader = Reader::new(bytes, &Limits::default());
+    let ignore_interim_response = |_: StatusCode, _: HeaderMap| ();
+    let ignore_wait = || ();
     let (head, ()) = reader
-        .head(&mut Request::new(()), |_, _| (), || ())
+        .head(&mut Request::new(()), ignore_interim_response, ignore_wait)
         .await
         .ok()?
         .into_parts();
@@ -147,7 +152,8 @@ async fn read_with_hyper(bytes: &[u8]) -> Option<Message> {
         .allow_obsolete_multiline_headers_in_responses(true)
         .ignore_invalid_headers_in_responses(true);
     // hyper treats bytes that arrive before its request as an error, so the first read is delayed.
-    let stream = TokioIo::new(join(AfterRequest(false).chain(bytes), sink()));
+    let delay = PendingOnce { was_polled: false };
+    let stream = TokioIo::new(join(delay.chain(bytes), sink()));
     let (mut sender, connection) = builder.handshake(stream).await.ok()?;
     let response = sender.send_request(Request::new(String::new()));
     let reading = async {
@@ -155,9 +161,11 @@ async fn read_with_hyper(bytes: &[u8]) -> Option<Message> {
         Some((head.status, head.headers, content_of(body).await))
     };
     drop(sender);
-    tokio::join!(biased; connection, reading).1
+    let (_, message) = tokio::join!(biased; connection, reading);
+    message
 }
 
+/// Parses `bytes` as requests with hyper, and returns the bodies that are complete.
 async fn bodies_of_requests(bytes: &[u8]) -> Vec<Vec<u8>> {
     let bodies = RefCell::new(Vec::new());
     let service = service_fn(|request: Request<Incoming>| async {
@@ -183,42 +191,42 @@ async fn content_of(mut body: Incoming) -> Content {
     content(|context| Pin::new(&mut body).poll_frame(context)).await
 }
 
+/// Reads the frames of a body from `next`, until the body ends or fails.
 async fn content<E>(
     mut next: impl FnMut(&mut Context<'_>) -> Poll<Option<Result<Frame<bytes::Bytes>, E>>>,
 ) -> Content {
     let mut data = Vec::new();
-    loop {
+    let is_complete = loop {
         match poll_fn(&mut next).await {
             Some(Ok(frame)) => data.extend(frame.into_data().unwrap_or_default()),
-            end => {
-                return Content {
-                    data,
-                    is_complete: end.is_none(),
-                };
-            }
+            Some(Err(_)) => break false,
+            None => break true,
         }
-    }
+    };
+    Content { data, is_complete }
 }
 
 /// An empty stream that is not ready at its first poll.
-struct AfterRequest(bool);
+struct PendingOnce {
+    was_polled: bool,
+}
 
-impl AsyncRead for AfterRequest {
+impl AsyncRead for PendingOnce {
     fn poll_read(
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
         _: &mut ReadBuf<'_>,
     ) -> Poll<std::io::Result<()>> {
-        if self.0 {
+        if self.was_polled {
             return Poll::Ready(Ok(()));
         }
-        self.0 = true;
+        self.was_polled = true;
         Poll::Pending
     }
 }
 
 /// Polls a future in a busy loop. All input is in memory, so the future is never pending for long.
-fn run<T>(future: impl Future<Output = T>) -> T {
+fn block_on<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     loop {
         if let Poll::Ready(output) = future

@@ -1,4 +1,8 @@
-//! The path of every HTTP request, from its arrival until it is ready to be sent to an instance.
+//! Takes every HTTP request from its arrival until it is ready to be sent to an instance.
+//!
+//! `prepare` cleans the request's head (its request line and headers), asks the connection's
+//! handler where the request goes, and converts the head to the form that the instances there
+//! expect.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -57,6 +61,8 @@ pub(in crate::proxy) async fn prepare(
     }
 
     let arrived_as_grpc = is_grpc_call(head);
+    // Clean the head, and add the forwarding headers except inside the mesh. The result is set if
+    // the client asks to switch protocols, for example to WebSocket.
     let upgrade = match mode {
         ProxyMode::Mesh => prepare_head(head, None),
         ProxyMode::Reverse | ProxyMode::MeshIngress => {
@@ -87,7 +93,9 @@ pub(in crate::proxy) async fn prepare(
         ProxyMode::Mesh | ProxyMode::MeshIngress => arrived_as_grpc,
     };
     let wants_http2 = is_grpc || next_hop.is_http2;
-    let (pools, mut route) = next_hop.prepare(head, mode, wants_http2 && upgrade.is_none())?;
+    let switches_protocols = upgrade.is_some();
+    let uses_http2 = wants_http2 && !switches_protocols;
+    let (pools, mut route) = next_hop.prepare(head, mode, uses_http2)?;
 
     if let Some(exchange) = forward.exchange {
         dispatch.watch(exchange);
@@ -100,6 +108,8 @@ pub(in crate::proxy) async fn prepare(
     Ok(Prepared::Forward(pools, route))
 }
 
+/// Asks the connection's handler what to do with a request. If the connection has no handler, the
+/// listener's settings decide.
 fn ask_handler<'a>(
     listener: &Rc<RulesAndPools>,
     mode: ProxyMode,
@@ -151,14 +161,16 @@ impl NextHop {
         mode: ProxyMode,
         dispatch: Dispatch<'_>,
     ) -> Result<NextHop, Refusal> {
-        let service = if mode == ProxyMode::Reverse && backend.rules.settings.service == BY_HOST {
+        let selects_by_host =
+            mode == ProxyMode::Reverse && backend.rules.settings.service == BY_HOST;
+        let service = if selects_by_host {
             backend.rules.service_of(head)?
         } else {
             backend.service.clone()
         };
-        let private = &dispatch.client.private_upstreams;
+        let private_upstreams = &dispatch.client.private_upstreams;
         Ok(NextHop {
-            pools: dispatch.routed.of_backend(backend, private),
+            pools: dispatch.routed.of_backend(backend, private_upstreams),
             service,
             host: InstanceHost::of(backend),
             is_http2: backend.is_http2,
@@ -176,7 +188,8 @@ impl NextHop {
             add_hop(&self.service, head)?;
         }
         if uses_http2 {
-            prepare_http2(head, self.pools.rules.instance_tls.is_some())?;
+            let has_tls = self.pools.rules.instance_tls.is_some();
+            prepare_http2(head, has_tls)?;
         } else {
             head.version = Version::HTTP_11;
         }
@@ -196,13 +209,12 @@ pub(in crate::proxy) fn rewrite_host(
     wanted: InstanceHost,
     address: &str,
 ) -> Option<()> {
-    let is_name = |host: &&str| !host.starts_with('[') && host.parse::<IpAddr>().is_err();
     let host = match wanted {
         InstanceHost::OfRequest => return None,
         InstanceHost::Name => address
             .rsplit_once(':')
             .map(|(host, _)| host)
-            .filter(is_name)?,
+            .filter(|host| !is_ip_address(host))?,
         InstanceHost::Address => address,
     };
     let mut uri = request.uri().clone().into_parts();
@@ -215,4 +227,9 @@ pub(in crate::proxy) fn rewrite_host(
     }
     *request.uri_mut() = Uri::from_parts(uri).ok()?;
     Some(())
+}
+
+/// True if `host` is an IP address, which for IPv6 may be in brackets.
+fn is_ip_address(host: &str) -> bool {
+    host.starts_with('[') || host.parse::<IpAddr>().is_ok()
 }

@@ -1,8 +1,9 @@
 //! HTTP basic authentication, as a step of a route.
 //!
-//! Slow hashes run on other threads, a few at a time, and the routes take turns; all routes from
-//! the tags of one service count as one. An accepted password is not hashed again, so logged-in
-//! users never wait behind somebody who is guessing passwords.
+//! Slow password hashes run on other threads, a few at a time. To share those threads fairly, a
+//! request acquires up to three permits in order: its route's turn, the turn of the service whose
+//! tags declare the route (if any), and a thread. An accepted password is not hashed again, so
+//! logged-in users never wait behind somebody who is guessing passwords.
 //! Source: RFC 7617.
 
 mod hash;
@@ -31,10 +32,14 @@ use super::headers::{remove_spellings, set};
 use crate::lock;
 
 pub(crate) struct BasicAuth {
+    /// The users that the route itself lists. `file` may have more.
     users: Users,
     file: Option<Arc<UsersFile>>,
+    /// The value of the `WWW-Authenticate` header in a 401 response.
     challenge: HeaderValue,
+    /// True to remove the `Authorization` header from an accepted request.
     removes_header: bool,
+    /// The header in which the instance gets the name of the accepted user.
     pub user_header: Option<HeaderName>,
     /// Limits how many of this route's requests may wait for their password to be hashed.
     waiting: Semaphore,
@@ -64,16 +69,11 @@ impl BasicAuth {
         for error in problems {
             tracing::warn!(%origin, %error, "a user of a route cannot log in");
         }
-        let realm = auth
-            .realm
-            .replace(char::is_control, "")
-            .replace('\\', "\\\\")
-            .replace('"', "\\\"");
-        let challenge = HeaderValue::try_from(format!("Basic realm=\"{realm}\"").into_bytes());
+        let challenge = challenge_header(&auth.realm);
         BasicAuth {
             users,
             file: auth.users_file.as_deref().map(|path| files.open(path)),
-            challenge: challenge.unwrap_or(HeaderValue::from_static("Basic")),
+            challenge,
             removes_header: auth.removes_header,
             user_header: auth.user_header.as_ref().and_then(|name| name.parse().ok()),
             waiting: Semaphore::new(WAITING_LOGINS_MAX),
@@ -96,25 +96,29 @@ impl BasicAuth {
             Some(file) => Some(file.users(now()).await),
             None => None,
         };
-        let lists = || [&self.users].into_iter().chain(file_users.as_deref());
-        let user_hash = lists().find_map(|users| users.find(&user));
+        let user_lists = || [&self.users].into_iter().chain(file_users.as_deref());
+        let user_hash = user_lists().find_map(|users| users.find(&user));
+        let is_known_user = user_hash.is_some();
         let hash = match user_hash {
             Some(hash) => hash.clone(),
             // An unknown user's password is hashed too, so that the response time does not reveal
             // whether the user exists.
             None => {
-                let any_hash = lists().find_map(Users::first).ok_or_else(unauthorized)?;
+                let any_hash = user_lists()
+                    .find_map(Users::first)
+                    .ok_or_else(unauthorized)?;
                 Arc::new(any_hash.decoy())
             }
         };
+        let too_many_logins = || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "too many logins");
         let is_valid = match hash.verify_quickly(&password) {
             Some(is_valid) => is_valid,
             None => timeout(LOGIN_TIME_MAX, self.verify_slowly(hash, password, hashers))
                 .await
-                .unwrap_or_default()
-                .ok_or_else(|| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "too many logins"))?,
+                .map_err(|_elapsed| too_many_logins())?
+                .ok_or_else(too_many_logins)?,
         };
-        if !is_valid || user_hash.is_none() {
+        if !is_valid || !is_known_user {
             return Err(unauthorized());
         }
 
@@ -140,7 +144,7 @@ impl BasicAuth {
         hashers: &Hashers,
     ) -> Option<bool> {
         let _waiting = self.waiting.try_acquire().ok()?;
-        let turn = self.turn.clone().acquire_owned().await.ok()?;
+        let route_turn = self.turn.clone().acquire_owned().await.ok()?;
         // A browser sends many requests at once, so the previous request may just have verified the
         // same password.
         if let Some(is_valid) = hash.verify_quickly(&password) {
@@ -150,18 +154,29 @@ impl BasicAuth {
             Some(service) => Some(hashers.turn_of(service).acquire_owned().await.ok()?),
             None => None,
         };
-        let hasher = hashers.threads.clone().acquire_owned().await.ok()?;
+        let thread = hashers.threads.clone().acquire_owned().await.ok()?;
         // Move the semaphore permits into the closure, so that they are held until the hashing
         // ends, even if the client disconnects first.
         let verify = move || {
-            let _permits = (turn, service_turn, hasher);
+            let _permits = (route_turn, service_turn, thread);
             hash.verify(&password)
         };
         spawn_blocking(verify).await.ok()
     }
 }
 
+/// Builds the value of `WWW-Authenticate`, with `realm` as a quoted string.
+fn challenge_header(realm: &str) -> HeaderValue {
+    let escaped = realm
+        .replace(char::is_control, "")
+        .replace('\\', "\\\\")
+        .replace('"', "\\\"");
+    let header = HeaderValue::try_from(format!("Basic realm=\"{escaped}\"").into_bytes());
+    header.unwrap_or(HeaderValue::from_static("Basic"))
+}
+
 impl Hashers {
+    /// Returns the semaphore that the routes of `service` share, and creates it if necessary.
     fn turn_of(&self, service: &str) -> Arc<Semaphore> {
         let mut turns = lock(&self.turns);
         if let Some(turn) = turns.get(service).and_then(Weak::upgrade) {
