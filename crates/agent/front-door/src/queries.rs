@@ -27,11 +27,14 @@ const POLL_PAUSE: Duration = Duration::from_secs(1);
 /// Limits the number and rate of queries to an agent that runs in another process. All load
 /// balancers in this process share these limits.
 pub struct QueryLimit {
+    /// One permit for each service that may use a blocking query.
     blocking: Semaphore,
+    /// One permit for each poll that may be in progress.
     polls: Semaphore,
     /// The earliest time for the next poll of the agent, by any service. Each poll reserves its
     /// time in advance and then sleeps, so one late wake-up does not delay the polls after it.
     next_turn: Mutex<Instant>,
+    /// Ensures that the warning about too many services is logged only once.
     warning: Once,
 }
 
@@ -39,8 +42,9 @@ pub struct QueryLimit {
 pub(crate) struct Queries<'a> {
     api: &'a dyn AgentApi,
     /// The path and query that read the instances at once, without waiting for a change.
-    target: String,
-    blocking: OnceLock<SemaphorePermit<'a>>,
+    poll_target: String,
+    /// Set once this service may use a blocking query. It then keeps the permit.
+    blocking_permit: OnceLock<SemaphorePermit<'a>>,
 }
 
 impl Default for QueryLimit {
@@ -55,6 +59,8 @@ impl Default for QueryLimit {
 }
 
 impl QueryLimit {
+    /// Waits until a service may poll again: for `POLL_PAUSE`, and then for its turn among the
+    /// polls of all services.
     async fn wait_for_turn(&self) {
         sleep(POLL_PAUSE).await;
         // Sleep before deciding whether to warn that the blocking queries are used up. During a
@@ -79,11 +85,11 @@ impl QueryLimit {
 }
 
 impl<'a> Queries<'a> {
-    pub fn new(api: &'a dyn AgentApi, target: String) -> Queries<'a> {
+    pub fn new(api: &'a dyn AgentApi, poll_target: String) -> Queries<'a> {
         Queries {
             api,
-            target,
-            blocking: OnceLock::new(),
+            poll_target,
+            blocking_permit: OnceLock::new(),
         }
     }
 
@@ -91,18 +97,19 @@ impl<'a> Queries<'a> {
     /// may use blocking queries. If `target` is a blocking query and this service may not use one,
     /// this pauses and then sends a non-blocking request instead.
     pub async fn instances(&self, target: String) -> Result<Fetched, Error> {
-        let Some(limit) = self.limit() else {
+        let Some(limit) = self.polling_limit() else {
             return self.api.fetch(target).await;
         };
-        if target != self.target {
+        let is_blocking_query = target != self.poll_target;
+        if is_blocking_query {
             limit.wait_for_turn().await;
         }
-        self.read(self.target.clone()).await
+        self.read(self.poll_target.clone()).await
     }
 
     /// Sends a request that does not wait for a change, within the limit on concurrent polls.
     pub async fn read(&self, target: String) -> Result<Fetched, Error> {
-        let _poll = match self.limit() {
+        let _poll_permit = match self.polling_limit() {
             Some(limit) => limit.polls.acquire().await.ok(),
             None => None,
         };
@@ -112,15 +119,15 @@ impl<'a> Queries<'a> {
     /// Tries to reserve one of the limited blocking queries for this service. Returns `None` if the
     /// service has one, or if the agent needs no limits. Otherwise the service must poll, and this
     /// returns the limits for polling.
-    fn limit(&self) -> Option<&'a QueryLimit> {
+    fn polling_limit(&self) -> Option<&'a QueryLimit> {
         let limit = self.api.query_limit()?;
-        if self.blocking.get().is_some() {
+        if self.blocking_permit.get().is_some() {
             return None;
         }
         let Ok(permit) = limit.blocking.try_acquire() else {
             return Some(limit);
         };
-        self.blocking.get_or_init(|| permit);
+        self.blocking_permit.get_or_init(|| permit);
         None
     }
 }

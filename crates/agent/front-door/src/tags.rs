@@ -1,4 +1,8 @@
-//! Passes each service whose routing tags or instances have changed from the catalog to the edge.
+//! Keeps the routes that services declare in their tags up to date in the proxy (the `Edge`).
+//!
+//! A `Reader` task watches the catalog and queues its updates. The `Follower` applies them in
+//! batches to a local copy of the catalog (the `Mirror`), and passes each changed service to the
+//! proxy.
 //!
 //! Invariant: the route table counts as complete only after the first full snapshot.
 
@@ -42,6 +46,7 @@ pub(crate) struct Progress {
     pub problem: watch::Sender<Option<Arc<CatalogError>>>,
 }
 
+/// Applies catalog updates to its copy of the catalog, and passes the changes to the proxy.
 struct Follower {
     edge: Edge,
     progress: Arc<Progress>,
@@ -85,7 +90,8 @@ pub(crate) async fn follow(
             datacenter,
         } = scopes.borrow_and_update().clone();
         let (sender, mut received) = mpsc::channel(QUEUED_EVENTS_MAX);
-        let mut reader = JoinSet::new();
+        // Dropping this set stops the reader, which happens when the scope changes.
+        let mut reader_task = JoinSet::new();
         if settings.routes_from_tags {
             let api = api.clone();
             let problem = follower.progress.problem.clone();
@@ -96,28 +102,18 @@ pub(crate) async fn follow(
                 sender,
                 problem,
             };
-            reader.spawn(boxed(catalog.run()));
+            reader_task.spawn(boxed(catalog.run()));
         } else {
-            follower.progress.problem.send_replace(None);
-            // Routing by service tags is off, so apply an empty catalog to remove any routes that
-            // tags have declared. `ResetCause::Permissions` makes them go at once. Otherwise the
-            // missing nodes would count as having left, and their routes would be kept in case they
-            // restart.
-            let empty_snapshot = Update {
-                reset: Some(ResetCause::Permissions),
-                ..Update::default()
-            };
-            follower
-                .apply(vec![CatalogEvent::Update(empty_snapshot)])
-                .await;
+            follower.remove_all_routes().await;
         }
 
         loop {
             let mut batch = Vec::new();
-            let due = follower.away_until.values().min().copied();
+            let next_expiry = follower.away_until.values().min().copied();
             tokio::select! {
+                // `recv_many` returns 0 if there is no reader. The pattern ignores that case.
                 1.. = received.recv_many(&mut batch, QUEUED_EVENTS_MAX) => {}
-                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+                () = sleep_until_or_forever(next_expiry) => {}
                 changed = scopes.changed() => match changed {
                     Ok(()) => break,
                     Err(_) => return,
@@ -132,7 +128,29 @@ pub(crate) async fn follow(
     }
 }
 
+async fn sleep_until_or_forever(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}
+
 impl Follower {
+    /// Removes the routes that tags have declared, because routing by service tags is off.
+    async fn remove_all_routes(&mut self) {
+        self.progress.problem.send_replace(None);
+        // Apply an empty catalog. `ResetCause::Permissions` makes the routes go at once. Otherwise
+        // the missing nodes would count as having left, and their routes would be kept in case they
+        // restart.
+        let empty_snapshot = Update {
+            reset: Some(ResetCause::Permissions),
+            ..Update::default()
+        };
+        self.apply(vec![CatalogEvent::Update(empty_snapshot)]).await;
+    }
+
+    /// Applies a batch of events, which may be empty. Also passes on the services whose time in
+    /// `away_until` has come.
     async fn apply(&mut self, batch: Vec<CatalogEvent>) {
         let mut changed = Changed::new();
         let mut has_snapshot = false;
@@ -177,8 +195,11 @@ impl Follower {
             .into_iter()
             .partition(|(name, _)| self.mirror.has(name));
         let mut turn_began = Instant::now();
-        for (name, left) in present.into_iter().chain(gone) {
-            match self.edge.set_service(&name, self.mirror.rows(&name), &left) {
+        for (name, departed_nodes) in present.into_iter().chain(gone) {
+            let keep_routes_for =
+                self.edge
+                    .set_service(&name, self.mirror.rows(&name), &departed_nodes);
+            match keep_routes_for {
                 Some(time) => self.away_until.insert(name, Instant::now() + time),
                 None => self.away_until.remove(&name),
             };

@@ -61,6 +61,7 @@ pub(super) struct LogFile {
     is_stream: bool,
     /// Whether the file is this process's standard output or standard error.
     is_standard: bool,
+    /// The current length of the file.
     bytes: u64,
     /// When the file was opened or last rotated, on the monotonic clock.
     opened_at: Duration,
@@ -76,10 +77,10 @@ impl LogFile {
         fs::create_dir_all(&directory)?;
         let standard = standard_stream(path);
         let is_standard = standard.is_some();
-        let is_stream = is_standard || path.metadata().is_ok_and(|found| !found.is_file());
+        let is_stream = is_standard || path.metadata().is_ok_and(|metadata| !metadata.is_file());
         let (file, bytes) = match standard {
             Some(file) => (file, 0),
-            None => open(path, rotation.mode)?,
+            None => open_for_append(path, rotation.mode)?,
         };
         let path = directory.join(stem + &extension);
         Ok(LogFile {
@@ -106,12 +107,7 @@ impl LogFile {
             return self.file.write_all(line);
         }
         let length = u64::try_from(line.len()).unwrap_or(u64::MAX);
-        let age = now.since_boot.saturating_sub(self.opened_at);
-        let is_too_old = !self.rotation.age_max.is_zero() && age >= self.rotation.age_max;
-        let limit = self.rotation.bytes_max;
-        let is_too_large =
-            limit != 0 && self.bytes > 0 && self.bytes.saturating_add(length) > limit;
-        if is_too_old || is_too_large {
+        if self.is_rotation_due(length, now) {
             self.rotate(now)?;
         }
 
@@ -135,48 +131,66 @@ impl LogFile {
             // at least detects a device that rejects all writes.
             return self.file.write(&[]).map(drop);
         }
-        let found = self.file.metadata()?;
-        if found.nlink() == 0 {
+        let metadata = self.file.metadata()?;
+        let is_deleted = metadata.nlink() == 0;
+        if is_deleted {
             return Err(io::ErrorKind::NotFound.into());
         }
-        reserve_after(&self.file, found.len(), bytes)
+        reserve_after(&self.file, metadata.len(), bytes)
     }
 
+    /// Returns true if the file is too old, or would become too large with `added_bytes` more.
+    fn is_rotation_due(&self, added_bytes: u64, now: ClockReading) -> bool {
+        let Rotation {
+            age_max, bytes_max, ..
+        } = self.rotation;
+        let age = now.since_boot.saturating_sub(self.opened_at);
+        let is_too_old = !age_max.is_zero() && age >= age_max;
+        let is_too_large = bytes_max != 0 && self.bytes.saturating_add(added_bytes) > bytes_max;
+        let is_empty = self.bytes == 0;
+        is_too_old || (is_too_large && !is_empty)
+    }
+
+    /// Renames the file and starts a new one. If no rotated files are kept, empties it instead.
     fn rotate(&mut self, now: ClockReading) -> io::Result<()> {
         self.opened_at = now.since_boot;
-        if self.rotation.files_max < 0 {
+        let keeps_no_files = self.rotation.files_max < 0;
+        if keeps_no_files {
             self.file.set_len(0)?;
             self.bytes = 0;
             return Ok(());
         }
 
-        let (directory, stem, extension) = split_path(&self.path);
-        // As in Consul, the name of a rotated file contains the nanoseconds since 1970.
-        let mut stamp = u128::from(now.wall_ms) * 1_000_000;
-        if self.rotation.files_max > 0
-            && let Some((newest, _)) = self.rotated_files()?.last()
-        {
-            // Pruning deletes the files with the lowest timestamps, so a new timestamp must be the
-            // highest even if the clock was set back.
-            stamp = stamp.max(newest.saturating_add(1));
-        }
-        let rotated_path = loop {
-            let path = directory.join(format!("{stem}-{stamp}{extension}"));
-            if !path.exists() {
-                break path;
-            }
-            stamp += 1;
-        };
-
+        let rotated_path = self.next_rotated_path(now)?;
         // Truncating the file to its own length frees the disk space that was reserved beyond its
         // end.
         let _ = self
             .file
             .metadata()
-            .and_then(|found| self.file.set_len(found.len()));
+            .and_then(|metadata| self.file.set_len(metadata.len()));
         fs::rename(&self.path, rotated_path)?;
-        (self.file, self.bytes) = open(&self.path, self.rotation.mode)?;
+        (self.file, self.bytes) = open_for_append(&self.path, self.rotation.mode)?;
         self.prune()
+    }
+
+    /// Chooses an unused name for the file that is being rotated.
+    fn next_rotated_path(&self, now: ClockReading) -> io::Result<PathBuf> {
+        let (directory, stem, extension) = split_path(&self.path);
+        // As in Consul, the name of a rotated file contains the nanoseconds since 1970.
+        let mut stamp = u128::from(now.wall_ms) * 1_000_000;
+        let prunes_files = self.rotation.files_max > 0;
+        if prunes_files && let Some((newest, _)) = self.rotated_files()?.last() {
+            // Pruning deletes the files with the lowest timestamps, so a new timestamp must be the
+            // highest even if the clock was set back.
+            stamp = stamp.max(newest.saturating_add(1));
+        }
+        loop {
+            let path = directory.join(format!("{stem}-{stamp}{extension}"));
+            if !path.exists() {
+                return Ok(path);
+            }
+            stamp += 1;
+        }
     }
 
     /// Deletes the oldest rotated files if there are more than the limit allows.
@@ -217,7 +231,8 @@ impl LogFile {
     }
 }
 
-fn open(path: &Path, mode: u32) -> io::Result<(File, u64)> {
+/// Opens or creates a file, and returns it with its length.
+fn open_for_append(path: &Path, mode: u32) -> io::Result<(File, u64)> {
     use std::os::unix::fs::OpenOptionsExt as _;
     let file = OpenOptions::new()
         .create(true)
@@ -242,7 +257,7 @@ fn standard_stream(path: &Path) -> Option<File> {
     ];
     streams.into_iter().flatten().map(File::from).find(|file| {
         file.metadata()
-            .is_ok_and(|found| (found.dev(), found.ino()) == (target.dev(), target.ino()))
+            .is_ok_and(|metadata| (metadata.dev(), metadata.ino()) == (target.dev(), target.ino()))
     })
 }
 

@@ -1,5 +1,6 @@
 //! What the agent says about itself: its node, its `consul` service, and its tags in the gossip
-//! pool.
+//! pool. The tags and metadata use Consul's names and values, so that Consul's agents and tools
+//! understand them.
 //!
 //! Source: transcripts catalog/basic, agent/node, status/basic for names and shapes.
 
@@ -35,6 +36,7 @@ impl Build {
         let _ = BUILD.set(self);
     }
 
+    /// Returns the build information that was installed, or one with an unknown commit.
     pub fn of_process() -> Build {
         *BUILD.get_or_init(|| Build {
             revision: "",
@@ -64,7 +66,8 @@ pub fn own_registration(config: &RuntimeConfig, identity: &Identity) -> Register
         port: config.network.server.port().into(),
         ..ServiceRow::default()
     };
-    let checks = vec![serf_health(node.node.clone(), true)];
+    let is_alive = true;
+    let checks = vec![serf_health(node.node.clone(), is_alive)];
     Register {
         node,
         skip_node_update: false,
@@ -76,12 +79,12 @@ pub fn own_registration(config: &RuntimeConfig, identity: &Identity) -> Register
 /// Returns the node's tagged addresses, such as `lan` and `wan`, keyed by their tags.
 pub fn tagged_addresses(config: &RuntimeConfig) -> BTreeMap<String, String> {
     let network = &config.network;
-    let main = [
+    let lan_and_wan = [
         ("lan".to_owned(), network.advertise),
         ("wan".to_owned(), network.advertise_wan),
     ];
-    let all = main.into_iter().chain(network.by_family.clone());
-    let mut tagged = all
+    let advertised = lan_and_wan.into_iter().chain(network.by_family.clone());
+    let mut tagged = advertised
         .map(|(tag, address)| (tag, address.to_string()))
         .collect_map();
     tagged.extend(config.node.tagged_addresses.clone());
@@ -112,6 +115,7 @@ pub fn node_meta(config: &RuntimeConfig) -> BTreeMap<String, String> {
     meta
 }
 
+/// Returns the metadata of the `consul` service, which every server registers.
 fn service_meta(config: &RuntimeConfig) -> BTreeMap<String, String> {
     let mut meta = string_map([
         ("non_voter", "false"),
@@ -144,6 +148,7 @@ pub fn tags(config: &RuntimeConfig, identity: &Identity) -> BTreeMap<String, Str
         (agents::PORT_VERSION, agents::PORT_VERSION_DATACENTERS),
         (agents::ROLE, agents::ROLE_CLIENT),
         ("segment", ""),
+        // The current, highest and lowest version of Consul's protocol.
         ("vsn", "2"),
         ("vsn_max", "3"),
         ("vsn_min", "2"),
@@ -159,6 +164,7 @@ pub fn tags(config: &RuntimeConfig, identity: &Identity) -> BTreeMap<String, Str
     tags
 }
 
+/// Returns the gossip tags that only a server has.
 fn server_tags(config: &RuntimeConfig) -> BTreeMap<String, String> {
     let network = &config.network;
     let acls = if config.security.acl_enabled {
@@ -168,6 +174,7 @@ fn server_tags(config: &RuntimeConfig) -> BTreeMap<String, String> {
     };
     let mut tags = string_map([
         ("acls", acls),
+        // The `ft_` tags are feature flags that Consul's servers announce.
         ("ft_fs", "1"),
         ("ft_si", "1"),
         ("port", &network.server.port().to_string()),

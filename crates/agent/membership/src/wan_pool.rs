@@ -42,7 +42,7 @@ pub struct WanPool {
     /// The data directory, or `None` if the agent stores nothing on disk.
     data_dir: Option<PathBuf>,
     /// The servers of other datacenters that were read from disk at startup.
-    recalled: Vec<KnownServer>,
+    saved_servers: Vec<KnownServer>,
     /// The datacenters that this server has seen vanish.
     removed: watch::Sender<Vec<String>>,
 }
@@ -107,9 +107,9 @@ impl WanPool {
         };
         let data_dir = own_cluster::data_dir(config).map(Path::to_owned);
         let gossip = Gossip::start(sockets, settings, key_file)?;
-        let recalled = use_disk(data_dir.clone(), known_agents::read_servers).await;
-        let recalled = recalled.unwrap_or_default();
-        for server in &recalled {
+        let saved_servers = use_disk(data_dir.clone(), known_agents::read_servers).await;
+        let saved_servers = saved_servers.unwrap_or_default();
+        for server in &saved_servers {
             gossip.handle.recall(server).await;
         }
         let removed = use_disk(data_dir.clone(), known_agents::read_removed).await;
@@ -117,7 +117,7 @@ impl WanPool {
         Ok(WanPool {
             gossip: Some(gossip),
             data_dir,
-            recalled,
+            saved_servers,
             removed,
         })
     }
@@ -151,78 +151,73 @@ impl WanPool {
         Box::pin(self.join_and_follow(config, datacenter, lan))
     }
 
+    /// Runs all background work of the pool concurrently.
     async fn join_and_follow(&self, config: &JoinConfig, datacenter: &str, lan: &LanPool) {
         let Some(gossip) = &self.gossip else {
             return pending().await;
         };
-        let has_other = |members: &Members| has_other_datacenter(members, datacenter);
-        let interval = config.retry_interval_wan;
-        let loss = "no server of another datacenter answers";
-        let join =
-            |agent| keep_joining_agent(gossip, agent, interval, &has_other, Box::new(|_| ()), loss);
-        let joins = async {
-            if config.label.is_empty() && !config.wan_agents.is_empty() {
-                crate::consul_agents::await_no_consul_server(lan, datacenter).await;
-            }
-            join_all(config.wan_agents.iter().map(|agent| join(agent))).await
-        };
-        let follow = async {
-            let mut pause = FIRST_PAUSE;
-            loop {
-                for address in missing(&lan.members(), &self.members()) {
-                    // If the join fails, the server is still missing in the next round of this
-                    // loop, and is tried again.
-                    let _ = join_one(gossip, address).await;
-                }
-                sleep(pause).await;
-                pause = COMPARE_INTERVAL.min(pause * 2);
-            }
-        };
-        let rejoin = async {
-            // Older versions of Tribune saved the WAN servers as a list of addresses, without names
-            // and tags. Read that format too.
-            let earlier = use_disk(self.data_dir.clone(), |dir| known_agents::read(dir, WAN)).await;
-            let earlier = earlier.unwrap_or_default();
-            let mut pause = FIRST_PAUSE;
-            while !has_other(&gossip.watch().borrow()) {
-                let known = KnownServer::outside(&gossip.watch().borrow(), datacenter);
-                let addresses = known.iter().map(|server| &server.address).chain(&earlier);
-                let addresses: Vec<_> = addresses.map(SocketAddr::to_string).collect();
-                if addresses.is_empty() || gossip.join(&addresses).await.is_err() {
-                    break;
-                }
-                sleep(pause).await;
-                pause = interval.max(FIRST_PAUSE).min(pause * 2);
-            }
-        };
-        let record = self.record_servers(gossip, datacenter);
-        let removals = removed_datacenters::follow(gossip, self.data_dir.clone(), &self.removed);
         tokio::join!(
-            joins,
-            follow,
-            rejoin,
-            record,
-            removals,
+            join_configured_servers(gossip, config, datacenter, lan),
+            self.join_own_datacenter(gossip, lan),
+            self.rejoin_after_restart(gossip, datacenter, config.retry_interval_wan),
+            self.record_servers(gossip, datacenter),
+            removed_datacenters::follow(gossip, self.data_dir.clone(), &self.removed),
             warn_of_primaries(gossip)
         );
+    }
+
+    /// Keeps joining the servers that are in the LAN pool but not yet in the WAN pool.
+    async fn join_own_datacenter(&self, gossip: &Gossip, lan: &LanPool) {
+        let mut pause = FIRST_PAUSE;
+        loop {
+            for address in missing_from_wan(&lan.members(), &self.members()) {
+                // If the join fails, the server is still missing in the next round of this loop,
+                // and is tried again.
+                let _ = join_one(gossip, address).await;
+            }
+            sleep(pause).await;
+            pause = COMPARE_INTERVAL.min(pause * 2);
+        }
+    }
+
+    /// Joins the servers of other datacenters that were saved on disk, until one of them is alive.
+    async fn rejoin_after_restart(&self, gossip: &Gossip, datacenter: &str, pause_max: Duration) {
+        // Older versions of Tribune saved the WAN servers as a list of addresses, without names and
+        // tags. Read that format too.
+        let old_format = use_disk(self.data_dir.clone(), |dir| known_agents::read(dir, WAN)).await;
+        let old_format = old_format.unwrap_or_default();
+        let mut pause = FIRST_PAUSE;
+        while !has_other_datacenter(&gossip.watch().borrow(), datacenter) {
+            let servers = KnownServer::outside(&gossip.watch().borrow(), datacenter);
+            let addresses = servers
+                .iter()
+                .map(|server| &server.address)
+                .chain(&old_format);
+            let addresses: Vec<_> = addresses.map(SocketAddr::to_string).collect();
+            if addresses.is_empty() || gossip.join(&addresses).await.is_err() {
+                break;
+            }
+            sleep(pause).await;
+            pause = pause_max.max(FIRST_PAUSE).min(pause * 2);
+        }
     }
 
     /// Saves the names, addresses and tags of other datacenters' servers whenever they change, so
     /// that this server still knows them after a restart.
     async fn record_servers(&self, gossip: &Gossip, datacenter: &str) {
         let mut members = gossip.watch();
-        let mut written = self.recalled.clone();
+        let mut written = self.saved_servers.clone();
         members.mark_changed();
         while members.changed().await.is_ok() {
             let servers = KnownServer::outside(&members.borrow_and_update(), datacenter);
             if servers != written {
                 written.clone_from(&servers);
-                self.write(servers).await;
+                self.save_servers(servers).await;
             }
         }
     }
 
-    async fn write(&self, servers: Vec<KnownServer>) {
+    async fn save_servers(&self, servers: Vec<KnownServer>) {
         use_disk(self.data_dir.clone(), move |dir| {
             known_agents::write(dir, WAN, &servers)
         })
@@ -276,9 +271,36 @@ impl WanPool {
         if let Some(gossip) = &self.gossip {
             // Leaving fails only if another caller has already made this server leave.
             let _ = gossip.leave().await;
-            self.write(Vec::new()).await;
+            self.save_servers(Vec::new()).await;
         }
     }
+}
+
+/// Joins the servers in `retry_join_wan`, and does so again whenever no server of another
+/// datacenter is alive.
+async fn join_configured_servers(
+    gossip: &Gossip,
+    config: &JoinConfig,
+    datacenter: &str,
+    lan: &LanPool,
+) {
+    if config.label.is_empty() && !config.wan_agents.is_empty() {
+        crate::consul_agents::await_no_consul_server(lan, datacenter).await;
+    }
+    let is_complete = |members: &Members| has_other_datacenter(members, datacenter);
+    let interval = config.retry_interval_wan;
+    let loss_message = "no server of another datacenter answers";
+    let joins = config.wan_agents.iter().map(|agent| {
+        keep_joining_agent(
+            gossip,
+            agent,
+            interval,
+            &is_complete,
+            Box::new(|_answered| ()),
+            loss_message,
+        )
+    });
+    join_all(joins).await;
 }
 
 /// The name of this server in the pool.
@@ -321,13 +343,14 @@ fn tag_values(members: &Members, tag: &str) -> BTreeSet<String> {
 /// delayed if any server announces such a change.
 async fn warn_of_primaries(gossip: &Gossip) {
     let mut members = gossip.watch();
-    let mut known = BTreeSet::new();
+    let mut previous = BTreeSet::new();
     while members.changed().await.is_ok() {
-        if !tag_values(&members.borrow_and_update(), PROMOTION).is_empty() {
+        let is_promoting = !tag_values(&members.borrow_and_update(), PROMOTION).is_empty();
+        if is_promoting {
             sleep(COMPARE_INTERVAL).await;
         }
         let named = tag_values(&members.borrow_and_update(), PRIMARY);
-        if named.len() > 1 && named != known {
+        if named.len() > 1 && named != previous {
             let primaries: Vec<_> = named.iter().map(String::as_str).collect();
             tracing::warn!(
                 primaries = primaries.join(", "),
@@ -335,14 +358,14 @@ async fn warn_of_primaries(gossip: &Gossip) {
                  primary_datacenter on all servers, or choose one with `tribune operator promote`"
             );
         }
-        known = named;
+        previous = named;
     }
 }
 
 /// Returns the WAN addresses of the servers that are alive in the LAN pool but not in the WAN pool.
-fn missing(lan: &[Member], wan: &[Member]) -> Vec<SocketAddr> {
+fn missing_from_wan(lan: &[Member], wan: &[Member]) -> Vec<SocketAddr> {
     let is_alive = |member: &&Member| member.status == MemberStatus::Alive;
-    let known: SortedSet<&str> = wan
+    let wan_names: SortedSet<&str> = wan
         .iter()
         .filter(is_alive)
         .map(|member| &*member.name)
@@ -352,7 +375,7 @@ fn missing(lan: &[Member], wan: &[Member]) -> Vec<SocketAddr> {
     let missing = servers.filter_map(|member| {
         let name = format!("{}.{}", member.name, member.tags.get("dc")?);
         let port = member.tags.get("wan_join_port")?.parse().ok()?;
-        (!known.contains(&*name)).then(|| SocketAddr::new(member.address.ip(), port))
+        (!wan_names.contains(&*name)).then(|| SocketAddr::new(member.address.ip(), port))
     });
     missing.collect()
 }

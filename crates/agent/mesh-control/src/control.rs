@@ -47,6 +47,7 @@ pub struct MeshControl {
     pub cluster: Arc<dyn Cluster>,
     /// The connections to other datacenters.
     pub federation: Option<Arc<Federation>>,
+    /// The services that are registered with this agent.
     pub local: Option<Local>,
     pub settings: Arc<MeshSettings>,
     /// Returns the agent's own ACL token. If a proxy's token is revoked, the agent uses its own to
@@ -74,12 +75,21 @@ pub struct MeshMemory {
     pub(crate) leaves: Leaves,
     pub(crate) entry_waits: EntryWaits,
     pub roster: SharedRoster,
-    status: Mutex<Option<(Instant, ServerStatus)>>,
+    status: Mutex<Option<CachedStatus>>,
 }
 
 #[derive(Clone, Copy)]
+struct CachedStatus {
+    status: ServerStatus,
+    /// When a server was last asked, whether or not it answered.
+    checked_at: Instant,
+}
+
+/// The mesh settings of the servers.
+#[derive(Clone, Copy)]
 pub(crate) struct ServerStatus {
     denies_by_default: bool,
+    /// After a root rotation, the agent renews certificates at a random moment within this time.
     pub rotation_spread: Duration,
 }
 
@@ -125,34 +135,43 @@ impl MeshControl {
         Ok(!self.settings.denies_by_default && !self.server_status().await?.denies_by_default)
     }
 
+    /// Returns the servers' mesh settings, from the cache if it is recent. If no server answers,
+    /// the cached settings count as recent again.
     pub(crate) async fn server_status(&self) -> Result<ServerStatus, ControlError> {
-        let known = *self.memory.lock_status();
-        if let Some((_, status)) = known.filter(|(at, _)| at.elapsed() < STATUS_AGE_MAX) {
-            return Ok(status);
+        let cached = *self.memory.lock_status();
+        if let Some(cached) = cached
+            && cached.checked_at.elapsed() < STATUS_AGE_MAX
+        {
+            return Ok(cached.status);
         }
 
-        let time_max = if known.is_some() {
+        let time_max = if cached.is_some() {
             STATUS_WAIT_MAX
         } else {
             QUIET_TIME_MAX
         };
         let answer = timeout(time_max, self.call(&Caller::Anonymous, MeshCall::Status)).await;
-        let status = match (answer, known) {
-            (
-                Ok(Ok(MeshOutcome::Status {
-                    denies_by_default,
-                    rotation_spread,
-                })),
-                _,
-            ) => ServerStatus {
+        let fetched = match answer {
+            Ok(Ok(MeshOutcome::Status {
                 denies_by_default,
                 rotation_spread,
-            },
-            (_, Some((_, status))) => status,
-            (Ok(Err(error)), None) => return Err(error),
-            (_, None) => return Err(ClusterError::NoLeader.into()),
+            })) => Ok(ServerStatus {
+                denies_by_default,
+                rotation_spread,
+            }),
+            Ok(Err(error)) => Err(error),
+            // The answer is of another kind, or the call has timed out.
+            Ok(Ok(_)) | Err(_) => Err(ControlError::from(ClusterError::NoLeader)),
         };
-        *self.memory.lock_status() = Some((Instant::now(), status));
+        let status = match (fetched, cached) {
+            (Ok(status), _) => status,
+            (Err(_), Some(cached)) => cached.status,
+            (Err(error), None) => return Err(error),
+        };
+        *self.memory.lock_status() = Some(CachedStatus {
+            status,
+            checked_at: Instant::now(),
+        });
         Ok(status)
     }
 
@@ -195,6 +214,7 @@ impl MeshControl {
                 .await
                 .ok()
                 .filter(|new| new.answer().index > index);
+            // Pause, so that a caller does not loop quickly if the query keeps returning at once.
             if newer.is_none() || ending.is_cancelled() {
                 sleep_until(earliest_retry).await;
             }
@@ -254,7 +274,7 @@ impl MeshControl {
 }
 
 impl MeshMemory {
-    fn lock_status(&self) -> MutexGuard<'_, Option<(Instant, ServerStatus)>> {
+    fn lock_status(&self) -> MutexGuard<'_, Option<CachedStatus>> {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

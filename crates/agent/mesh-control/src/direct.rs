@@ -1,4 +1,8 @@
-//! What a client without a sidecar may read.
+//! Finds out what an xDS client without a sidecar proxy may read: its permissions, and the names of
+//! the services that it can list.
+//!
+//! Each result (a `Readable`) carries a future for the next one, which completes after the
+//! permissions or the services have changed.
 
 use std::future::pending;
 
@@ -15,6 +19,7 @@ pub struct Readable {
     permissions: Permissions,
     /// The service names in the catalog, or `None` if the client has not asked for the list.
     pub services: Option<Vec<String>>,
+    /// Waits for a change, and then reads the permissions and the services again.
     next: Task<Result<Readable, ControlError>>,
 }
 
@@ -24,9 +29,8 @@ impl Readable {
     /// # Errors
     /// Fails if the client lacks that permission.
     pub fn require(&self, name: &str) -> Result<(), ControlError> {
-        Ok(self
-            .permissions
-            .require(Resource::Service.read(DirectName::parse(name).service))?)
+        let service = DirectName::parse(name).service;
+        Ok(self.permissions.require(Resource::Service.read(service))?)
     }
 
     /// Returns a future that waits until the client's permissions or the list of services may have
@@ -67,18 +71,19 @@ fn read_with_cached_permissions(
             }
         }
         let mut services = None;
-        let mut listing = boxed(pending());
+        // Never completes, unless the client lists services.
+        let mut services_changed = boxed(pending());
         if lists_services {
             let listed = control.read(&caller, query::services()).await?;
-            listing = service_names_change(&control, &caller, listed.shared());
+            services_changed = service_names_change(&control, &caller, listed.shared());
             let names = listed.keys().map(ToString::to_string);
             services = Some(names.filter(|name| is_listed(name)).collect());
         }
-        let other_permissions = control.permissions_change(caller.clone(), permissions.clone());
+        let permissions_changed = control.permissions_change(caller.clone(), permissions.clone());
         let next = boxed(async move {
             tokio::select! {
-                () = other_permissions => {}
-                () = listing => {}
+                () = permissions_changed => {}
+                () = services_changed => {}
             }
             read_with_cached_permissions(control, caller, lists_services).await
         });

@@ -124,6 +124,7 @@ fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     requests.update(Noun::BindingRule, &rule)
 }
 
+/// Sets the fields of `rule` from the command's flags, and returns the rule.
 fn apply_flags(requests: &Requests<'_>, mut rule: Value) -> Result<Value, Failure> {
     requests.fill(&mut rule, FIELDS);
     if rule["BindType"].is_null() {
@@ -132,7 +133,8 @@ fn apply_flags(requests: &Requests<'_>, mut rule: Value) -> Result<Value, Failur
     let variables = super::grants::variables(requests.flags.list("bind-vars"), '=')?;
     // When a rule is updated without `-bind-vars`, it keeps its existing `BindVars` if its type is
     // `templated-policy`. For any other type, they are cleared.
-    if !variables.is_null() || rule["BindType"] != "templated-policy" {
+    let keeps_variables = variables.is_null() && rule["BindType"] == "templated-policy";
+    if !keeps_variables {
         rule["BindVars"] = variables;
     }
     Ok(rule)

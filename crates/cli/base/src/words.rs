@@ -93,41 +93,41 @@ pub fn read(command: &Command, arguments: &[String]) -> Result<CommandLine, Fail
 }
 
 fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, Failure> {
-    let known = command.all_flags();
+    let known_flags = command.all_flags();
     let bad_flag = |error: FlagError| Failure::with_usage(error.to_string());
-    let mut flags = parse(&known, arguments).map_err(bad_flag)?;
-    // The positional arguments come last, so `last_flag` is the argument right before them.
-    let last_flag = arguments
+    let mut flags = parse(&known_flags, arguments).map_err(bad_flag)?;
+    // The positional arguments come last, so skip them from the end.
+    let before_words = arguments
         .iter()
         .rev()
         .nth(flags.words.len())
         .map_or("", String::as_str);
     // After `--`, everything is a positional argument, even if it looks like a flag.
-    let misplaced = if last_flag == "--" {
+    let misplaced = if before_words == "--" {
         None
     } else {
-        flags.misplaced(&known)
+        flags.misplaced(&known_flags)
     };
-    let flag_note =
+    let misplaced_note =
         misplaced.map(|flag| format!("{flag:?} is not read as a flag: flags come first"));
     let mut warnings = Vec::new();
     match command.word_rule {
         WordRule::Program => {}
-        WordRule::AsInUsage => require_usage(command, &flags.words, flag_note)?,
+        WordRule::AsInUsage => require_usage(command, &flags.words, misplaced_note)?,
         WordRule::FlagsAnywhere => {
-            flags = flags.with_later_flags(&known).map_err(bad_flag)?;
+            flags = flags.with_later_flags(&known_flags).map_err(bad_flag)?;
             require_usage(command, &flags.words, None)?;
         }
         WordRule::CountedByCommand => {
-            if let Some(note) = flag_note {
+            if let Some(note) = misplaced_note {
                 warnings.push(format!("Warning: {note}"));
             }
         }
         WordRule::Tolerated(harmless) => {
-            if !can_ignore_words(&known, &flags, last_flag, harmless) {
+            if !can_ignore_words(&known_flags, &flags, before_words, harmless) {
                 // A command with the rule `Tolerated` shows no positional arguments in its usage
                 // line, so this call refuses any that were given.
-                require_usage(command, &flags.words, flag_note)?;
+                require_usage(command, &flags.words, misplaced_note)?;
             }
             let ignored = std::mem::take(&mut flags.words);
             warnings.extend(ignored.iter().map(|word| warning_for_ignored(word)));
@@ -137,14 +137,15 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
 }
 
 /// For a command that takes no positional arguments but was given some, returns true if it can
-/// ignore them all and still do what the user meant.
+/// ignore them all and still do what the user meant. `before_words` is the argument right before
+/// the positional ones.
 fn can_ignore_words(
-    known: &[&Flag],
+    known_flags: &[&Flag],
     flags: &Parsed,
-    last_flag: &str,
+    before_words: &str,
     harmless: HarmlessWords,
 ) -> bool {
-    if let Some(is_on) = intended_bool(known, last_flag, &flags.words) {
+    if let Some(is_on) = intended_bool(known_flags, before_words, &flags.words) {
         // A boolean flag takes no separate value, so `-wan true` and `-wan false` both turn the
         // flag on. Ignoring `true` does no harm, but ignoring `false` would do the opposite of what
         // the user meant.
@@ -157,7 +158,7 @@ fn can_ignore_words(
     flags
         .words
         .iter()
-        .all(|word| harmless.includes(word, flags) && !is_meant_as_flag(known, word))
+        .all(|word| harmless.includes(word, flags) && !is_meant_as_flag(known_flags, word))
 }
 
 /// Returns the warning for a positional argument that has no effect.
@@ -166,13 +167,13 @@ pub fn warning_for_ignored(word: &str) -> String {
 }
 
 /// Fails if there are more positional arguments than the usage line allows, or if one of them is a
-/// misplaced flag. `flag_note` is the message about that flag, if there is one.
+/// misplaced flag. `misplaced_note` is the message about that flag, if there is one.
 ///
 /// Source: transcripts/cli/kv.txt.
 fn require_usage(
     command: &Command,
     words: &[String],
-    flag_note: Option<String>,
+    misplaced_note: Option<String>,
 ) -> Result<(), Failure> {
     let count_max = words_max(command.arguments);
     let mut lines = Vec::new();
@@ -184,12 +185,13 @@ fn require_usage(
             words.len()
         ));
     }
-    if let (Some(0), Some(word)) = (count_max, words.first()) {
+    let takes_no_words = count_max == Some(0);
+    if takes_no_words && let Some(word) = words.first() {
         lines.push(format!(
             "{word:?} is not the value of a flag. Write -flag=value, and quote a value with spaces"
         ));
     }
-    if let Some(note) = flag_note {
+    if let Some(note) = misplaced_note {
         lines.push(note);
     }
     if lines.is_empty() {
@@ -219,17 +221,20 @@ pub fn words_max(usage: &str) -> Option<usize> {
 
 /// Detects a boolean flag that is followed by a separate value, as in `-wan true`, and returns the
 /// value that the user intended.
-fn intended_bool(known: &[&Flag], last_flag: &str, words: &[String]) -> Option<bool> {
-    let name = last_flag.strip_prefix('-')?.trim_start_matches('-');
-    known
+fn intended_bool(known_flags: &[&Flag], before_words: &str, words: &[String]) -> Option<bool> {
+    let name = before_words.strip_prefix('-')?.trim_start_matches('-');
+    let is_bool_flag = known_flags
         .iter()
-        .find(|flag| flag.name == name && flag.kind == Kind::Bool)?;
+        .any(|flag| flag.name == name && flag.kind == Kind::Bool);
+    if !is_bool_flag {
+        return None;
+    }
     parse_bool(words.first()?)
 }
 
 /// Returns true if the positional argument `word` was probably meant as a flag. Either it starts
 /// with a dash, or it is the name of a known flag without the dash, such as `rotate` for `-rotate`.
-fn is_meant_as_flag(known: &[&Flag], word: &str) -> bool {
+fn is_meant_as_flag(known_flags: &[&Flag], word: &str) -> bool {
     let name = word.split_once('=').map_or(word, |(name, _)| name);
-    word.starts_with('-') || known.iter().any(|flag| flag.name == name)
+    word.starts_with('-') || known_flags.iter().any(|flag| flag.name == name)
 }

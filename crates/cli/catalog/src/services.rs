@@ -51,25 +51,28 @@ fn given_services(
     command: &str,
     alternative: &str,
 ) -> Result<Vec<Definition>, Failure> {
-    match (from_flags, flags.words.is_empty()) {
-        (Some(service), true) => Ok(vec![service]),
-        (None, false) => read(&flags.words),
-        (Some(_), false) => {
-            if let Some(word) = flags.words.iter().find(|word| !may_be_definition(word)) {
-                return Err(Failure::text(format!(
-                    "{word:?} is neither a definition file nor the value of a flag. Write \
-                     -flag=value for each value, and quote a value with spaces"
-                )));
-            }
-            let text = format!("Service {command} requires arguments or -id, not both.");
-            Err(Failure::text(text))
-        }
-        (None, true) => {
+    let paths = &flags.words;
+    let Some(service) = from_flags else {
+        if paths.is_empty() {
             let text =
                 format!("Service {command} requires at least one argument or {alternative}.");
-            Err(Failure::text(text))
+            return Err(Failure::text(text));
         }
+        return read(paths);
+    };
+    if paths.is_empty() {
+        return Ok(vec![service]);
     }
+
+    // There are both flags and positional arguments, which is an error.
+    if let Some(word) = paths.iter().find(|word| !may_be_definition(word)) {
+        return Err(Failure::text(format!(
+            "{word:?} is neither a definition file nor the value of a flag. Write -flag=value for \
+             each value, and quote a value with spaces"
+        )));
+    }
+    let text = format!("Service {command} requires arguments or -id, not both.");
+    Err(Failure::text(text))
 }
 
 /// True if a word was probably meant as a file or a directory of service definitions.
@@ -201,7 +204,7 @@ fn register(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 /// Builds a service definition from the flags of `services register`.
 fn definition(flags: &Parsed) -> Result<Definition, Failure> {
-    let mut members = Map::new();
+    let mut fields = Map::new();
     for (flag, key) in [
         ("id", "ID"),
         ("name", "Name"),
@@ -209,21 +212,21 @@ fn definition(flags: &Parsed) -> Result<Definition, Failure> {
         ("kind", "Kind"),
     ] {
         if let Some(text) = flags.text(flag) {
-            members.insert(key.to_owned(), text.into());
+            fields.insert(key.to_owned(), text.into());
         }
     }
     if let Some(port) = flags.uint("port") {
-        members.insert("Port".to_owned(), port.into());
+        fields.insert("Port".to_owned(), port.into());
     }
     if !flags.list("tag").is_empty() {
-        members.insert("Tags".to_owned(), flags.list("tag").into());
+        fields.insert("Tags".to_owned(), flags.list("tag").into());
     }
     let meta: Map<String, Value> = flags
         .map("meta")
         .map(|(key, value)| (key.to_owned(), value.into()))
         .collect();
     if !meta.is_empty() {
-        members.insert("Meta".to_owned(), meta.into());
+        fields.insert("Meta".to_owned(), meta.into());
     }
     let mut addresses = Map::new();
     for (name, address) in flags.map("tagged-address") {
@@ -232,9 +235,9 @@ fn definition(flags: &Parsed) -> Result<Definition, Failure> {
         addresses.insert(name.to_owned(), address);
     }
     if !addresses.is_empty() {
-        members.insert("TaggedAddresses".to_owned(), addresses.into());
+        fields.insert("TaggedAddresses".to_owned(), addresses.into());
     }
-    Ok(Definition(members.into()))
+    Ok(Definition(fields.into()))
 }
 
 /// Why a tagged address is invalid. The first two messages match those of Go's address parser.
@@ -250,7 +253,8 @@ enum AddressError {
 
 /// Parses `host:port` or `[host]:port` into the JSON form of a tagged address.
 fn tagged_address(text: &str) -> Result<Value, AddressError> {
-    let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+    let bracketed_host = text.strip_prefix('[').and_then(|rest| rest.split_once(']'));
+    let (host, port) = match bracketed_host {
         Some((host, after)) => (host, after.strip_prefix(':')),
         None => match text.split_once(':') {
             Some((_, port)) if port.contains(':') => {

@@ -40,6 +40,7 @@ Shows the value of a key, and exits 1 if there is none.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let lists_names = flags.bool("keys");
     let is_recursive = flags.bool("recurse");
+    let is_detailed = flags.bool("detailed");
     let in_base64 = flags.bool("base64");
     let word = one_word(&flags.words)?.unwrap_or("");
     let key = without_slash(word);
@@ -47,31 +48,22 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(missing_key());
     }
     let client = console.client(flags)?;
+    // The request uses the argument's original bytes, which need not be valid UTF-8.
     let raw_key = key_bytes(console, word);
     if lists_names {
         let read = client.kv().keys(raw_key, flags.text_or("separator", "/"));
-        for name in console.wait(read, FAILED)? {
+        for name in console.wait(read, QUERY_FAILED)? {
             console.data(format!("{}\n", console.name(&name)).as_bytes());
         }
     } else if is_recursive {
-        let pairs = console.wait(client.kv().list(raw_key), FAILED)?;
-        let is_detailed = flags.bool("detailed");
-        let shown = pairs.iter().map(|pair| {
-            let key = console.name(&pair.key);
-            let label = if is_detailed {
-                details(pair, &key)
-            } else {
-                format!("{key}:")
-            };
-            with_value(&label, pair, in_base64)
-        });
-        let shown: Vec<Vec<u8>> = shown.collect();
-        console.data(&shown.join(if is_detailed { b"\n".as_slice() } else { b"" }));
+        let pairs = console.wait(client.kv().list(raw_key), QUERY_FAILED)?;
+        let output = format_tree(console, &pairs, is_detailed, in_base64);
+        console.data(&output);
     } else {
-        let found = console.wait(client.kv().get(raw_key), FAILED)?;
+        let found = console.wait(client.kv().get(raw_key), QUERY_FAILED)?;
         let pair = found.ok_or_else(|| Failure::text(format!("Error! No key exists at: {key}")))?;
         let key = console.name(&pair.key);
-        let label = if flags.bool("detailed") {
+        let label = if is_detailed {
             details(&pair, &key)
         } else {
             String::new()
@@ -81,7 +73,24 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-const FAILED: &str = "Error querying Consul agent";
+const QUERY_FAILED: &str = "Error querying Consul agent";
+
+/// Formats the keys for `-recurse`: each as `key:value`, or as a block of details with an empty
+/// line between the blocks.
+fn format_tree(console: &Console, pairs: &[KvPair], is_detailed: bool, in_base64: bool) -> Vec<u8> {
+    let mut entries: Vec<Vec<u8>> = Vec::with_capacity(pairs.len());
+    for pair in pairs {
+        let key = console.name(&pair.key);
+        let label = if is_detailed {
+            details(pair, &key)
+        } else {
+            format!("{key}:")
+        };
+        entries.push(with_value(&label, pair, in_base64));
+    }
+    let separator = if is_detailed { "\n" } else { "" };
+    entries.join(separator.as_bytes())
+}
 
 /// Returns `label`, followed by the key's value and a line break.
 fn with_value(label: &str, pair: &KvPair, in_base64: bool) -> Vec<u8> {
@@ -108,8 +117,8 @@ fn details(pair: &KvPair, key: &str) -> String {
         ("ModifyIndex", pair.modify_index.to_string()),
         ("Session", visible::line(session).into_owned()),
     ];
-    let rows = rows
+    let lines = rows
         .map(|(name, value)| format!("{name:<17}{value}\n"))
         .concat();
-    format!("{rows}{:<17}", "Value")
+    format!("{lines}{:<17}", "Value")
 }

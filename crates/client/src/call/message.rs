@@ -19,6 +19,7 @@ const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~')
     .remove(b'/');
+/// The characters to escape in the value of a query parameter.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -30,6 +31,7 @@ const QUERY: &AsciiSet = &NON_ALPHANUMERIC
 pub struct Call {
     pub(crate) method: &'static str,
     pub path: String,
+    /// The query parameters as names and values. A parameter such as `?recurse` has no value.
     pub(crate) query: Vec<(&'static str, Option<String>)>,
     pub(crate) body: Bytes,
     pub(crate) token: Option<Token>,
@@ -55,6 +57,7 @@ impl Call {
         }
     }
 
+    /// Adds the query parameter `name=value`.
     pub fn with(mut self, name: &'static str, value: impl Display) -> Self {
         self.query.push((name, Some(value.to_string())));
         self
@@ -100,6 +103,7 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
+    /// Returns the response if its status is 200, and otherwise the error that it reports.
     pub(crate) fn success(self) -> Result<Self, Error> {
         if self.status == 200 {
             return Ok(self);
@@ -150,6 +154,7 @@ pub(crate) fn optional<T: DeserializeOwned>(reply: Reply) -> Result<Option<T>, E
     }
 }
 
+/// Checks that the request has succeeded, and ignores the body.
 pub(crate) fn nothing(reply: Reply) -> Result<(), Error> {
     reply.success().map(|_| ())
 }

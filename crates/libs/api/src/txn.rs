@@ -24,6 +24,7 @@ pub struct TxnOp {
     pub check: Option<CheckOp>,
 }
 
+/// An operation on a key. `verb` names the action, such as `set`, `get` or `cas`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct KvOp {
@@ -31,6 +32,7 @@ pub struct KvOp {
     pub key: String,
     pub value: Base64,
     pub flags: u64,
+    /// The modify index that the key must have, for verbs such as `cas`.
     pub index: u64,
     pub session: String,
     /// Namespaces and partitions are features of Consul Enterprise. The official client sends both
@@ -73,10 +75,13 @@ pub enum TxnResult {
     Check(Box<HealthCheck>),
 }
 
+/// Why one operation of a transaction has failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TxnError {
+    /// The position of the operation in the transaction.
     pub op_index: u64,
+    /// The error message.
     pub what: String,
 }
 

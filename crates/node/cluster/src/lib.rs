@@ -229,6 +229,7 @@ pub trait Memory: Send + Sync {
     }
 }
 
+/// A server's memory: a view of the whole state, read with the permissions of one caller.
 impl Memory for (Arc<View>, Permissions) {
     fn answer(&self, query: &Query) -> Option<Body> {
         let (view, permissions) = self;
@@ -241,6 +242,7 @@ impl Memory for (Arc<View>, Permissions) {
     fn index(&self, query: &Query) -> Option<Index> {
         let (view, _) = self;
         let indexes = view.indexes(query)?;
+        // A change of the ACLs can change what the caller sees, so it counts as a new version.
         Some(indexes.answer.max(view.acl().index()))
     }
 }

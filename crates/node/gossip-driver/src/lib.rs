@@ -2,7 +2,9 @@
 //! declare an agent failed if it does not answer in time, no matter how busy it is.
 //!
 //! [`tribune_gossip::Pool`] makes all decisions, and this crate does the IO, on one UDP and one TCP
-//! socket with the same port.
+//! socket with the same port. `Gossip` sends requests to the thread through a queue, and the thread
+//! publishes the members and the user events through channels.
+//!
 //! Invariant: a change is visible in [`Gossip::members`] before the request that caused it returns.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
@@ -40,9 +42,13 @@ use self::keys::PoolKeys;
 pub struct Gossip {
     pub keys: PoolKeys,
     pub handle: PoolHandle,
+    /// The port of this agent, which is also the default when it joins another agent.
     port: u16,
+    /// The address of another live agent that has this agent's name, if there is one.
     name_holder: watch::Receiver<Option<SocketAddr>>,
+    /// True once the member list counts as complete.
     knows_pool: watch::Sender<bool>,
+    /// Dropping this guard stops the gossip thread.
     stop: Option<DropGuard>,
     thread: Option<JoinHandle<()>>,
 }
@@ -109,7 +115,8 @@ impl Gossip {
     ) -> Result<Gossip, StartError> {
         let port = config.address.port();
         let keyring = watch::Sender::new(config.keyring.clone());
-        let pool = Pool::new(config, std::time::Duration::ZERO, random_bytes())?;
+        let start_time = std::time::Duration::ZERO;
+        let pool = Pool::new(config, start_time, random_bytes())?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
@@ -131,7 +138,7 @@ impl Gossip {
         };
         let (key_requests, key_inbox) = mpsc::channel(REQUESTS_MAX);
         runtime.spawn(boxed(keys::serve(keys.clone(), key_file, key_inbox)));
-        let keyring = keys.keyring.subscribe();
+        let keyring_changes = keys.keyring.subscribe();
 
         let name = pool.name().clone();
         let driver = {
@@ -147,7 +154,7 @@ impl Gossip {
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let thread = spawn_thread("gossip", move || {
-            let work = driver.run(sockets.tcp, inbox, keyring);
+            let work = driver.run(sockets.tcp, inbox, keyring_changes);
             runtime.block_on(stopped.run_until_cancelled(work));
             // Shutting down cancels the open connections, and there is nothing else to wait for.
             runtime.shutdown_background();
@@ -206,15 +213,16 @@ impl Gossip {
     pub fn join<'a>(&'a self, agents: &'a [String]) -> BoxFuture<'a, Result<JoinResult, Stopped>> {
         Box::pin(async move {
             let mut addresses = Vec::new();
-            let mut failures = Vec::new();
+            let mut unresolved = Vec::new();
             for agent in agents {
                 match resolve(agent, self.port).await {
                     Ok(found) => addresses.extend(found),
-                    Err(error) => failures.push((agent.clone(), error.to_string())),
+                    Err(error) => unresolved.push((agent.clone(), error.to_string())),
                 }
             }
             let mut result = self.send(|answer| Request::Join(addresses, answer)).await?;
-            result.failures.splice(..0, failures);
+            // List the names that could not be resolved before the other failures.
+            result.failures.splice(..0, unresolved);
             if let Some(failure) = result.failures.first() {
                 self.handle.join_failure.send_replace(Some(failure.clone()));
             }
@@ -294,6 +302,8 @@ impl Gossip {
             .await
     }
 
+    /// Sends a request to the gossip thread, and waits for the answer. `request` builds the request
+    /// from the channel for that answer.
     async fn send<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> Request,
@@ -305,7 +315,7 @@ impl Gossip {
 impl Drop for Gossip {
     /// Stops the gossip thread and waits for it to exit, so that the port is free afterwards.
     fn drop(&mut self) {
-        self.stop.take();
+        drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }

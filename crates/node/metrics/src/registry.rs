@@ -1,5 +1,8 @@
 //! The registry of all metrics. Series are created at the start. Creating one takes a lock,
 //! updating it does not.
+//!
+//! Time is divided into reporting intervals, and `Epoch` holds the number of the current one.
+//! `Registry::rotate` begins the next interval. Reports show the last complete one.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -30,6 +33,7 @@ pub struct Snapshot {
     pub samples: Vec<Reading>,
 }
 
+/// A function that appends the current values of some gauges to a list.
 type Source = Box<dyn Fn(&mut Vec<ComputedGauge>) + Send + Sync>;
 
 /// The metrics of a process. Clones share the same registry.
@@ -78,6 +82,11 @@ impl Registry {
         Arc::new(Series::new(Id { name, labels }, self.shared.epoch.clone()))
     }
 
+    /// The number of the last complete interval, or of the first one while that is still running.
+    fn reported_interval(&self) -> usize {
+        self.shared.epoch.now().saturating_sub(1)
+    }
+
     /// Creates a counter.
     pub fn counter(&self, name: &'static str, labels: Labels) -> Counter {
         let series = self.series(name, labels);
@@ -88,12 +97,12 @@ impl Registry {
     /// Creates a gauge with the value 0.
     pub fn gauge(&self, name: &'static str, labels: Labels) -> Gauge {
         let gauge = Gauge::default();
-        let shown = gauge.clone();
+        let handle = gauge.clone();
         self.compute(move |gauges| {
             gauges.push(ComputedGauge {
                 name,
                 labels: labels.clone(),
-                value: shown.value(),
+                value: handle.value(),
             });
         });
         gauge
@@ -130,6 +139,7 @@ impl Registry {
     pub fn rotate(&self) {
         let metrics = self.metrics();
         let next = self.shared.epoch.now().wrapping_add(1);
+        // Each series clears its storage for the next interval before any value is written to it.
         for series in metrics.counters.iter().chain(&metrics.samples) {
             series.fold(next);
         }
@@ -150,10 +160,10 @@ impl Registry {
     /// reporting interval.
     pub fn last_interval(&self, name: &str) -> Aggregate {
         let metrics = self.metrics();
-        let shown = self.shared.epoch.now().saturating_sub(1);
+        let interval = self.reported_interval();
         let sample = metrics.samples.iter().find(|sample| sample.id.name == name);
         sample
-            .map(|sample| sample.read(shown).interval)
+            .map(|sample| sample.read(interval).interval)
             .unwrap_or_default()
     }
 
@@ -161,7 +171,7 @@ impl Registry {
     /// reads the current one.
     pub fn snapshot(&self) -> Snapshot {
         let metrics = self.metrics();
-        let shown = self.shared.epoch.now().saturating_sub(1);
+        let interval = self.reported_interval();
         let mut gauges: Vec<ComputedGauge> = Vec::new();
         for source in &metrics.sources {
             source(&mut gauges);
@@ -169,15 +179,15 @@ impl Registry {
         let mut counters: Vec<Reading> = metrics
             .counters
             .iter()
-            .map(|counter| counter.read(shown))
+            .map(|counter| counter.read(interval))
             .collect();
         for family in &metrics.families {
-            family.read(shown, &mut counters);
+            family.read(interval, &mut counters);
         }
         let mut samples: Vec<Reading> = metrics
             .samples
             .iter()
-            .map(|sample| sample.read(shown))
+            .map(|sample| sample.read(interval))
             .collect();
         drop(metrics);
 

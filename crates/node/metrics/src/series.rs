@@ -1,5 +1,9 @@
 //! Series of numbers, and the counters and gauges that fill them. Each write is a handful of
 //! relaxed atomic operations. Floats are stored in the atomics as their bit patterns.
+//!
+//! Time is divided into reporting intervals, which `Epoch` numbers. A series has two slots: one
+//! collects the values of the current interval, while the other holds those of the last interval
+//! for reports. Before a slot is reused, `Series::fold` moves its count and sum to running totals.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -91,10 +95,12 @@ pub(super) struct Series {
     pub id: Id,
     pub epoch: Arc<Epoch>,
     slots: [Slot; 2],
-    folded_count: AtomicU64,
-    folded_sum: AtomicU64,
+    /// The number of values from the intervals before the two in `slots`.
+    earlier_count: AtomicU64,
+    /// The sum of the values from the intervals before the two in `slots`.
+    earlier_sum: AtomicU64,
     /// For how many intervals in a row no value was recorded.
-    idle: AtomicUsize,
+    idle_intervals: AtomicUsize,
 }
 
 /// Accumulates the values of one interval.
@@ -105,7 +111,7 @@ pub(super) struct Slot {
     squares: AtomicU64,
     /// The smallest value, stored as `u64::MAX - value.to_bits()`. Smaller values are thus stored
     /// as larger numbers, and the field can start at 0 like the others.
-    min: AtomicU64,
+    inverted_min: AtomicU64,
     max: AtomicU64,
     /// The histogram of the values, as one count per bucket. Counters leave this unset.
     pub buckets: OnceLock<Box<[AtomicU32]>>,
@@ -130,11 +136,11 @@ impl Series {
     pub fn add(&self, number: f64) -> &Slot {
         let slot = self.slot(self.epoch.now());
         slot.count.fetch_add(1, Ordering::Relaxed);
-        add(&slot.sum, number);
-        add(&slot.squares, number * number);
+        add_float(&slot.sum, number);
+        add_float(&slot.squares, number * number);
         // The bits of non-negative floats have the same order as the floats.
-        raise(&slot.max, number.to_bits());
-        raise(&slot.min, u64::MAX - number.to_bits());
+        store_max(&slot.max, number.to_bits());
+        store_max(&slot.inverted_min, u64::MAX - number.to_bits());
         slot
     }
 
@@ -145,39 +151,38 @@ impl Series {
     pub fn fold(&self, next: usize) -> usize {
         let slot = self.slot(next);
         let count = slot.count.swap(0, Ordering::Relaxed);
-        self.folded_count.fetch_add(count, Ordering::Relaxed);
-        add(
-            &self.folded_sum,
-            f64::from_bits(slot.sum.swap(0, Ordering::Relaxed)),
-        );
-        for cell in [&slot.squares, &slot.min, &slot.max] {
+        self.earlier_count.fetch_add(count, Ordering::Relaxed);
+        let sum = f64::from_bits(slot.sum.swap(0, Ordering::Relaxed));
+        add_float(&self.earlier_sum, sum);
+        for cell in [&slot.squares, &slot.inverted_min, &slot.max] {
             cell.store(0, Ordering::Relaxed);
         }
         for bucket in slot.buckets.get().into_iter().flatten() {
             bucket.store(0, Ordering::Relaxed);
         }
         let idle = if count == 0 {
-            self.idle.load(Ordering::Relaxed) + 1
+            self.idle_intervals.load(Ordering::Relaxed) + 1
         } else {
             0
         };
-        self.idle.store(idle, Ordering::Relaxed);
+        self.idle_intervals.store(idle, Ordering::Relaxed);
         idle
     }
 
-    pub fn read(&self, shown: usize) -> Reading {
+    /// Returns the totals, and the summary of the reporting interval with the number `epoch`.
+    pub fn read(&self, epoch: usize) -> Reading {
         let [even, odd] = &self.slots;
-        let total_count = self.folded_count.load(Ordering::Relaxed)
+        let total_count = self.earlier_count.load(Ordering::Relaxed)
             + even.count.load(Ordering::Relaxed)
             + odd.count.load(Ordering::Relaxed);
         Reading {
             name: self.id.name,
             labels: self.id.labels.clone(),
-            interval: self.slot(shown).aggregate(),
+            interval: self.slot(epoch).aggregate(),
             total_count,
-            total_sum: float(&self.folded_sum) + float(&even.sum) + float(&odd.sum),
+            total_sum: load_float(&self.earlier_sum) + load_float(&even.sum) + load_float(&odd.sum),
             quantiles: quantiles(&self.slots),
-            numbers: numbers(self.slot(shown)),
+            numbers: numbers(self.slot(epoch)),
         }
     }
 }
@@ -186,28 +191,29 @@ impl Slot {
     pub fn aggregate(&self) -> Aggregate {
         Aggregate {
             count: self.count.load(Ordering::Relaxed),
-            sum: float(&self.sum),
-            squares: float(&self.squares),
-            min: match self.min.load(Ordering::Relaxed) {
+            sum: load_float(&self.sum),
+            squares: load_float(&self.squares),
+            min: match self.inverted_min.load(Ordering::Relaxed) {
+                // No value was recorded.
                 0 => 0.0,
                 inverted => f64::from_bits(u64::MAX - inverted),
             },
-            max: float(&self.max),
+            max: load_float(&self.max),
         }
     }
 }
 
-fn float(bits: &AtomicU64) -> f64 {
+fn load_float(bits: &AtomicU64) -> f64 {
     f64::from_bits(bits.load(Ordering::Relaxed))
 }
 
-fn add(sum: &AtomicU64, number: f64) {
+fn add_float(sum: &AtomicU64, number: f64) {
     let added = |bits| Some((f64::from_bits(bits) + number).to_bits());
     // The update cannot fail, because the closure always returns `Some`.
     let _ = sum.fetch_update(Ordering::Relaxed, Ordering::Relaxed, added);
 }
 
-fn raise(cell: &AtomicU64, bits: u64) {
+fn store_max(cell: &AtomicU64, bits: u64) {
     // Skip the expensive atomic write unless `bits` is a new maximum, which is rare.
     if cell.load(Ordering::Relaxed) < bits {
         cell.fetch_max(bits, Ordering::Relaxed);
@@ -238,6 +244,6 @@ impl Gauge {
     }
 
     pub(super) fn value(&self) -> f64 {
-        float(&self.0)
+        load_float(&self.0)
     }
 }

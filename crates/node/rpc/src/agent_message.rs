@@ -3,6 +3,9 @@
 //! An agent sends a [`Greeting`] and requests; the server sends a [`Welcome`] and answers, in any
 //! order. Each is a frame that begins with the version of its format. Enum variants are appended,
 //! never reordered.
+//!
+//! That is why some requests exist twice. `SignalOf`, `ExportOf` and `WriteOf` are the
+//! forms that also say on whose behalf the request is made.
 
 use std::net::SocketAddr;
 
@@ -69,6 +72,7 @@ pub enum AgentWork {
     /// Return the status of the cluster.
     Status,
     Read(AgentRead),
+    /// Propose a command, with the options of the write.
     Write(Command, Write),
     /// Change or read data that the leader holds in memory outside the Raft log, for example to
     /// renew a session.
@@ -86,7 +90,9 @@ pub enum AgentWork {
     SignalOf(Caller, Signal),
     /// Run one step of a backup with the token of a caller.
     ExportOf(Caller, u64, ExportStep),
+    /// Verify a credential from another system, and issue a token for it.
     Login(Box<Login>),
+    /// Do work that is neither a write nor a query, such as signing a certificate.
     Call(Caller, ServerCall),
     /// Subscribe to changes: answer the query, and then keep sending the rows that change.
     Follow {
@@ -161,6 +167,7 @@ pub enum Reply {
     Status(Box<Status>),
     /// The outcome of a write.
     Written(Outcome),
+    /// The outcome of `AgentWork::Signal` or `AgentWork::SignalOf`.
     Signalled(SignalOutcome),
     /// Why there is no leader, or `None` if there is one.
     NoLeader(Option<String>),
@@ -169,6 +176,7 @@ pub enum Reply {
     /// The next part of a backup, or `None` if this server has no more parts.
     ExportPart(Option<Bytes>),
     Login(LoginOutcome),
+    /// The outcome of `AgentWork::Call`.
     Called(CallOutcome),
     /// A server's signed list of all instances of a service, and the signature. It is sent to an
     /// agent that has subscribed to the service with `wants_seals`.

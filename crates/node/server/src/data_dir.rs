@@ -1,6 +1,9 @@
 //! Opens the data directory, and checks that it belongs to Tribune and that no file is missing. A
 //! server that started without some of its files would silently lose data.
 //!
+//! The file `identity.json` records which files must exist, and their state at the last clean stop.
+//! An operator can accept the loss of a file with the flag `-accept-missing`.
+//!
 //! Invariant: nothing is written until the directory is known to be complete or new.
 
 use std::path::{Path, PathBuf};
@@ -43,6 +46,7 @@ pub struct DataDir {
     pub identity: Identity,
     /// The directory of the log.
     pub disk: FileDisk,
+    /// The data directory itself.
     root: FileDisk,
     is_client: bool,
     /// Keeps the directory locked until the agent stops.
@@ -156,27 +160,17 @@ impl DataDir {
         let lock = DirLock::acquire(path)?;
         let mut root = FileDisk::open(path)?;
         let saved = Identity::read(&root)?;
-        let missing = match &saved {
-            Some(identity) => missing_files(path, identity, options)?,
-            None => missing_identity(path, options)?,
+        let accepted_loss = match &saved {
+            Some(identity) => check_files(path, identity, options)?,
+            None => check_without_identity(path, options)?,
         };
 
         let disk = FileDisk::open(&path.join(LOG_DIR))?;
         let saved = saved
             .map(|identity| recovery::finish(identity, &mut root, &disk))
             .transpose()?;
-        let mut identity = match (saved, missing) {
-            (None, Some(_)) if has_log(path) => {
-                recover_identity(&disk, &options.node).map_err(Box::new)?
-            }
-            (None, Some(_)) => Identity::fresh(None),
-            (Some(saved), None) if saved.is_complete || options.is_client || has_log(path) => saved,
-            // The server starts a new log, which needs a new Raft id. This also happens if
-            // `leave_log` was interrupted.
-            (Some(saved), _) => Identity::fresh(Some(saved.node_id)),
-            (None, None) => Identity::fresh(None),
-        };
-        if let Some(accepted) = missing {
+        let mut identity = identity_for_start(path, options, &disk, saved, accepted_loss)?;
+        if let Some(accepted) = accepted_loss {
             tracing::warn!(
                 missing = accepted,
                 "continuing without a part of the data directory"
@@ -209,7 +203,7 @@ impl DataDir {
         DirMonitor {
             root: self.root.clone(),
             log,
-            has_registrations: false,
+            has_seen_registrations: false,
         }
     }
 
@@ -263,7 +257,7 @@ pub struct DirMonitor {
     log: Option<FileDisk>,
     /// True once the file of registered services and checks has been seen on disk. If it is missing
     /// after that, somebody has removed it.
-    has_registrations: bool,
+    has_seen_registrations: bool,
 }
 
 impl DirMonitor {
@@ -274,12 +268,38 @@ impl DirMonitor {
             return Some(self.root.root().to_owned());
         }
         let has_registrations = registrations_bytes(self.root.root()).is_some();
-        self.has_registrations |= has_registrations;
-        if self.has_registrations && !has_registrations {
+        self.has_seen_registrations |= has_registrations;
+        if self.has_seen_registrations && !has_registrations {
             return Some(self.root.root().join(REGISTRATIONS_FILE));
         }
         self.log.as_ref().and_then(FileDisk::removed)
     }
+}
+
+/// Chooses the identity with which the agent starts. `accepted_loss` is the lost file whose absence
+/// the operator has accepted: `identity.json` if nothing is `saved`, and otherwise the log.
+fn identity_for_start(
+    path: &Path,
+    options: &DataDirOptions,
+    log: &FileDisk,
+    saved: Option<Identity>,
+    accepted_loss: Option<&str>,
+) -> Result<Identity, DataDirError> {
+    let Some(saved) = saved else {
+        let is_identity_lost = accepted_loss.is_some();
+        if is_identity_lost && has_log(path) {
+            return Ok(recover_identity(log, &options.node).map_err(Box::new)?);
+        }
+        let random_node_id = None;
+        return Ok(Identity::fresh(random_node_id));
+    };
+    let is_log_lost = accepted_loss.is_some();
+    if !is_log_lost && (saved.is_complete || options.is_client || has_log(path)) {
+        return Ok(saved);
+    }
+    // The server starts a new log, which needs a new Raft id. This also happens if `leave_log` was
+    // interrupted.
+    Ok(Identity::fresh(Some(saved.node_id)))
 }
 
 /// Fails if the directory belongs to Consul, or contains Consul's file for cluster recovery.
@@ -308,7 +328,7 @@ fn refuse_consul(path: &Path) -> Result<(), DataDirError> {
 /// Checks a data directory that has no `identity.json`. Returns `None` if the directory is new.
 /// Otherwise the file was lost, which is an error unless `-accept-missing` lists it. If it is
 /// listed, returns the file's name.
-fn missing_identity(
+fn check_without_identity(
     path: &Path,
     options: &DataDirOptions,
 ) -> Result<Option<&'static str>, DataDirError> {
@@ -321,18 +341,20 @@ fn missing_identity(
     } else {
         "to get a new one"
     };
-    let accepted = options.accepts(path, IDENTITY_FILE, "which identifies the agent", instead)?;
+    let accepted =
+        options.require_accepted(path, IDENTITY_FILE, "which identifies the agent", instead)?;
     if !has_log && !options.is_client {
-        options.accepts(path, LOG_DIR, LOG_HOLDS, "to start without any")?;
+        options.require_accepted(path, LOG_DIR, LOG_HOLDS, "to start without any")?;
     }
     Ok(accepted)
 }
 
+/// The part of the message of `DataDirError::Missing` that describes a missing log.
 const LOG_HOLDS: &str = "or has no wal- file: it contains all keys, sessions and services";
 
 /// Checks that no file is missing from a data directory that has an `identity.json`. If the log is
 /// missing and `-accept-missing` allows that, returns the name of the log directory.
-fn missing_files(
+fn check_files(
     path: &Path,
     identity: &Identity,
     options: &DataDirOptions,
@@ -340,35 +362,12 @@ fn missing_files(
     if !identity.is_complete {
         return Ok(None);
     }
-    match registrations_bytes(path) {
-        None => {
-            let holds =
-                "which contains the services and checks that were registered with this agent";
-            options.accepts(path, REGISTRATIONS_FILE, holds, "to continue without them")?;
-        }
-        // The registrations file is never empty, and does not change after a clean stop.
-        Some(found) => {
-            let is_damaged = match identity.registrations_bytes {
-                Some(bytes_at_stop) => found != bytes_at_stop,
-                None => found == 0,
-            };
-            let expected = identity.registrations_bytes.unwrap_or(1);
-            if is_damaged && !options.has_accepted(REGISTRATIONS_FILE) {
-                let file = path.join(REGISTRATIONS_FILE);
-                return Err(DataDirError::Truncated {
-                    file,
-                    found,
-                    expected,
-                });
-            }
-        }
-    }
-
+    check_registrations(path, identity, options)?;
     if options.is_client || identity.had_no_log {
         return Ok(None);
     }
     if !has_log(path) {
-        return options.accepts(path, LOG_DIR, LOG_HOLDS, "to start without any");
+        return options.require_accepted(path, LOG_DIR, LOG_HOLDS, "to start without any");
     }
     // Check that the newest log segment is still the one from the last clean stop. A log without
     // any segment is not reported here, because opening it fails later anyway.
@@ -386,13 +385,40 @@ fn missing_files(
     }
 }
 
+/// Fails if the file of registered services and checks is missing or has the wrong length, unless
+/// `-accept-missing` lists it.
+fn check_registrations(
+    path: &Path,
+    identity: &Identity,
+    options: &DataDirOptions,
+) -> Result<(), DataDirError> {
+    let Some(found) = registrations_bytes(path) else {
+        let holds = "which contains the services and checks that were registered with this agent";
+        options.require_accepted(path, REGISTRATIONS_FILE, holds, "to continue without them")?;
+        return Ok(());
+    };
+    // The registrations file is never empty, and does not change after a clean stop.
+    let is_damaged = match identity.registrations_bytes {
+        Some(bytes_at_stop) => found != bytes_at_stop,
+        None => found == 0,
+    };
+    if is_damaged && !options.has_accepted(REGISTRATIONS_FILE) {
+        return Err(DataDirError::Truncated {
+            file: path.join(REGISTRATIONS_FILE),
+            found,
+            expected: identity.registrations_bytes.unwrap_or(1),
+        });
+    }
+    Ok(())
+}
+
 impl DataDirOptions {
     fn has_accepted(&self, name: &str) -> bool {
         self.accepted.iter().any(|accepted| accepted == name)
     }
 
     /// Returns `name` if `-accept-missing` lists it, and otherwise the error for that missing file.
-    fn accepts(
+    fn require_accepted(
         &self,
         path: &Path,
         name: &'static str,
@@ -425,8 +451,10 @@ fn has_log(path: &Path) -> bool {
     newest_log(path).is_some() || log_disk(path).is_some_and(has_snapshot)
 }
 
+/// Returns the file name of the log's newest segment, if the log has one and can be read.
 fn newest_log(path: &Path) -> Option<String> {
-    log_disk(path).and_then(|disk| newest_log_file(&disk).ok()?)
+    let disk = log_disk(path)?;
+    newest_log_file(&disk).ok().flatten()
 }
 
 fn log_disk(path: &Path) -> Option<FileDisk> {

@@ -91,9 +91,9 @@ impl Identity {
 
     /// A replacement for the lost identity of the server with this Raft id.
     pub(crate) fn of_raft_id(raft_id: u64, node_id: Option<Uuid>) -> Identity {
-        let (_, low) = random_uuid().as_u64_pair();
+        let (_, random_low_bits) = random_uuid().as_u64_pair();
         Identity {
-            incarnation: Uuid::from_u64_pair(raft_id, low),
+            incarnation: Uuid::from_u64_pair(raft_id, random_low_bits),
             ..Identity::fresh(node_id)
         }
     }
@@ -128,7 +128,7 @@ impl Identity {
                 tracing::warn!("disk is full: could not update the start counter");
                 Ok(())
             }
-            saved => saved,
+            result => result,
         }
     }
 

@@ -1,6 +1,9 @@
 //! Stores the certificates that a load balancer or an ingress gateway presents to the public. The
 //! store chooses one for each handshake, and reloads their files when they change.
 //!
+//! A thread polls the files. After a change it builds a new index of the certificates by host name,
+//! and swaps it in atomically. Handshakes read only that index and the `Issuer`.
+//!
 //! Invariants: the choice of a certificate takes no lock and reads no file. A file that cannot be
 //! used never replaces one that could.
 
@@ -43,6 +46,7 @@ pub struct CertificateStore {
     /// The certificate files being watched. This lock is held during disk reads, so handshakes
     /// never take it.
     files: Mutex<LoadedFiles>,
+    /// The status of the certificate files, which can be read without the lock on `files`.
     statuses: ArcSwap<Vec<FileStatus>>,
     changes: watch::Sender<()>,
     /// Dropping this sender stops the thread that polls the files.
@@ -164,8 +168,9 @@ impl CertificateStore {
         {
             return Some(key);
         }
-        let invalid = index.covering(name).next()?;
-        Some(invalid.key.clone())
+        // As a last resort, use a file that covers the name but is expired or otherwise unsuitable.
+        let unsuitable = index.covering(name).next()?;
+        Some(unsuitable.key.clone())
     }
 
     fn check_files(&self) {
@@ -182,12 +187,13 @@ impl CertificateStore {
         self.changes.send_replace(());
     }
 
+    /// Starts the thread that polls the files. It runs until the returned sender is dropped.
     fn start_watcher(self: &Arc<Self>) -> Option<mpsc::Sender<()>> {
-        let (running, ended) = mpsc::channel();
+        let (keep_running, stop) = mpsc::channel();
         let store = Arc::downgrade(self);
         let thread = std::thread::Builder::new().name("certificates".to_owned());
-        match thread.spawn(move || watch_files(&store, &ended)) {
-            Ok(_) => Some(running),
+        match thread.spawn(move || watch_files(&store, &stop)) {
+            Ok(_) => Some(keep_running),
             Err(error) => {
                 tracing::warn!(%error, "cannot watch the certificate files: reload after a change");
                 None
@@ -232,9 +238,10 @@ impl Resumption {
 
 /// Polls the files until the store is dropped or stops this thread. Polling also detects swapped
 /// symbolic links and changes on network file systems, which notifications would miss.
-fn watch_files(store: &Weak<CertificateStore>, ended: &mpsc::Receiver<()>) {
+fn watch_files(store: &Weak<CertificateStore>, stop: &mpsc::Receiver<()>) {
     let mut pause = CHECK_INTERVAL_MIN;
-    while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout)
+    // Nothing is ever sent on `stop`. The wait times out, unless the sender has been dropped.
+    while stop.recv_timeout(pause) == Err(RecvTimeoutError::Timeout)
         && let Some(store) = store.upgrade()
     {
         let began = Instant::now();
@@ -250,7 +257,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Returns true if a certificate is so close to its expiry that it should have been replaced.
 pub fn is_near_end(validity_s: &Range<i64>, now_s: i64) -> bool {
     let Range { start, end } = *validity_s;
-    end - now_s <= NEAR_END_S_MAX.min((end - start) / NEAR_END_LIFE_PARTS)
+    let lifetime_s = end - start;
+    let remaining_s = end - now_s;
+    remaining_s <= NEAR_END_S_MAX.min(lifetime_s / NEAR_END_LIFE_PARTS)
 }
 
 /// A certificate is never considered close to expiry with more than 30 days left. The certificates

@@ -1,5 +1,8 @@
 //! The handle through which an edge proxy is controlled. The caller passes in settings and catalog
 //! data, and each change of the routes is published to the threads that serve requests.
+//!
+//! A change locks `State`, edits its working copy of the routes, and then stores a clone of that
+//! copy in `Shared`. Requests read only `Shared`, so they never wait for the lock.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -39,6 +42,7 @@ pub(crate) struct State {
     /// The working copy of the routes and settings, which is published at the end of each change.
     routing: Routing,
     backends: Backends,
+    /// The files of users and passwords for basic authentication.
     user_files: UserFiles,
     counters: Counters,
     tls_host_changes: watch::Sender<()>,
@@ -47,7 +51,8 @@ pub(crate) struct State {
 impl Edge {
     pub fn new(mut config: Config) -> Edge {
         let certificates = Arc::default();
-        let tls = ServerTls::activate(config.tls.take(), &certificates, None);
+        let no_earlier_tls = None;
+        let tls = ServerTls::activate(config.tls.take(), &certificates, no_earlier_tls);
         let config = Arc::new(config);
         let (table, changes) = Table::new(config.settings.clone());
         let mut state = State {
@@ -75,18 +80,19 @@ impl Edge {
         config.keep_recorder_of(&self.shared.routing.load().config);
         let tls = config.tls.take();
         let config = Arc::new(config);
-        let has_tags = config.settings.routes_from_tags;
+        let routes_from_tags = config.settings.routes_from_tags;
         let mut state = lock(&self.state);
         state.user_files.read_again();
         state.backends.set_config(config.clone());
         let changes = state.routing.table.set_settings(config.settings.clone());
         state.routing.config = config;
-        let earlier = state.routing.tls.take();
-        state.routing.tls = ServerTls::activate(tls, &self.shared.certificates, earlier.as_deref());
+        let earlier_tls = state.routing.tls.take();
+        state.routing.tls =
+            ServerTls::activate(tls, &self.shared.certificates, earlier_tls.as_deref());
         state.publish(&changes, &self.shared);
         // Routes from tags are removed only after the new settings are published, so that a host
         // that moves from a tag to the `routes` setting is never without a route.
-        if !has_tags {
+        if !routes_from_tags {
             let services = state.backends.declaring_services();
             drop(state);
             self.shared.set_complete();
@@ -107,8 +113,8 @@ impl Edge {
     }
 
     /// Updates the routes that a service defines in its service tags. `rows` holds all instances of
-    /// the service, whatever their health. `left` holds the names of the nodes that have left the
-    /// cluster.
+    /// the service, whatever their health. `departed_nodes` holds the names of the nodes that have
+    /// left the cluster.
     ///
     /// If the last instances have disappeared but their agent may only be restarting, the service's
     /// routes are kept for a while. The method then returns the time after which it must be called
@@ -117,23 +123,23 @@ impl Edge {
         &self,
         service: &str,
         rows: Vec<SharedRow>,
-        left: &BTreeSet<String>,
+        departed_nodes: &BTreeSet<String>,
     ) -> Option<Duration> {
-        let rows = Rows::new(rows, left);
+        let rows = Rows::new(rows, departed_nodes);
         let mut state = lock(&self.state);
-        let away_time = state.backends.away_time(service, &rows);
-        let changes = match away_time {
+        let keep_routes_for = state.backends.away_time(service, &rows);
+        let changes = match keep_routes_for {
             Some(_) => state.routing.table.set_down(service),
             None => state
                 .routing
                 .table
                 .set_service(service, &rows.registrations()),
         };
-        let is_gone = rows.is_empty() && away_time.is_none();
+        let is_gone = rows.is_empty() && keep_routes_for.is_none();
         let declared = if is_gone { None } else { Some(rows) };
         state.backends.set_declared(service, declared);
         state.publish(&changes, &self.shared);
-        away_time
+        keep_routes_for
     }
 
     /// Removes the instances from all routes that are defined in service tags. Call this when the
@@ -189,6 +195,7 @@ impl Edge {
         lock(&self.state).tls_host_changes.subscribe()
     }
 
+    /// Sets or removes the source of answers to ACME challenges.
     pub fn set_challenges(&self, challenges: Option<Arc<dyn Challenges>>) {
         let mut state = lock(&self.state);
         state.routing.challenges = challenges;
@@ -247,7 +254,8 @@ impl Edge {
     /// seconds.
     pub fn flush_logs(&self) {
         let recorder = self.shared.routing.load().config.recorder.clone();
-        tribune_request_log::flush(recorder.as_deref(), None);
+        let no_other_lines = None;
+        tribune_request_log::flush(recorder.as_deref(), no_other_lines);
     }
 }
 
@@ -259,6 +267,7 @@ impl State {
         result
     }
 
+    /// Brings the instance lists of the backends up to date.
     fn fill_backends(&mut self) {
         self.backends.fill(&self.routing.table);
     }
@@ -290,16 +299,17 @@ impl State {
     }
 
     fn log_warnings(&self, warnings: &[Warning]) {
-        let left_out = if warnings
+        let leaves_out_instances = warnings
             .iter()
-            .any(|warning| warning.effect == Effect::InstanceLeftOut)
-        {
+            .any(|warning| warning.effect == Effect::InstanceLeftOut);
+        let left_out = if leaves_out_instances {
             self.backends.left_out_instances(&self.routing.table)
         } else {
             LeftOutInstances::default()
         };
         for warning in warnings {
-            if warning.service.is_empty() {
+            let is_about_settings = warning.service.is_empty();
+            if is_about_settings {
                 tracing::warn!(%warning, "a setting of a load balancer has no effect");
             } else {
                 let warning = format!("{warning}{}", left_out.suffix(warning));

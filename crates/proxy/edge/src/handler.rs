@@ -1,5 +1,10 @@
 //! Handles one HTTP request, in this order: ACME challenges, the redirect to HTTPS, the route
 //! lookup, the route's steps, and its action. Only a request that must wait allocates a future.
+//!
+//! A step is middleware, such as a rewrite or a rate limit. The action forwards the request to a
+//! backend, or responds to it directly. `decide` does as much as it can without waiting, and
+//! continues in one of the async methods if it has to wait: for the answer to an ACME challenge,
+//! for the routes from service tags to be read at startup, or for authentication.
 
 use std::net::IpAddr;
 use std::ops::ControlFlow;
@@ -30,15 +35,16 @@ use crate::{forwarded, split, tls, trailers};
 pub(crate) struct RequestHandler<'a> {
     session: Rc<HttpSession>,
     /// The client's address. Behind a trusted proxy, this is the address that the proxy reports.
-    origin: IpAddr,
+    client_ip: IpAddr,
     dispatch: Dispatch<'a>,
+    /// The state that is kept until the request ends. `None` as long as the request needs none.
     exchange: Option<Rc<OpenExchange>>,
     /// The index of the next of the route's steps (middleware such as authentication or a rate
     /// limit) to run on the request.
-    position: usize,
+    next_step: usize,
     /// The hash that selects an instance if the balancing policy is `Hash`. It is computed from the
     /// client's address or a header, before the route has edited the request.
-    key: Option<u64>,
+    hash_key: Option<u64>,
     body_bytes_max: Option<u64>,
 }
 
@@ -49,6 +55,16 @@ enum Lookup {
     Unknown,
     /// The client must repeat the request over HTTPS.
     Redirect(Reply),
+}
+
+/// Where a request is forwarded to.
+#[derive(Default)]
+struct BackendChoice {
+    /// The index of the backend among those that share the route's traffic. The default is the
+    /// first one.
+    split_index: usize,
+    /// The hash of the instance that the client's sticky cookie names, if it has sent one.
+    pin: Option<u64>,
 }
 
 /// The reason why running a route's steps has stopped.
@@ -65,25 +81,26 @@ struct RequestHeaders<'a>(&'a HeaderMap);
 impl<'a> RequestHandler<'a> {
     pub fn new(
         session: Rc<HttpSession>,
-        origin: IpAddr,
+        client_ip: IpAddr,
         dispatch: Dispatch<'a>,
     ) -> RequestHandler<'a> {
         RequestHandler {
             session,
-            origin,
+            client_ip,
             dispatch,
             exchange: None,
-            position: 0,
-            key: None,
+            next_step: 0,
+            hash_key: None,
             body_bytes_max: None,
         }
     }
 
+    /// Decides whether to forward the request, respond to it or refuse it.
     pub fn decide(mut self, head: &'a mut Parts) -> MaybePending<'a> {
-        let is_complete = self.session.port.shared.is_complete();
+        let has_all_routes = self.session.port.shared.is_complete();
         let routing = self.session.port.shared.routing.load();
         if routing.config.recorder.is_some() {
-            self.exchange = self.session.record(&routing.config, self.origin, head);
+            self.exchange = self.session.record(&routing.config, self.client_ip, head);
             if let Some(exchange) = &self.exchange {
                 self.dispatch.watch(exchange.clone());
             }
@@ -95,7 +112,7 @@ impl<'a> RequestHandler<'a> {
                 self.answer_challenge(challenges.clone(), head),
             ));
         }
-        let entry = match self.find(&routing, is_complete, head) {
+        let entry = match self.find(&routing, has_all_routes, head) {
             Ok(Lookup::Found(entry)) => entry,
             Ok(Lookup::Unknown) => {
                 return MaybePending::Pending(Box::pin(self.find_and_finish(head)));
@@ -113,6 +130,7 @@ impl<'a> RequestHandler<'a> {
         }
     }
 
+    /// Answers an ACME HTTP-01 challenge. If its token is unknown, routes the request as usual.
     async fn answer_challenge(
         self,
         challenges: Arc<dyn Challenges>,
@@ -126,12 +144,14 @@ impl<'a> RequestHandler<'a> {
         self.find_and_finish(head).await
     }
 
+    /// Looks up the route, waiting for the service tags to be read if necessary, and then runs it.
     async fn find_and_finish(mut self, head: &mut Parts) -> Result<Decision, Refusal> {
         let shared = self.session.port.shared.clone();
-        let is_complete = shared.is_complete();
-        let mut lookup = self.find(&shared.routing.load(), is_complete, head)?;
+        let has_all_routes = shared.is_complete();
+        let mut lookup = self.find(&shared.routing.load(), has_all_routes, head)?;
         if matches!(lookup, Lookup::Unknown) && shared.completion().await {
-            lookup = self.find(&shared.routing.load(), true, head)?;
+            let has_all_routes = true;
+            lookup = self.find(&shared.routing.load(), has_all_routes, head)?;
         }
         match lookup {
             Lookup::Found(entry) => self.finish(entry, head).await,
@@ -157,21 +177,22 @@ impl<'a> RequestHandler<'a> {
                         .await?;
                 }
                 Authentication::Forward(auth) => {
-                    let verdict = auth.pass(head, self.origin, self.dispatch).await?;
+                    let verdict = auth.pass(head, self.client_ip, self.dispatch).await?;
                     if let ControlFlow::Break(reply) = verdict {
                         return Ok(Decision::Respond(reply));
                     }
                 }
             }
-            self.position += 1;
+            self.next_step += 1;
         }
     }
 
-    /// Looks up the request's route, and checks the client certificate.
+    /// Looks up the request's route, and checks the client certificate. Unless `has_all_routes` is
+    /// true, only a route from the settings can be found, because some service tags are unread.
     fn find(
         &mut self,
         routing: &Routing,
-        is_complete: bool,
+        has_all_routes: bool,
         head: &mut Parts,
     ) -> Result<Lookup, Refusal> {
         let config = &routing.config;
@@ -182,26 +203,12 @@ impl<'a> RequestHandler<'a> {
         {
             return Ok(Lookup::Redirect(reply));
         }
-        let listener = &self.session.port.listener.name;
-        if let Some(handshake) = &self.session.tls
-            && routing.table.has_tls_routes(listener)
-        {
-            let server_name = Some(host_of(&head.headers));
-            let client = self.session.addresses.client.ip();
-            handshake.check_host(
-                &routing.table,
-                Connection {
-                    listener,
-                    server_name,
-                    client,
-                },
-            )?;
-        }
+        self.check_tls_host(routing, head)?;
 
         let Found { entry, path } =
             match self.with_request(head, |request| routing.table.lookup(request)) {
                 Ok(found) if matches!(found.entry.route.origin, Origin::Settings { .. }) => found,
-                _ if !is_complete => return Ok(Lookup::Unknown),
+                _ if !has_all_routes => return Ok(Lookup::Unknown),
                 Ok(found) => found,
                 Err(LookupError::NoRoute) => return Err(not_found()),
                 Err(LookupError::Ambiguous) => return Err(Refusal::ambiguous_path()),
@@ -214,7 +221,7 @@ impl<'a> RequestHandler<'a> {
         if let Err(refusal) = tls::check_client(handshake, routing, &entry.route, &mut head.headers)
         {
             // A client can present a certificate only over TLS, so a redirect to HTTPS comes first.
-            for redirect in entry.route.redirects_to_https(self.origin) {
+            for redirect in entry.route.redirects_to_https(self.client_ip) {
                 if !self.is_secure(head)
                     && let Some(reply) = self.redirect(redirect, head)?
                 {
@@ -229,27 +236,48 @@ impl<'a> RequestHandler<'a> {
         }
         if config.balancer.policy == Policy::Hash {
             let header = |name: &str| head.headers.get(name)?.to_str().ok().map(str::to_owned);
-            self.key = Some(config.balancer.hash_on.hash(self.origin, header));
+            self.hash_key = Some(config.balancer.hash_on.hash(self.client_ip, header));
         }
-        // Services that declare routes in their tags expect `X-Real-IP` and `X-Forwarded-Port`,
-        // because Fabio and Traefik send these headers.
-        if entry.route.origin.service().is_some()
-            && let Some(address) = self.session.address_header(self.origin)
-        {
-            headers::set(&mut head.headers, X_REAL_IP, address);
-            let is_secure = self.is_secure(head);
-            headers::add_port(&mut head.headers, is_secure);
+        let is_route_from_tags = entry.route.origin.service().is_some();
+        if is_route_from_tags {
+            self.add_real_ip_and_port(head);
         }
         Ok(Lookup::Found(entry.clone()))
     }
 
-    /// Runs the route's steps from `position` on, as far as that is possible without waiting.
+    /// On a listener that has TLS routes, checks the request's host against the TLS handshake.
+    fn check_tls_host(&self, routing: &Routing, head: &Parts) -> Result<(), Refusal> {
+        let listener = &self.session.port.listener.name;
+        if let Some(handshake) = &self.session.tls
+            && routing.table.has_tls_routes(listener)
+        {
+            let connection = Connection {
+                listener,
+                server_name: Some(host_of(&head.headers)),
+                client: self.session.addresses.client.ip(),
+            };
+            handshake.check_host(&routing.table, connection)?;
+        }
+        Ok(())
+    }
+
+    /// Sets `X-Real-IP` and `X-Forwarded-Port`. Services that declare routes in their tags expect
+    /// these headers, because Fabio and Traefik send them.
+    fn add_real_ip_and_port(&self, head: &mut Parts) {
+        if let Some(address) = self.session.address_header(self.client_ip) {
+            headers::set(&mut head.headers, X_REAL_IP, address);
+            let is_secure = self.is_secure(head);
+            headers::add_port(&mut head.headers, is_secure);
+        }
+    }
+
+    /// Runs the route's steps from `next_step` on, as far as that is possible without waiting.
     fn run_steps<'e>(
         &mut self,
         entry: &'e Arc<Entry>,
         head: &mut Parts,
     ) -> Result<Stop<'e>, Refusal> {
-        for step in Plan::of(entry)?.steps.iter().skip(self.position) {
+        for step in Plan::of(entry)?.steps.iter().skip(self.next_step) {
             match step {
                 PlannedStep::Redirect(redirect) => {
                     if let Some(reply) = self.redirect(redirect, head)? {
@@ -262,10 +290,10 @@ impl<'a> RequestHandler<'a> {
                     edits.apply_to_request(&mut head.headers, is_secure);
                 }
                 PlannedStep::ResponseHeaders(_) => {
-                    let position = self.position;
+                    let step_index = self.next_step;
                     let is_secure = self.is_secure(head);
                     self.exchange(entry)
-                        .apply_response_steps_from(position, is_secure);
+                        .apply_response_steps_from(step_index, is_secure);
                 }
                 PlannedStep::Addresses(list) if self.is_refused_by(list, &entry.route, head) => {
                     return Err(forbidden());
@@ -274,12 +302,12 @@ impl<'a> RequestHandler<'a> {
                 PlannedStep::RateLimit(limit) => {
                     limit.pass(
                         &self.session.port.shared.buckets,
-                        self.origin,
+                        self.client_ip,
                         &head.headers,
                     )?;
                 }
                 PlannedStep::InFlight(limit) => {
-                    let permit = limit.enter(self.origin, &head.headers)?;
+                    let permit = limit.enter(self.client_ip, &head.headers)?;
                     self.exchange(entry).hold(permit);
                 }
                 PlannedStep::BodyLimit { bytes_max } => self.limit_body(*bytes_max, head)?,
@@ -288,13 +316,15 @@ impl<'a> RequestHandler<'a> {
                 }
                 PlannedStep::Closed => return Err(closed()),
             }
-            self.position += 1;
+            self.next_step += 1;
         }
         Ok(Stop::Finished)
     }
 
+    /// Returns true if a list of addresses refuses the client or, on a route that tests every hop,
+    /// any proxy that the request has passed through.
     fn is_refused_by(&self, list: &Step, route: &Route, head: &Parts) -> bool {
-        if list.refuses_client(self.origin) {
+        if list.refuses_client(self.client_ip) {
             return true;
         }
         if !route.tests_every_hop() {
@@ -309,9 +339,9 @@ impl<'a> RequestHandler<'a> {
     /// Carries out the route's action, once the request has passed all steps.
     fn act(&mut self, entry: &Arc<Entry>, head: &mut Parts) -> Result<Decision, Refusal> {
         let plan = Plan::of(entry)?;
-        let (position, pin) = match &entry.route.action {
+        let BackendChoice { split_index, pin } = match &entry.route.action {
             Action::Forward(forward) => self.choose_split(entry, forward, plan, head),
-            Action::ForwardByHost(_) => (0, None),
+            Action::ForwardByHost(_) => BackendChoice::default(),
             Action::Redirect(redirect) => {
                 let reply = self.redirect(redirect, head)?.ok_or_else(not_found)?;
                 return Ok(Decision::Respond(reply));
@@ -323,16 +353,16 @@ impl<'a> RequestHandler<'a> {
             Action::Closed(_) => return Err(closed()),
         };
 
-        let split = plan.splits.get(position).ok_or_else(closed)?;
+        let split = plan.splits.get(split_index).ok_or_else(closed)?;
         for split_rewrite in &split.rewrites {
             rewrite(split_rewrite, head)?;
         }
         if let Some(exchange) = &self.exchange {
-            exchange.set_split(position);
+            exchange.set_split(split_index);
         }
         if split.slot.key().is_mesh
-            && let Some(refusal) = &self.session.port.shared.routing.load().config.mesh_refusal
-            && let Some(text) = refusal()
+            && let Some(mesh_refusal) = &self.session.port.shared.routing.load().config.mesh_refusal
+            && let Some(text) = mesh_refusal()
         {
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
         }
@@ -346,37 +376,38 @@ impl<'a> RequestHandler<'a> {
         });
 
         let mut forward = Forward::to(split.slot.backend()?);
-        forward.key = self.key.unwrap_or(0);
+        forward.key = self.hash_key.unwrap_or(0);
         forward.pin = pin;
         forward.body_bytes_max = self.body_bytes_max;
         Ok(Decision::Forward(forward))
     }
 
-    /// Chooses one of the backends among which the route splits its traffic. Returns the backend's
-    /// index and, if the client has sent a sticky cookie, the hash of the instance that the cookie
-    /// names.
+    /// Chooses one of the backends among which the route splits its traffic.
     fn choose_split(
         &mut self,
         entry: &Arc<Entry>,
         forward: &model::Forward,
         plan: &Plan,
         head: &Parts,
-    ) -> (usize, Option<u64>) {
-        let sent = plan
+    ) -> BackendChoice {
+        let cookie = plan
             .sticky
             .as_ref()
             .and_then(|sticky| sticky.read(&head.headers));
-        let position = match plan.splits.len() {
-            1 => 0,
-            _ => {
-                let point = self.key.unwrap_or_else(random);
-                split::choose(forward, &plan.splits, point, sent.map(|sent| sent.split))
-            }
+        let split_index = if plan.splits.len() == 1 {
+            0
+        } else {
+            let hash_or_random = self.hash_key.unwrap_or_else(random);
+            let preferred = cookie.map(|cookie| cookie.split);
+            split::choose(forward, &plan.splits, hash_or_random, preferred)
         };
         if plan.sticky.is_some() {
-            self.exchange(entry).stick(position, sent);
+            self.exchange(entry).stick(split_index, cookie);
         }
-        (position, sent.map(|sent| sent.pin))
+        BackendChoice {
+            split_index,
+            pin: cookie.map(|cookie| cookie.pin),
+        }
     }
 
     /// Builds the response for a redirect. Returns `None` if it does not apply to this request.
@@ -413,6 +444,7 @@ impl<'a> RequestHandler<'a> {
         self.with_request(head, |request| request.is_secure())
     }
 
+    /// Calls `read` with the request in the form that routes are matched against.
     fn with_request<T>(&self, head: &Parts, read: impl FnOnce(&Request<'_>) -> T) -> T {
         read(&Request {
             listener: &self.session.port.listener.name,
@@ -422,7 +454,7 @@ impl<'a> RequestHandler<'a> {
             path: head.uri.path(),
             query: head.uri.query().unwrap_or_default(),
             headers: &RequestHeaders(&head.headers),
-            client: self.origin,
+            client: self.client_ip,
         })
     }
 

@@ -10,9 +10,29 @@ use tribune_routes::model::Forward;
 
 use crate::plan::PlannedSplit;
 
-/// Counts the usable instances of one of a route's backends. The arguments are the backend's
-/// instances and the time since the route was set up.
-type InstanceCount<'a> = &'a dyn Fn(&Selection, Duration) -> usize;
+/// Which instances are counted to find the weight of a split.
+#[derive(Clone, Copy)]
+enum Counting {
+    /// Only the instances that work.
+    Working,
+    /// All instances, working or not. A list that has not been fetched yet counts as one.
+    Possible,
+    /// Every split counts as one instance, so that only the configured shares of traffic matter.
+    SharesOnly,
+}
+
+impl Counting {
+    fn count(self, split: &PlannedSplit, now: Duration) -> usize {
+        let Some(selection) = split.slot.selection() else {
+            return 0;
+        };
+        match self {
+            Counting::Working => working(&selection, now.saturating_sub(split.planned_at), now),
+            Counting::Possible => selection.targets().count() + usize::from(!selection.is_known),
+            Counting::SharesOnly => 1,
+        }
+    }
+}
 
 /// Returns the index of the split that `random`, a random number or a hash, selects. The
 /// `preferred` split is chosen instead if its current weight is not zero.
@@ -23,22 +43,14 @@ pub(crate) fn choose(
     preferred: Option<usize>,
 ) -> usize {
     let now = now();
-    let working = |selection: &Selection, age| working(selection, age, now);
-    let possible =
-        |selection: &Selection, _| selection.targets().count() + usize::from(!selection.is_known);
     // Weight the route's backends by their working instances. If there are none, weight them by all
     // instances that might work. If there are none of those either, use the configured shares of
     // traffic alone, so that the client's error comes from a backend that is meant to get traffic.
-    let counters: [InstanceCount<'_>; 3] = [&working, &possible, &|_, _| 1];
-    for counter in counters {
-        let count = |split: &PlannedSplit| {
-            let age = now.saturating_sub(split.planned_at);
-            split
-                .slot
-                .selection()
-                .map_or(0, |known| counter(&known, age))
-        };
-        let counts: SmallVec<[usize; 8]> = splits.iter().map(count).collect();
+    for counting in [Counting::Working, Counting::Possible, Counting::SharesOnly] {
+        let counts: SmallVec<[usize; 8]> = splits
+            .iter()
+            .map(|split| counting.count(split, now))
+            .collect();
         let count_at = |position: usize| counts.get(position).copied().unwrap_or(0);
         if !forward.weights(count_at).any(|weight| weight > 0) {
             continue;
@@ -52,6 +64,7 @@ pub(crate) fn choose(
         }
         return forward.pick(random, count_at);
     }
+    // No split has any weight, so fall back to the first one.
     0
 }
 
@@ -65,8 +78,8 @@ fn working(selection: &Selection, age: Duration, now: Duration) -> usize {
         return 0;
     }
     let works = |target: &&Target| !target.is_ejected(now) && !target.instance.is_drained;
-    let is_awaited = !selection.is_known && age < UNREAD_TIME_MAX;
-    selection.targets().filter(works).count() + usize::from(is_awaited)
+    let is_being_fetched = !selection.is_known && age < UNREAD_TIME_MAX;
+    selection.targets().filter(works).count() + usize::from(is_being_fetched)
 }
 
 /// How long a new backend of a route gets its share of the traffic while its instances are still

@@ -1,4 +1,5 @@
-//! Follows one request or connection from its start to its end.
+//! Collects the facts about one request or TCP connection in a `Record`. When it ends, a `Summary`
+//! of the facts goes to the access log and to the tracer.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -38,13 +39,16 @@ pub struct Client {
 pub struct Record {
     recorder: Arc<Recorder>,
     client: Client,
+    /// The head of the request, or `None` for a TCP connection.
     request: Option<RequestHead>,
     began: Instant,
     /// The response status, and the time from the start of the request until it was known.
     response: Cell<Option<(StatusCode, Duration)>>,
     received_bytes: Cell<u64>,
     sent_bytes: Cell<u64>,
+    /// The address of the last instance that was tried, as text.
     instance: RefCell<SmallVec<[u8; 48]>>,
+    /// Why the proxy itself has responded, or why the response is incomplete. Otherwise empty.
     problem: RefCell<String>,
 }
 
@@ -56,6 +60,7 @@ pub(crate) struct RequestHead {
     pub host: Option<HeaderValue>,
     pub referer: Option<HeaderValue>,
     pub user_agent: Option<HeaderValue>,
+    /// The request's `X-Request-Id`, if the proxy sets request ids.
     pub id: Option<HeaderValue>,
     pub span: Option<SpanContext>,
 }
@@ -151,7 +156,8 @@ impl Record {
     /// Records that the instance has failed in the middle of its response. If the response has not
     /// begun, this does nothing, because the response status will show the failure.
     pub fn fail(&self) {
-        if self.response.get().is_some() {
+        let has_response_begun = self.response.get().is_some();
+        if has_response_begun {
             self.problem
                 .replace("the instance did not finish its response".to_owned());
         }
@@ -220,10 +226,11 @@ impl RequestHead {
     }
 }
 
+/// Hides the user name and password in a URL, so that they are not recorded.
 fn hide_login(url: &HeaderValue) -> HeaderValue {
     match without_login(url.as_bytes()) {
         Cow::Borrowed(_) => url.clone(),
-        Cow::Owned(shown) => shown
+        Cow::Owned(redacted) => redacted
             .try_into()
             .unwrap_or(HeaderValue::from_static("REDACTED")),
     }

@@ -1,10 +1,15 @@
-//! The path of a value in a body, and Go's names for this path and for the expected type.
+//! Describes where a value is in a JSON body, for the error messages of the decoder.
+//!
+//! Consul is written in Go, and its errors name fields and types as Go's JSON decoder does. This
+//! file produces the same names, such as `struct field KVTxnOp.Flags of type uint64`.
+//!
 //! Invariant: the parser limits the depth of a path, and a long path is truncated in messages.
 
 use super::DecodeError;
-use super::parse::shown;
+use super::parse::shown as truncated;
 
-/// The path of a value in a body, kept on the stack while the value is read.
+/// The path of a value in a body, kept on the stack while the value is read. In each variant,
+/// `within` is the path of the enclosing value.
 pub(super) enum ValuePath<'p> {
     /// The whole body.
     Body,
@@ -26,53 +31,76 @@ pub(super) enum ValuePath<'p> {
     },
 }
 
+/// A field as Go's error messages refer to it.
+#[derive(Default)]
+struct GoField {
+    /// The innermost struct that contains the field. Empty inside one of the `ALIASED` types.
+    struct_name: &'static str,
+    /// The names of the fields that lead to the value, joined with dots.
+    path: String,
+    /// True if `path` leaves out a list index, a map key or the fields before `Alias`.
+    omits_steps: bool,
+}
+
 impl ValuePath<'_> {
     /// Formats the path, as in `Checks[1].Header["A"]`.
     pub fn text(&self) -> String {
-        let mut whole = String::new();
+        let mut text = String::new();
         for step in self.steps() {
             match step {
                 ValuePath::Body => {}
-                ValuePath::Field { name, .. } => push_name(&mut whole, name),
-                ValuePath::Item { number, .. } => whole.push_str(&format!("[{number}]")),
-                ValuePath::Entry { key, .. } => whole.push_str(&format!("[{:?}]", shown(key))),
+                ValuePath::Field { name, .. } => push_name(&mut text, name),
+                ValuePath::Item { number, .. } => text.push_str(&format!("[{number}]")),
+                ValuePath::Entry { key, .. } => text.push_str(&format!("[{:?}]", truncated(key))),
             }
         }
-        shown(&whole)
+        truncated(&text)
     }
 
     /// Builds the error for a value at this path that is not of the type `wanted`. The message
     /// refers to the field as Go does. If Go's form omits a part of the path, the full path
     /// follows.
     pub fn wrong_type(&self, found: String, wanted: &str) -> DecodeError {
-        let mut owner = "";
-        let mut path = String::new();
-        let mut is_aliased = false;
-        let mut is_partial = false;
-        for step in self.steps() {
-            let ValuePath::Field { of, name, .. } = step else {
-                is_partial = true;
-                continue;
-            };
-            if ALIASED.contains(of) {
-                is_partial |= !path.is_empty();
-                owner = "";
-                path = "Alias".to_owned();
-                is_aliased = true;
-            }
-            if !is_aliased {
-                owner = of;
-            }
-            push_name(&mut path, name);
-        }
-        let mut at = match path.as_str() {
-            "" => format!("value of type {wanted}"),
-            path => format!("struct field {}.{path} of type {wanted}", go_name(owner)),
+        let GoField {
+            struct_name,
+            path,
+            omits_steps,
+        } = self.go_field();
+        let mut at = if path.is_empty() {
+            format!("value of type {wanted}")
+        } else {
+            format!(
+                "struct field {}.{path} of type {wanted}",
+                go_name(struct_name)
+            )
         };
-        if is_partial {
+        if omits_steps {
             at.push_str(&format!(" (at {})", self.text()));
         }
         DecodeError::WrongType { found, at }
+    }
+
+    /// Converts this path to the form that Go uses, which consists of field names only.
+    fn go_field(&self) -> GoField {
+        let mut field = GoField::default();
+        let mut is_inside_alias = false;
+        for step in self.steps() {
+            let ValuePath::Field { of, name, .. } = step else {
+                field.omits_steps = true;
+                continue;
+            };
+            if ALIASED.contains(of) {
+                field.omits_steps |= !field.path.is_empty();
+                field.struct_name = "";
+                field.path = "Alias".to_owned();
+                is_inside_alias = true;
+            }
+            if !is_inside_alias {
+                field.struct_name = of;
+            }
+            push_name(&mut field.path, name);
+        }
+        field
     }
 
     /// Returns the fields, list items and map entries that lead from the top of the JSON body to

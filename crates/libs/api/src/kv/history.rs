@@ -28,6 +28,7 @@ pub struct KeyVersion {
     /// Who wrote this version: the accessor id of a token, a client's address, or `server`.
     pub author: String,
     pub reason: String,
+    /// True if this version is the deletion of the key.
     pub deleted: bool,
     /// True if the value was purged, or is no longer kept in the history.
     pub missing: bool,
@@ -52,8 +53,11 @@ pub struct HistoryLimits {
     pub prefix: String,
     /// How many changes to keep for each key; 0 keeps none.
     pub history: u32,
+    /// How long to keep a change, as a duration such as `24h0m0s`.
     pub age: String,
+    /// The size limit of the history.
     pub bytes: u64,
+    /// The current size of the history.
     pub used_bytes: u64,
 }
 

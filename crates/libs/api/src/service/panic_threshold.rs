@@ -17,6 +17,7 @@ pub const PANIC_THRESHOLD: &str = "panic-threshold";
 pub struct MassFailure {
     healthy: usize,
     total: usize,
+    /// The panic threshold that applies.
     percent: usize,
 }
 
@@ -31,9 +32,12 @@ impl MassFailure {
         for (is_healthy, threshold) in instances {
             healthy += usize::from(is_healthy);
             total += 1;
-            percent = threshold.and_then(percentage).unwrap_or(0).max(percent);
+            if let Some(threshold) = threshold.and_then(percentage) {
+                percent = percent.max(threshold);
+            }
         }
-        if healthy * 100 >= percent * total {
+        let has_enough_healthy = healthy * 100 >= percent * total;
+        if has_enough_healthy {
             return None;
         }
         Some(MassFailure {

@@ -1,7 +1,8 @@
 //! Reserves disk space for future writes.
 //!
-//! The portable forms reserve nothing. `F_PREALLOCATE` of macOS counts from the end of the space
-//! that a file already has, so each call would allocate more.
+//! Only the code for Linux, which `cfg(linux_forms)` selects, really reserves space. The portable
+//! code for other systems does not. It avoids `F_PREALLOCATE` of macOS, which counts from the end
+//! of the space that a file already has, so that each call would allocate more.
 //!
 //! Source: the manual pages fallocate(2) of Linux, and fcntl(2) and statvfs(3) of macOS.
 
@@ -49,13 +50,16 @@ fn check_free_space(file: &File, len: u64, bytes: u64) -> io::Result<()> {
     if len_max.is_some_and(|len_max| len.saturating_add(bytes) > len_max) {
         return Err(Errno::FBIG.into());
     }
-    match rustix::fs::fstatvfs(file) {
-        // Some file systems report no size at all.
-        Ok(disk) if disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < bytes => {
-            Err(Errno::NOSPC.into())
-        }
-        _ => Ok(()),
+    let Ok(disk) = rustix::fs::fstatvfs(file) else {
+        return Ok(());
+    };
+    // Some file systems report no size at all.
+    let is_size_known = disk.f_blocks > 0;
+    let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+    if is_size_known && free_bytes < bytes {
+        return Err(Errno::NOSPC.into());
     }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -8,9 +8,16 @@ use rustix::process::{Resource, getrlimit};
 
 use super::form;
 
-/// glibc creates an arena for each thread, and reserves 64 MiB of address space for each arena. If
-/// the address space is limited, one arena is allowed per this many bytes of the limit.
+/// glibc's allocator creates an arena (a separate heap) for each thread, and reserves 64 MiB of
+/// address space for each arena. If the address space is limited, one arena is allowed per this
+/// many bytes of the limit.
 const BYTES_PER_ARENA: u64 = 1 << 30;
+const ARENAS_MAX: u64 = 1024;
+
+/// An estimate of the memory that one thread really uses.
+const THREAD_USED_BYTES: usize = 256 << 10;
+/// An estimate of the address space that one thread takes, including its whole stack of 2 MiB.
+const THREAD_RESERVED_BYTES: usize = THREAD_USED_BYTES + (2 << 20);
 
 /// Returns the lowest of the machine's memory, the process's resource limits, and the limits of its
 /// control groups. The value is read once and then cached.
@@ -20,11 +27,9 @@ pub fn bytes() -> usize {
 }
 
 fn read_bytes() -> usize {
-    let limits = [
-        form::memory_bytes(),
-        form::group_bytes_max(),
-        process_limit_bytes(),
-    ];
+    let machine_bytes = form::memory_bytes();
+    let control_group_bytes = form::group_bytes_max();
+    let limits = [machine_bytes, control_group_bytes, process_limit_bytes()];
     let lowest = limits.into_iter().flatten().min();
     lowest
         .and_then(|bytes| bytes.try_into().ok())
@@ -36,9 +41,9 @@ fn read_bytes() -> usize {
 /// of a thread's stack.
 pub fn thread_bytes() -> usize {
     if process_limit_bytes().is_some() {
-        2304 << 10
+        THREAD_RESERVED_BYTES
     } else {
-        256 << 10
+        THREAD_USED_BYTES
     }
 }
 
@@ -54,7 +59,7 @@ fn process_limit_bytes() -> Option<u64> {
 /// need yet. Call this before any thread starts.
 pub fn limit_arenas() {
     if let Some(limit) = getrlimit(Resource::As).current {
-        let arenas = (limit / BYTES_PER_ARENA).clamp(1, 1024);
+        let arenas = (limit / BYTES_PER_ARENA).clamp(1, ARENAS_MAX);
         set_arenas_max(arenas.try_into().unwrap_or(1));
     }
 }

@@ -1,8 +1,10 @@
 //! Decides which process groups belong to a program, and which of them get a signal.
 //!
-//! `timeout`, an interactive shell and Tribune itself start programs in new groups. A process in
-//! another session has left on purpose, and belongs to the program only after
-//! [`Groups::include_detached`]. This file makes no system calls.
+//! A child program can span several process groups, because `timeout`, an interactive shell and
+//! Tribune itself start programs in new ones. A process in another session has left on purpose, and
+//! belongs to the program only after [`Groups::include_detached`]. This file makes no system calls:
+//! it works on a `Table`, which is a listing of all processes by id.
+//!
 //! Invariant: the group of this process is never one of the program's groups.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,15 +19,21 @@ use super::process_table::{Entry, Table, ancestors};
 /// reach children whose parent was never stopped.
 const FOR_ALL_GROUPS: [Signal; 3] = [Signal::KILL, Signal::STOP, Signal::CONT];
 
+#[derive(Default)]
+struct Group {
+    /// The SIGINT or SIGTERM that was not sent to this group, because the process that started the
+    /// group was alive to forward it.
+    withheld: Option<Signal>,
+}
+
+/// The process groups of one child program.
 pub(super) struct Groups {
     /// The id of the current process, which has started the child program.
     own_id: i32,
     /// The id of the process group in which the child program was started.
     first: i32,
-    /// The ids of the child program's process groups. SIGINT and SIGTERM are not sent to a group
-    /// while the process that started it is alive to forward them. The value is the signal that was
-    /// withheld from the group for this reason, if any.
-    known: BTreeMap<i32, Option<Signal>>,
+    /// The child program's process groups, by id.
+    by_id: BTreeMap<i32, Group>,
     /// Identifies the child program's descendants that have moved to another session, as daemons
     /// do. While this is `None`, those processes are ignored.
     adoption: Option<Adoption>,
@@ -33,12 +41,12 @@ pub(super) struct Groups {
 
 impl Groups {
     pub fn new(own_id: i32, first: i32) -> Groups {
-        let mut known = BTreeMap::new();
-        known.insert(first, None);
+        let mut by_id = BTreeMap::new();
+        by_id.insert(first, Group::default());
         Groups {
             own_id,
             first,
-            known,
+            by_id,
             adoption: None,
         }
     }
@@ -52,23 +60,23 @@ impl Groups {
     }
 
     pub fn contains(&self, group: i32) -> bool {
-        self.known.contains_key(&group)
+        self.by_id.contains_key(&group)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.known.is_empty()
+        self.by_id.is_empty()
     }
 
     /// True if the child program has a process group besides the one in which it was started.
     pub fn has_others(&self) -> bool {
-        self.known.keys().any(|group| *group != self.first)
+        self.by_id.keys().any(|group| *group != self.first)
     }
 
     /// Forgets the process groups for which `exists` returns false, because the system may reuse
     /// their ids. A listing of all processes is no substitute for `exists`. It can miss a process
     /// that starts during the listing, so a live group could look empty.
     pub fn retain(&mut self, exists: impl Fn(i32) -> bool) {
-        self.known.retain(|group, _| exists(*group));
+        self.by_id.retain(|group, _| exists(*group));
     }
 
     /// Adds the groups of all processes that members of the known groups have started.
@@ -79,55 +87,65 @@ impl Groups {
 
         // Forget the process groups that are in another session than this process, as daemons are.
         // They are kept only if `include_detached` has been called.
-        let includes_detached = self.includes_detached();
-        let is_in_reach =
-            |entry: &Entry| includes_detached || entry.session == this_process.session;
-        for out_of_reach in table.values().filter(|entry| !is_in_reach(entry)) {
-            self.known.remove(&out_of_reach.group);
+        for entry in table.values() {
+            if !self.is_in_reach(*entry, *this_process) {
+                self.by_id.remove(&entry.group);
+            }
         }
 
         // The members of a newly found process group may have started further groups, so repeat
         // until no new group is found.
         loop {
-            let mut new_groups = BTreeSet::new();
-            for (id, entry) in table {
-                let is_candidate = is_in_reach(entry)
-                    && entry.group != this_process.group
-                    && !self.contains(entry.group);
-                if !is_candidate || !self.belongs_to_program(table, *id) {
-                    continue;
-                }
-                // A descendant of the child program may have joined a process group that an
-                // unrelated process leads. Skip that group, because signalling it would hit
-                // unrelated processes.
-                let has_unrelated_leader = table.contains_key(&entry.group)
-                    && !self.belongs_to_program(table, entry.group);
-                if !has_unrelated_leader {
-                    new_groups.insert(entry.group);
-                }
-            }
+            let new_groups = self.find_new_groups(table, *this_process);
             if new_groups.is_empty() {
                 return;
             }
             for group in new_groups {
-                self.known.insert(group, None);
+                self.by_id.insert(group, Group::default());
             }
         }
+    }
+
+    /// True if `process` is in the session of this process, or if other sessions count too.
+    fn is_in_reach(&self, process: Entry, this_process: Entry) -> bool {
+        self.includes_detached() || process.session == this_process.session
+    }
+
+    /// Returns the groups that contain a descendant of the child program, but are not known yet.
+    fn find_new_groups(&self, table: &Table, this_process: Entry) -> BTreeSet<i32> {
+        let mut new_groups = BTreeSet::new();
+        for (id, entry) in table {
+            let is_candidate = self.is_in_reach(*entry, this_process)
+                && entry.group != this_process.group
+                && !self.contains(entry.group);
+            if !is_candidate || !self.belongs_to_program(table, *id) {
+                continue;
+            }
+            // A descendant of the child program may have joined a process group that an unrelated
+            // process leads. Skip that group, because signalling it would hit unrelated processes.
+            let leader_id = entry.group;
+            let has_unrelated_leader =
+                table.contains_key(&leader_id) && !self.belongs_to_program(table, leader_id);
+            if !has_unrelated_leader {
+                new_groups.insert(entry.group);
+            }
+        }
+        new_groups
     }
 
     /// Returns the process groups that should get `signal` now. A group is skipped if the process
     /// that started it is alive and can forward the signal. The group would otherwise get the
     /// signal twice, and many programs abandon their cleanup at a second SIGTERM.
     pub fn recipients(&mut self, table: &Table, signal: Signal) -> Vec<i32> {
-        let with_parent = self.with_parent(table);
+        let with_parent = self.groups_with_parent(table);
         let mut recipients = Vec::new();
-        for (group, expected) in &mut self.known {
-            let is_direct = FOR_ALL_GROUPS.contains(&signal) || !with_parent.contains(group);
+        for (id, group) in &mut self.by_id {
+            let is_direct = FOR_ALL_GROUPS.contains(&signal) || !with_parent.contains(id);
             if [Signal::INT, Signal::TERM].contains(&signal) {
-                *expected = if is_direct { None } else { Some(signal) };
+                group.withheld = if is_direct { None } else { Some(signal) };
             }
             if is_direct {
-                recipients.push(*group);
+                recipients.push(*id);
             }
         }
         recipients
@@ -140,14 +158,14 @@ impl Groups {
     /// parent exits and leaves the group running, as a shell does, it has probably not forwarded
     /// it.
     pub fn take_missed(&mut self, table: &Table) -> Vec<(i32, Signal)> {
-        let with_parent = self.with_parent(table);
+        let with_parent = self.groups_with_parent(table);
         let mut missed = Vec::new();
-        for (group, expected) in &mut self.known {
-            if with_parent.contains(group) {
+        for (id, group) in &mut self.by_id {
+            if with_parent.contains(id) {
                 continue;
             }
-            if let Some(signal) = expected.take() {
-                missed.push((*group, signal));
+            if let Some(signal) = group.withheld.take() {
+                missed.push((*id, signal));
             }
         }
         missed
@@ -172,7 +190,7 @@ impl Groups {
     /// Returns the child program's process groups that a parent process could forward a signal to.
     /// A group qualifies if the parent of one of its members is in a different group of the
     /// program. The group in which the program was started is never included.
-    fn with_parent(&self, table: &Table) -> BTreeSet<i32> {
+    fn groups_with_parent(&self, table: &Table) -> BTreeSet<i32> {
         let mut groups = BTreeSet::new();
         for entry in table.values() {
             let Some(parent) = table.get(&entry.parent) else {

@@ -1,4 +1,8 @@
 //! Opens the connections of a client agent to its servers.
+//!
+//! A client agent never connects to another datacenter directly. The server that it currently uses
+//! in its own datacenter relays the connection. Servers also use this code to reach other
+//! datacenters, and need no relay.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -28,11 +32,12 @@ use super::lock;
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The time limit for connecting to a local server that relays a connection to another datacenter.
-const HOME_TIME_MAX: Duration = Duration::from_secs(1);
+const RELAY_CONNECT_TIME_MAX: Duration = Duration::from_secs(1);
 /// A client agent reaches other datacenters through a server of its own datacenter. This is the
 /// pause between attempts to connect to that server.
-const HOME_RETRY_TIME: Duration = Duration::from_millis(100);
-const NO_WAY_OUT: &str = "no server of this agent's own datacenter answers, and only they reach it";
+const RELAY_RETRY_PAUSE: Duration = Duration::from_millis(100);
+const NO_RELAY_ANSWERS: &str =
+    "no server of this agent's own datacenter answers, and only they reach it";
 
 /// Why this agent got no certificate.
 #[derive(Debug, thiserror::Error)]
@@ -111,8 +116,8 @@ impl Dialer {
             return opened;
         }
 
-        let mut open = match self.access.dial(address, CLIENT_AGENTS).await {
-            Ok(open) => open,
+        let mut connection = match self.access.dial(address, CLIENT_AGENTS).await {
+            Ok(connection) => connection,
             Err(error) => {
                 if error.kind() == ErrorKind::PermissionDenied {
                     self.record_refusal(format!("cannot use the server {address}: {error}"));
@@ -120,7 +125,8 @@ impl Dialer {
                 return Err(error);
             }
         };
-        if let Some(reason) = greet(&mut open.stream, &self.greeting, None).await? {
+        let no_hop = None;
+        if let Some(reason) = greet(&mut connection.stream, &self.greeting, no_hop).await? {
             tracing::error!(%address, "the server refuses this agent: {reason}");
             self.record_refusal(format!("the server {address} refuses this agent: {reason}"));
             return Err(io::Error::other(reason));
@@ -130,7 +136,7 @@ impl Dialer {
         // and name, so the gossip pool may still list it for the old cluster.
         let knows_cluster = self.own_cluster.borrow().id().is_some();
         if knows_cluster
-            && let Some(cluster) = cluster_of(&mut open.stream).await?
+            && let Some(cluster) = cluster_of(&mut connection.stream).await?
             && !self.own_cluster.borrow().may_use(cluster)
         {
             let reason =
@@ -139,47 +145,56 @@ impl Dialer {
             self.foreign_server.send_replace(Some(address));
             return Err(io::Error::other(reason));
         }
-        Ok(open)
+        Ok(connection)
     }
 
     fn record_refusal(&self, reason: String) {
         *lock(&self.refusal) = Some(reason);
     }
 
+    /// Connects to a server of another datacenter, through a relay if this is a client agent.
     async fn open_remote(
         &self,
         remote: &Remote,
         address: SocketAddr,
     ) -> io::Result<OpenConnection> {
         let datacenter = &self.greeting.datacenter;
-        let (mut open, hop) = match &remote.through {
-            Some(home) => (self.dial_current_server(&**home).await, Hop::To(address)),
+        let (mut connection, hop) = match &remote.through {
+            Some(own_datacenter) => (
+                self.dial_current_server(own_datacenter.as_ref()).await,
+                Hop::To(address),
+            ),
             None => (
                 self.access.dial_in(datacenter, address).await?,
                 Hop::FromServer,
             ),
         };
-        match greet(&mut open.stream, &self.greeting, Some(hop)).await? {
+        match greet(&mut connection.stream, &self.greeting, Some(hop)).await? {
             Some(refusal) => Err(io::Error::other(refusal)),
-            None => Ok(open),
+            None => Ok(connection),
         }
     }
 
     /// Connects to the local server that this agent currently uses. Retries until the caller gives
     /// up, because the agent may be switching to another server.
-    async fn dial_current_server(&self, home: &dyn Cluster) -> OpenConnection {
+    async fn dial_current_server(&self, own_datacenter: &dyn Cluster) -> OpenConnection {
         loop {
-            if let Some(server) = home.current_server()
-                && let Ok(Ok(open)) =
-                    timeout(HOME_TIME_MAX, self.access.dial(server, CLIENT_AGENTS)).await
+            if let Some(server) = own_datacenter.current_server()
+                && let Ok(Ok(connection)) = timeout(
+                    RELAY_CONNECT_TIME_MAX,
+                    self.access.dial(server, CLIENT_AGENTS),
+                )
+                .await
             {
-                return open;
+                return connection;
             }
-            self.record_refusal(NO_WAY_OUT.to_owned());
-            sleep(HOME_RETRY_TIME).await;
+            self.record_refusal(NO_RELAY_ANSWERS.to_owned());
+            sleep(RELAY_RETRY_PAUSE).await;
         }
     }
 
+    /// Asks the servers one after another to sign this agent's certificate. If none does, a
+    /// server's refusal is reported in preference to a failed connection.
     pub async fn request_certificate(
         &self,
         request: &CertificateRequest,
@@ -196,16 +211,18 @@ impl Dialer {
         // Shuffle the servers, so that agents do not all ask the same one first.
         servers.order_by_cached_key(|_| tribune_base::entropy::random_u64());
 
-        let mut refusal = None;
-        let mut failure = NoCertificate::Other(String::new());
+        let mut last_refusal = None;
+        let mut last_failure = NoCertificate::Other(String::new());
         for address in servers {
             match self.ask_for_certificate(address, request).await {
                 Ok(Ok(certificate)) => return Ok(certificate),
-                Ok(Err(reason)) => refusal = Some(NoCertificate::decode_refusal(address, reason)),
-                Err(error) => failure = NoCertificate::Unusable(address, error.to_string()),
+                Ok(Err(reason)) => {
+                    last_refusal = Some(NoCertificate::decode_refusal(address, reason))
+                }
+                Err(error) => last_failure = NoCertificate::Unusable(address, error.to_string()),
             }
         }
-        let error = refusal.unwrap_or(failure);
+        let error = last_refusal.unwrap_or(last_failure);
         self.record_refusal(format!("this agent cannot get a certificate: {error}"));
         Err(error)
     }
@@ -227,8 +244,9 @@ impl Dialer {
 
 /// Asks a server which cluster its data belongs to. Returns `None` if the server does not say.
 async fn cluster_of(stream: &mut Stream) -> io::Result<Option<Uuid>> {
-    let system = query::system();
-    let query = encode_query(&system.query, &Caller::Anonymous);
+    let system_query = query::system();
+    let query = encode_query(&system_query.query, &Caller::Anonymous);
+    // The zeros mean: do not wait for a change, and accept a state of any age.
     let read = AgentRead {
         query,
         consistency: Consistency::Stale,
@@ -240,5 +258,6 @@ async fn cluster_of(stream: &mut Stream) -> io::Result<Option<Uuid>> {
         return Ok(None);
     }
     let answer = decode_answer(&rows).map_err(io::Error::other)?;
-    Ok((system.rows)(&answer.body).map(|system| system.cluster_id))
+    let system_row = (system_query.rows)(&answer.body);
+    Ok(system_row.map(|system| system.cluster_id))
 }

@@ -1,7 +1,9 @@
 //! Serves client agents. Their requests are handled like those of this server's own clients.
 //!
 //! One connection carries many requests at a time. A long answer is sent in parts, so that other
-//! answers can be sent in between.
+//! answers can be sent in between. `AgentConnection` reads the requests and spawns a task for each,
+//! in which a `RequestHandler` does the work and sends the answer. A request first reserves memory
+//! from budgets, which are semaphores with one permit per byte.
 //!
 //! Invariant: excess requests are refused, never left unread. So an agent can always get the status
 //! of the server, however many requests it and other agents have sent.
@@ -65,7 +67,7 @@ const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// How often the cluster's status is attached to the changes that are streamed to an agent. This is
 /// less than half of the agent's polling interval, so the agent need not ask for the status.
-const REPORT_INTERVAL_S: u64 = 2;
+const STATUS_INTERVAL_S: u64 = 2;
 
 /// The state of one connected client agent, which the tasks of all its requests share.
 struct Agent {
@@ -74,6 +76,7 @@ struct Agent {
     /// so that a retry is not applied twice.
     process: u64,
     address: IpAddr,
+    /// The memory budgets that all agents share.
     memory: AgentsMemory,
     /// The memory budget for this agent's unanswered requests, with one permit per byte.
     requests: Arc<Semaphore>,
@@ -81,6 +84,7 @@ struct Agent {
     streams: Arc<Semaphore>,
     /// Lets the agent receive only one long answer at a time, since it may read slowly.
     long_answer: Semaphore,
+    /// The backups that this agent is downloading.
     exports: AgentExports,
     /// False for an agent that runs a version from before access control.
     knows_tokens: AtomicBool,
@@ -88,16 +92,20 @@ struct Agent {
     asked_status: Notify,
     /// When the cluster's status was last attached to changes that were streamed to this agent, in
     /// seconds since the server started.
-    reported_s: AtomicU64,
+    status_attached_at_s: AtomicU64,
+    /// The sending side of the connection.
     frames: Frames<WriteHalf<Stream>>,
     /// Cancelled when this server can no longer carry out requests. That closes the connection, so
     /// that the agent switches to another server.
     stopping: CancellationToken,
 }
 
-/// The memory reserved for a request: a permit from its agent's budget and, unless it is a blocking
-/// query, one from the budget that all agents share.
-type RequestMemory = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
+/// The memory reserved for a request, which is released when this value is dropped.
+struct RequestMemory {
+    _from_agent_budget: OwnedSemaphorePermit,
+    /// `None` for a blocking query, which does not count against the budget that all agents share.
+    _from_shared_budget: Option<OwnedSemaphorePermit>,
+}
 
 impl Agent {
     /// Reserves memory for a request. Returns `None` if a budget is exhausted.
@@ -111,16 +119,16 @@ impl Agent {
         };
         let bytes = u32::try_from(bytes + fixed).ok()?;
         let agent_permit = self.requests.clone().try_acquire_many_owned(bytes).ok()?;
-        if is_blocking {
-            return Some((agent_permit, None));
-        }
-        let shared_permit = self
-            .memory
-            .requests
-            .clone()
-            .try_acquire_many_owned(bytes)
-            .ok()?;
-        Some((agent_permit, Some(shared_permit)))
+        let shared_permit = if is_blocking {
+            None
+        } else {
+            let shared_budget = self.memory.requests.clone();
+            Some(shared_budget.try_acquire_many_owned(bytes).ok()?)
+        };
+        Some(RequestMemory {
+            _from_agent_budget: agent_permit,
+            _from_shared_budget: shared_permit,
+        })
     }
 
     /// Refuses a request if the agent's unanswered requests already use too much memory. The lower
@@ -166,7 +174,7 @@ pub(super) async fn serve_agent(
         long_answer: Semaphore::new(1),
         knows_tokens: AtomicBool::new(false),
         asked_status: Notify::new(),
-        reported_s: AtomicU64::new(0),
+        status_attached_at_s: AtomicU64::new(0),
         exports: AgentExports::default(),
         frames,
         stopping: stopping.clone(),
@@ -180,7 +188,7 @@ pub(super) async fn serve_agent(
     tokio::select! {
         received = connection.receive(reader) => received,
         sent = agent.frames.write(outgoing) => sent,
-        () = report_news(agent.clone()) => Ok(()),
+        () = send_status_on_change(agent.clone()) => Ok(()),
         () = stopping.cancelled() => Ok(()),
     }
 }
@@ -188,7 +196,7 @@ pub(super) async fn serve_agent(
 /// Sends the status whenever the leader changes, so that an idle agent never reports a dead leader.
 /// This starts only after the agent has asked for the status once, because a connection that was
 /// opened for a single call expects nothing but its answer.
-async fn report_news(agent: Arc<Agent>) {
+async fn send_status_on_change(agent: Arc<Agent>) {
     let mut news = agent.server.shared.agents.news.subscribe();
     agent.asked_status.notified().await;
     let handler = RequestHandler {
@@ -208,14 +216,18 @@ impl AgentConnection {
             let content = self.agent.memory.read(&mut reader, length);
             let content = timeout(ARRIVAL_TIME_MAX, content).await??;
             let request = agent_message::decode(&content).map_err(io::Error::other)?;
-            while let Some(ended) = self.tasks.try_join_next() {
-                if let Ok(number) = ended {
-                    self.running.remove(&number);
-                }
-            }
+            self.forget_finished_tasks();
             self.start(request).await;
         }
         Ok(())
+    }
+
+    fn forget_finished_tasks(&mut self) {
+        while let Some(ended) = self.tasks.try_join_next() {
+            if let Ok(number) = ended {
+                self.running.remove(&number);
+            }
+        }
     }
 
     /// Answers a control message at once, or spawns a task for any other request.
@@ -238,9 +250,6 @@ impl AgentConnection {
             _ => WriteSender::Client,
         };
 
-        // Handle the simple requests here. `Signal`, `Export`, `Write` and `WriteIfOwner` may lack
-        // the caller or the id of the write, so convert them to the `...Of` variants that `run`
-        // handles.
         let work = match work {
             Err(_) => return handler.fail(ClusterError::UnknownRequest).await,
             Ok(AgentWork::Cancel) => {
@@ -262,22 +271,14 @@ impl AgentConnection {
                 self.running.insert(number, task);
                 return;
             }
-            Ok(AgentWork::Signal(signal)) => AgentWork::SignalOf(Caller::Anonymous, signal),
-            Ok(AgentWork::Export(id, step)) => AgentWork::ExportOf(Caller::Anonymous, id, step),
-            Ok(AgentWork::WriteIfOwner(Some(origin), command, write)) => {
-                AgentWork::WriteOf(origin, command, write)
-            }
-            Ok(
-                AgentWork::Write(command, write) | AgentWork::WriteIfOwner(None, command, write),
-            ) => {
-                let origin = Origin {
+            Ok(work) => {
+                let own_origin = Origin {
                     process: self.agent.process,
                     sequence: number,
                     answered,
                 };
-                AgentWork::WriteOf(origin, command, write)
+                with_caller_and_origin(work, own_origin)
             }
-            Ok(work) => work,
         };
 
         let Some(memory) = self.agent.reserve(&work, bytes) else {
@@ -292,6 +293,20 @@ impl AgentConnection {
     }
 }
 
+/// Converts a request that may lack its caller or its origin (the id of a write) to the `...Of`
+/// variant that has it. A missing caller is anonymous, and a missing origin is `own_origin`.
+fn with_caller_and_origin(work: AgentWork, own_origin: Origin) -> AgentWork {
+    match work {
+        AgentWork::Signal(signal) => AgentWork::SignalOf(Caller::Anonymous, signal),
+        AgentWork::Export(id, step) => AgentWork::ExportOf(Caller::Anonymous, id, step),
+        AgentWork::Write(command, write) => AgentWork::WriteOf(own_origin, command, write),
+        AgentWork::WriteIfOwner(origin, command, write) => {
+            AgentWork::WriteOf(origin.unwrap_or(own_origin), command, write)
+        }
+        other => other,
+    }
+}
+
 /// Carries out one request of a client agent, and sends the answer under the request's number.
 #[derive(Clone)]
 struct RequestHandler {
@@ -300,6 +315,7 @@ struct RequestHandler {
 }
 
 impl RequestHandler {
+    /// Carries out `work`, and answers it. `remaining` is how much longer the agent will wait.
     async fn run(
         self,
         work: AgentWork,
@@ -336,8 +352,8 @@ impl RequestHandler {
             AgentWork::WriteOf(origin, command, mut write) => {
                 write.caller = write.caller.of_client_agent();
                 write.client = Some(self.agent.address);
-                let write = self.write(command, write, origin, sender, memory);
-                self.finish(timeout(remaining, write).await, Reply::Written)
+                let writing = self.write(command, write, origin, sender, memory);
+                self.finish(timeout(remaining, writing).await, Reply::Written)
                     .await;
             }
             AgentWork::ExportOf(caller, id, step) => {
@@ -402,20 +418,24 @@ impl RequestHandler {
         };
         let permissions_before = permissions();
         // A blocking query has its own deadline in `wait`, and still answers when that passes.
-        let limit = if is_blocking {
+        let time_max = if is_blocking {
             Duration::MAX
         } else {
             remaining
         };
-        match timeout(limit, self.ask(query, read, seen_at)).await {
+        match timeout(time_max, self.ask(query, read, seen_at)).await {
+            // The agent has stopped waiting.
             Err(_) => {}
             Ok(Err(error)) => self.fail(error).await,
-            Ok(Ok(answer))
-                if answer.answer().index <= after && permissions() == permissions_before =>
-            {
-                self.reply(&Reply::Unchanged).await;
+            Ok(Ok(answer)) => {
+                let is_unchanged =
+                    answer.answer().index <= after && permissions() == permissions_before;
+                if is_unchanged {
+                    self.reply(&Reply::Unchanged).await;
+                } else {
+                    self.send_rows(answer).await;
+                }
             }
-            Ok(Ok(answer)) => self.send_rows(answer).await,
         }
         drop(memory);
     }
@@ -431,12 +451,13 @@ impl RequestHandler {
         self.agent
             .admit(Priority::of_write(&command, write.source))?;
         let server = self.agent.server.clone();
-        let write = async move {
+        let writing = async move {
             crate::request_routing::write(&server, command, write, Some(origin), sender).await
         };
-        until_done(write, memory).await
+        until_done(writing, memory).await
     }
 
+    /// Runs a query. `seen_at` is the newest log position that the agent has seen.
     async fn ask(
         &self,
         query: Query,
@@ -446,14 +467,15 @@ impl RequestHandler {
         self.agent.admit(Priority::of_read(&query, &read))?;
         let server = &self.agent.server;
         let is_behind = server.shared.view().at().0 < seen_at;
-        if read.consistency == Consistency::Stale && is_behind && server.shared.role().leader != 0 {
+        let has_leader = || server.shared.role().leader != 0;
+        if read.consistency == Consistency::Stale && is_behind && has_leader() {
             // The agent has seen a newer state on another server. Read through the leader, whose
             // state is at least that new.
-            let newest = Read {
+            let through_leader = Read {
                 consistency: Consistency::Default,
                 ..read.clone()
             };
-            let answer = server.ask(query.clone(), newest).await;
+            let answer = server.ask(query.clone(), through_leader).await;
             if !matches!(
                 answer,
                 Err(ClusterError::NoLeader | ClusterError::LeadershipLost)
@@ -464,9 +486,14 @@ impl RequestHandler {
         server.ask(query, read).await
     }
 
+    /// Encodes and sends the answer to a read. A long answer is encoded on a thread for blocking
+    /// work, and counts against the memory budget for answers.
     async fn send_rows(&self, answer: Arc<SharedAnswer>) {
         if answer.is_short() {
-            return self.send_encoded(answer.encoded_for_agents(None)).await;
+            let no_budget = None;
+            return self
+                .send_encoded(answer.encoded_for_agents(no_budget))
+                .await;
         }
         // Acquiring the permit cannot fail, because the semaphore is never closed.
         let _permit = self.agent.long_answer.acquire().await;
@@ -563,8 +590,10 @@ impl RequestHandler {
         }
         let mut frames = self.frame(Content::Rows, rows);
         let now_s = self.agent.server.shared.now().as_secs();
-        if now_s >= self.agent.reported_s.load(Ordering::Relaxed) + REPORT_INTERVAL_S {
-            self.agent.reported_s.store(now_s, Ordering::Relaxed);
+        if now_s >= self.agent.status_attached_at_s.load(Ordering::Relaxed) + STATUS_INTERVAL_S {
+            self.agent
+                .status_attached_at_s
+                .store(now_s, Ordering::Relaxed);
             let unsolicited = RequestHandler {
                 number: agent_message::UNSOLICITED,
                 ..self.clone()

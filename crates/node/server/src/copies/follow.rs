@@ -1,5 +1,9 @@
-//! Runs the follower of one scope of rows: carries out its reads from the source datacenter, and
-//! its writes to this one.
+//! Replicates one set of rows (a scope, such as the ACLs or a key prefix) from another datacenter,
+//! the source, to this one.
+//!
+//! `Follower` is a state machine that makes the decisions. It is not a Raft follower. Each call to
+//! its `step` returns an action, which this file carries out, and whose result is the input of the
+//! next call. A wait is cut short if the local state changes, because the action is then outdated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +45,10 @@ pub(super) async fn run(server: Server, scope: CopyScope, source: String) {
         let began = Instant::now();
         // Comparing all rows can take long, so it runs on a thread for blocking work.
         let step = if has_all_rows(&input) {
-            let work = move || (follower.step(current.context(), input), follower);
+            let work = move || {
+                let step = follower.step(current.context(), input);
+                (step, follower)
+            };
             let Ok((step, returned)) = spawn_blocking(work).await else {
                 return;
             };
@@ -63,10 +70,12 @@ pub(super) async fn run(server: Server, scope: CopyScope, source: String) {
     }
 }
 
+/// Returns true if `input` contains all of the source's rows, and not only its recent changes.
 fn has_all_rows(input: &FollowInput) -> bool {
     match input {
         FollowInput::Changes(Some(changes)) => changes.is_complete,
-        input => matches!(input, FollowInput::Earlier(_)),
+        FollowInput::Earlier(_) => true,
+        _ => false,
     }
 }
 
@@ -78,6 +87,7 @@ struct ScopeCopy<'a> {
 }
 
 impl ScopeCopy<'_> {
+    /// Performs the action that `follower` has asked for, and returns its result.
     async fn carry_out(
         &self,
         follower: &Follower,
@@ -90,7 +100,7 @@ impl ScopeCopy<'_> {
         } = *self;
         let token = CurrentContext::of(server).context().token();
         let is_interruptible = follower.is_interruptible();
-        let outdated = async |interval| {
+        let until_outdated = async |interval| {
             while !follower.is_outdated(CurrentContext::of(server).context()) {
                 sleep(interval).await;
             }
@@ -100,17 +110,19 @@ impl ScopeCopy<'_> {
                 changes = changes(server, source, query, &token, wait) => {
                     FollowInput::Changes(changes.map_err(source_error)?)
                 }
-                () = outdated(POLL_INTERVAL), if is_interruptible => FollowInput::Woken,
+                () = until_outdated(POLL_INTERVAL), if is_interruptible => FollowInput::Woken,
             },
-            FollowStep::AskEarlier(waits) => {
+            // The source runs an earlier version of Tribune, so all of its rows must be read.
+            FollowStep::AskEarlier(waits_for_change) => {
                 let remote: Arc<dyn Cluster> = link(server, source).await.map_err(source_error)?;
                 let index = follower.status().index;
-                tokio::select! {
-                    changed = rolling_upgrade::change(&*remote, scope, &token, index), if waits => {
-                        changed.map_err(source_error)?;
+                if waits_for_change {
+                    tokio::select! {
+                        changed = rolling_upgrade::change(&*remote, scope, &token, index) => {
+                            changed.map_err(source_error)?;
+                        }
+                        () = until_outdated(POLL_INTERVAL) => {}
                     }
-                    () = outdated(POLL_INTERVAL), if waits => {}
-                    else => {}
                 }
                 FollowInput::Earlier(rolling_upgrade::rows(&*remote, scope, &token).await?)
             }
@@ -128,7 +140,7 @@ impl ScopeCopy<'_> {
                 let sending = revoke(server, source, deletions, token);
                 let sent = tokio::select! {
                     sent = timeout(REVOCATION_WAIT_MAX, sending) => sent,
-                    () = outdated(POLL_INTERVAL), if is_interruptible => {
+                    () = until_outdated(POLL_INTERVAL), if is_interruptible => {
                         return Ok(FollowInput::Woken);
                     }
                 };
@@ -142,7 +154,7 @@ impl ScopeCopy<'_> {
                 FollowInput::RevocationsSent
             }
             FollowStep::Pause(time) => {
-                let _ = timeout(time, outdated(PAUSE_POLL_INTERVAL)).await;
+                let _ = timeout(time, until_outdated(PAUSE_POLL_INTERVAL)).await;
                 FollowInput::Woken
             }
         })
@@ -162,10 +174,11 @@ async fn revoke(
         caller: token,
         ..Write::default()
     };
-    let sent = deletions
+    let no_origin = None;
+    let requests = deletions
         .into_iter()
-        .map(|deletion| remote.pass_on(deletion, write.clone(), None));
-    for outcome in join_all(sent).await {
+        .map(|deletion| remote.pass_on(deletion, write.clone(), no_origin));
+    for outcome in join_all(requests).await {
         outcome?;
     }
     Ok(())
@@ -193,7 +206,8 @@ pub(super) fn changes<'a>(
         };
         match remote.read(query::copies(query), read).await {
             Err(ClusterError::UnknownRequest) => Ok(None),
-            changes => Ok(Option::clone(&*changes?)),
+            Err(error) => Err(error),
+            Ok(changes) => Ok((*changes).clone()),
         }
     })
 }
@@ -220,7 +234,8 @@ impl ChangeLogger {
             }
             self.error = error.cloned();
         }
-        let differences = differences::summary(&copy.server.view(), copy.scope, true);
+        let shows_names = true;
+        let differences = differences::summary(&copy.server.view(), copy.scope, shows_names);
         if self.differences != differences {
             match &differences {
                 Some(reason) => {

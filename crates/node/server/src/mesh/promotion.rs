@@ -1,4 +1,9 @@
-//! The CA's part of a promotion: the new primary takes over the old one's settings and roots.
+//! The work of the mesh's certificate authority (CA) in a promotion, which makes this secondary
+//! datacenter the primary.
+//!
+//! A secondary keeps a copy of the primary's CA settings in its ledger, a replicated record of the
+//! CA. Before a promotion, `obstacles` lists the settings that would be lost. After it, `inherit`
+//! takes over the old primary's settings and roots.
 
 use serde_json::Value;
 use tribune_cluster::ClusterError;
@@ -25,6 +30,7 @@ struct SettingsAfterPromotion {
     conflicts: Vec<String>,
 }
 
+/// Returns this datacenter's CA settings, in the form that datacenters share with each other.
 pub(super) fn own_settings(
     server: &dyn MeshHost,
     view: &View,
@@ -56,6 +62,8 @@ pub(super) async fn fetch_and_store_settings(
 
 /// Lists the operator's CA settings that would be lost if this datacenter became the primary. If
 /// the current primary does not answer, the last stored copy of its settings is used.
+///
+/// `is_planned` is true if the primary is reachable and still acts as the primary.
 pub(crate) async fn obstacles(
     server: &dyn MeshHost,
     caller: &Caller,
@@ -72,8 +80,8 @@ pub(crate) async fn obstacles(
         None
     };
     let view = server.state();
-    let copied = &view.connect().ledger().primary_settings;
-    let primary_settings = fetched.as_ref().unwrap_or(copied);
+    let stored_copy = &view.connect().ledger().primary_settings;
+    let primary_settings = fetched.as_ref().unwrap_or(stored_copy);
     let SettingsAfterPromotion {
         settings,
         mut conflicts,
@@ -85,7 +93,7 @@ pub(crate) async fn obstacles(
     // A new primary inherits only the stored copy of the old primary's CA settings. That copy
     // differs from the settings just fetched if a server here or in the primary is too old to
     // replicate them.
-    let cannot_be_inherited = primary_settings != copied;
+    let cannot_be_inherited = primary_settings != stored_copy;
     if cannot_be_inherited && !settings.has_values_of(&ca::settings(server, &view)) {
         conflicts.push(format!(
             "the CA of {primary} has other settings, such as LeafCertTTL, and an earlier \
@@ -122,6 +130,8 @@ async fn settings_of_primary(
     })
 }
 
+/// Merges the settings that are inherited from the primary into this datacenter's CA config. If the
+/// result fails validation, this datacenter's settings stay, and that is listed as a conflict.
 fn settings_after_promotion(
     server: &dyn MeshHost,
     view: &View,
@@ -183,37 +193,40 @@ pub(super) async fn inherit(
         settings,
         conflicts,
     } = settings_after_promotion(server, view, &context.ledger().primary_settings)?;
-    let mut ca = MeshCa {
+    let mut mesh_ca = MeshCa {
         primary: None,
         ..view.mesh_ca().clone()
     };
     if let Some(config) = config {
-        ca.config = Some(Secret::new(Value::from(config).to_string()));
+        mesh_ca.config = Some(Secret::new(Value::from(config).to_string()));
     }
-    let end_s = context
+    // Record a time by which all service certificates from before the promotion have expired.
+    let leaves_end_s = context
         .now_s
         .saturating_add_unsigned(2 * context.service_life.as_secs());
-    ca.earlier_leaves_end_s = ca.earlier_leaves_end_s.max(end_s);
+    mesh_ca.earlier_leaves_end_s = mesh_ca.earlier_leaves_end_s.max(leaves_end_s);
 
-    let mut root = None;
+    // A new root is needed, unless this datacenter already signs with a root of its own that the
+    // mesh trusts.
+    let mut new_root = None;
     if let Some(successor) = promotion::successor(context)
-        && let Some(earlier) = our_trust.active()
+        && let Some(old_primary_root) = our_trust.active()
     {
         let local_root = rotation::active_root(view)?;
         let life = settings.lifetimes.root;
-        root = Some(signing::promoted_root(
+        new_root = Some(signing::promoted_root(
             local_root,
             successor.name,
-            &earlier.root_cert,
+            &old_primary_root.root_cert,
             life,
         )?);
-        ca.cross_signed = successor.cross_signed;
+        mesh_ca.cross_signed = successor.cross_signed;
     }
 
     let change = CaChange {
         checked_at: view.connect().index,
-        ca,
-        root,
+        ca: mesh_ca,
+        root: new_root,
     };
     let command = Command::Connect(ConnectCommand::Inherit(
         change.into(),

@@ -3,6 +3,9 @@
 //! take a turn themselves when they have an input. The replica's own thread runs the timers and all
 //! other jobs.
 //!
+//! The thread that holds the lock on `Turns::state` has the turn. Only the replica's own thread
+//! waits for that lock. Any other thread that finds it taken wakes the replica's thread instead.
+//!
 //! Invariant: no thread waits for the disk or the network during its turn.
 
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -25,10 +28,11 @@ pub(crate) trait TurnRunner: Send {
     fn turn(&mut self) -> Result<Option<Duration>, ServerFailure>;
 }
 
+/// Lets several threads run the replica, one at a time.
 #[derive(Default)]
 pub(crate) struct Turns {
     state: Mutex<State>,
-    thread: OnceLock<Thread>,
+    replica_thread: OnceLock<Thread>,
     wake_disk: OnceLock<Box<dyn Fn() + Send + Sync>>,
     disk: Mutex<DiskActivity>,
 }
@@ -38,11 +42,13 @@ struct DiskActivity {
     /// True if the disk thread was asked to process the replica's queued jobs, and has not started
     /// yet.
     is_asked: bool,
+    /// When the disk thread began its current disk job, or `None` if it has none.
     busy_since: Option<Instant>,
 }
 
 #[derive(Default)]
 struct State {
+    /// The replica. It is present only while `Turns::run` runs.
     driver: Option<Box<dyn TurnRunner>>,
     /// The result with which the replica has stopped. Once this is set, no thread runs the replica
     /// again.
@@ -52,16 +58,29 @@ struct State {
 impl Turns {
     /// Runs the replica on the calling thread, until the server stops or fails.
     pub(crate) fn run(&self, driver: Box<dyn TurnRunner>) -> Result<(), ServerFailure> {
-        let state = || self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        self.thread.get_or_init(thread::current);
-        state().driver = Some(driver);
-        while let Some(wait) = self.state.lock().ok().and_then(|mut state| state.turn()) {
+        let lock_state = || self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        self.replica_thread.get_or_init(thread::current);
+        lock_state().driver = Some(driver);
+        while let Some(wait) = self.wait_and_take_turn() {
             thread::park_timeout(wait);
         }
 
-        let State { driver, end } = std::mem::take(&mut *state());
+        let State { driver, end } = std::mem::take(&mut *lock_state());
         drop(driver);
         end.unwrap_or(Err(ServerFailure::Thread(REPLICA_THREAD)))
+    }
+
+    /// Waits for the lock, and runs the replica. Returns the time until the next turn, or `None` if
+    /// the replica has stopped or a thread has panicked during its turn.
+    fn wait_and_take_turn(&self) -> Option<Duration> {
+        let mut state = self.state.lock().ok()?;
+        state.turn()
+    }
+
+    /// Like `wait_and_take_turn`, but also returns `None` if another thread has the turn.
+    fn try_take_turn(&self) -> Option<Duration> {
+        let mut state = self.state.try_lock().ok()?;
+        state.turn()
     }
 
     /// Sets the function that wakes the disk thread. `wake` must make that thread call
@@ -74,12 +93,8 @@ impl Turns {
     /// doing so, this does not wait. It wakes the replica's own thread instead, which processes the
     /// jobs afterwards.
     pub fn take(&self) {
-        let wait = self
-            .state
-            .try_lock()
-            .ok()
-            .and_then(|mut state| state.turn());
-        if wait.is_none_or(|wait| wait.is_zero()) {
+        let is_work_left = self.try_take_turn().is_none_or(|wait| wait.is_zero());
+        if is_work_left {
             self.wake();
         }
     }
@@ -93,8 +108,9 @@ impl Turns {
         self.disk().busy_since = is_busy.then(Instant::now);
     }
 
+    /// Wakes the replica's own thread, which then takes a turn.
     pub(crate) fn wake(&self) {
-        if let Some(thread) = self.thread.get() {
+        if let Some(thread) = self.replica_thread.get() {
             thread.unpark();
         }
     }
@@ -125,6 +141,7 @@ impl Turns {
 }
 
 impl State {
+    /// Runs the replica once. Returns the time until the next turn, or `None` if it is not running.
     fn turn(&mut self) -> Option<Duration> {
         if self.end.is_some() {
             return None;
@@ -133,7 +150,7 @@ impl State {
         if let Ok(Some(wait)) = result {
             return Some(wait);
         }
-        self.end = Some(result.map(drop));
+        self.end = Some(result.map(|_| ()));
         None
     }
 }

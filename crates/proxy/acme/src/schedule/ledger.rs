@@ -1,5 +1,9 @@
-//! The rate limits that all host names share. The names come from service tags, so a mistake in one
-//! service must not use up everything that the CA allows.
+//! Keeps the orders for certificates within the rate limits of the certificate authority (CA),
+//! which all host names share. The names come from service tags, so a mistake in one service must
+//! not use up everything that the CA allows.
+//!
+//! All orders count in one sliding window of three hours. The less important an order is, the lower
+//! the count at which it must wait. New host names also count in a window of one week.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +23,7 @@ pub(super) const FIRST_ORDERS_MAX: usize = 200;
 /// this in the last three hours. The limit is below `FIRST_ORDERS_MAX`, which applies to the
 /// retries after a load balancer starts to listen on port 80 or 443, so that those remain possible.
 pub(super) const CLIENT_RETRY_ORDERS_MAX: usize = 150;
+/// The order limit for all other retries, which is the lowest.
 pub(super) const RETRY_ORDERS_MAX: usize = 100;
 pub(super) const ORDERS_WINDOW_MS: u64 = 3 * HOUR_MS;
 pub(super) const NAMES_WINDOW_MS: u64 = 7 * DAY_MS;
@@ -29,6 +34,7 @@ const PAUSE_MS_MAX: u64 = HOUR_MS;
 pub(crate) enum OrderKind {
     /// The name has had a certificate.
     Renewal,
+    /// The order for a host name's first certificate.
     First,
     /// A repeated order for a host name whose earlier orders the CA has all refused.
     Retry,
@@ -60,14 +66,17 @@ pub(crate) struct OrderDelay {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Ledger {
+    /// When each recent order was placed.
     pub orders_ms: Vec<u64>,
     /// When each name began to count against the weekly limit on new names. A name counts if it has
     /// received its first certificate, or if its order may still succeed.
     pub new_names_ms: BTreeMap<String, u64>,
+    /// No order is placed before this time, because the CA has asked for a pause.
     pub paused_until_ms: u64,
 }
 
 impl Ledger {
+    /// Returns why an order of this kind must wait, or `None` if it may be placed now.
     pub fn order_delay(&self, kind: OrderKind, now_ms: u64) -> Option<OrderDelay> {
         if is_running(self.paused_until_ms, PAUSE_MS_MAX, now_ms) {
             return Some(OrderDelay {
@@ -88,6 +97,7 @@ impl Ledger {
         })
     }
 
+    /// Returns why `name` must wait for the weekly limit on new names, or `None` if it need not.
     pub fn new_name_delay(&self, name: &str, names_max: usize, now_ms: u64) -> Option<OrderDelay> {
         if self.new_names_ms.contains_key(name) {
             return None;
@@ -124,9 +134,12 @@ impl Ledger {
         Ok(())
     }
 
+    /// Pauses all orders for `pause_ms`, unless a longer pause is already running. Either pause is
+    /// cut to `PAUSE_MS_MAX` from now.
     pub fn pause(&mut self, pause_ms: u64, now_ms: u64) {
-        let earlier_ms = self.paused_until_ms.min(now_ms + PAUSE_MS_MAX);
-        self.paused_until_ms = earlier_ms.max(now_ms + pause_ms.min(PAUSE_MS_MAX));
+        let current_end_ms = self.paused_until_ms.min(now_ms + PAUSE_MS_MAX);
+        let requested_end_ms = now_ms + pause_ms.min(PAUSE_MS_MAX);
+        self.paused_until_ms = current_end_ms.max(requested_end_ms);
     }
 }
 

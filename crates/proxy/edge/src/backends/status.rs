@@ -13,17 +13,27 @@ use tribune_sorted::SortedMap;
 
 use super::{LeftOutRow, Slot};
 
+/// The status of one service, merged from all backends that use the service.
 #[derive(Default)]
 struct Report {
+    /// The filters with which the backends select instances. An empty string means no filter.
     filters: BTreeSet<String>,
     instances: Vec<BalancedInstance>,
     /// The index of each instance in `instances`, by node name and service id.
     positions: HashMap<(String, String), usize>,
-    /// Identifies the counters that are already included in the totals. Each entry holds the index
-    /// in `instances`, the memory address of the backend's `Family` (its shared connection
-    /// settings), and the port. Backends with the same `Family` and port share their counters,
-    /// which must be added only once.
-    counted: HashSet<(usize, usize, Option<u16>)>,
+    /// The counters that are already included in the totals.
+    counted: HashSet<CountersId>,
+}
+
+/// Identifies the request counters of one instance. Backends with the same `Family` (their shared
+/// connection settings) and port share these counters, which must be added only once.
+#[derive(PartialEq, Eq, Hash)]
+struct CountersId {
+    /// The index of the instance in `Report::instances`.
+    position: usize,
+    /// The memory address of the backend's `Family`.
+    family_address: usize,
+    port: Option<u16>,
 }
 
 /// Builds the status of an instance that is excluded from routing because its route tags cannot be
@@ -40,13 +50,14 @@ pub(crate) fn of_left_out(left_out: &LeftOutRow<'_>) -> Option<(String, Balanced
     Some((warning.service.clone(), instance))
 }
 
+/// Builds the status of each service that the backends in `slots` use. `left_out` holds the results
+/// of `of_left_out`, and `listen` is the address with which each service is labelled.
 pub(crate) fn of(
     slots: &[Arc<Slot>],
     left_out: Vec<(String, BalancedInstance)>,
     listen: SocketAddr,
     balancer: &LoadBalancer,
 ) -> Vec<BalancedService> {
-    let datacenter = &balancer.datacenter;
     let mut reports = SortedMap::<String, Report>::new();
     for slot in slots {
         let Some(backend) = slot.backend.load_full() else {
@@ -54,7 +65,9 @@ pub(crate) fn of(
         };
         let key = &slot.key;
         let family = backend.family();
-        let services = if key.service == BY_HOST {
+        // Such a backend chooses the service by each request's host name, so it has many services.
+        let is_by_host = key.service == BY_HOST;
+        let services = if is_by_host {
             family.named_services(listen)
         } else {
             vec![BalancedService {
@@ -68,7 +81,7 @@ pub(crate) fn of(
         } in services
         {
             let report = reports.entry(service).or_default();
-            let filter = if key.service == BY_HOST {
+            let filter = if is_by_host {
                 balancer.filter.clone()
             } else if let Subset::Selected { filter, .. } = &key.subset {
                 filter.clone()
@@ -94,14 +107,20 @@ pub(crate) fn of(
         }
     }
 
-    let mut services = Vec::new();
-    for (name, report) in reports {
+    reports
+        .into_iter()
+        .map(|(name, report)| report.into_service(name, &balancer.datacenter, listen))
+        .collect()
+}
+
+impl Report {
+    fn into_service(self, name: String, datacenter: &str, listen: SocketAddr) -> BalancedService {
         // The filter is shown only if all backends of the service have the same one.
-        let filter = match report.filters.first() {
-            Some(filter) if report.filters.len() == 1 => filter.clone(),
+        let filter = match self.filters.first() {
+            Some(filter) if self.filters.len() == 1 => filter.clone(),
             _ => String::new(),
         };
-        services.push(BalancedService {
+        BalancedService {
             listen: listen.to_string(),
             service: if datacenter.is_empty() {
                 name
@@ -109,36 +128,40 @@ pub(crate) fn of(
                 format!("{name}.{datacenter}")
             },
             filter,
-            instances: report.instances,
-        });
+            instances: self.instances,
+        }
     }
-    services
-}
 
-impl Report {
-    fn add(&mut self, instance: BalancedInstance, family: usize, port: Option<u16>) {
+    /// Lists an instance, or merges it into its entry if another backend has already listed it.
+    fn add(&mut self, instance: BalancedInstance, family_address: usize, port: Option<u16>) {
         let name = (instance.node.clone(), instance.id.clone());
         let position = *self.positions.entry(name).or_insert(self.instances.len());
-        let is_new = self.counted.insert((position, family, port));
-        let Some(known) = self.instances.get_mut(position) else {
-            return self.instances.push(instance);
+        let has_new_counters = self.counted.insert(CountersId {
+            position,
+            family_address,
+            port,
+        });
+        let Some(listed) = self.instances.get_mut(position) else {
+            self.instances.push(instance);
+            return;
         };
-        if is_new {
-            known.open += instance.open;
-            known.requests += instance.requests;
-            known.errors += instance.errors;
-            known.p50 = known.p50.max(instance.p50);
-            known.p99 = known.p99.max(instance.p99);
+        if has_new_counters {
+            listed.open += instance.open;
+            listed.requests += instance.requests;
+            listed.errors += instance.errors;
+            listed.p50 = listed.p50.max(instance.p50);
+            listed.p99 = listed.p99.max(instance.p99);
         }
         // Several backends can contain the same instance. If any of them has ejected it, report the
         // ejection that ends last. If none has, report the instance as in use as long as at least
         // one backend uses it.
-        let is_ejected_longer = instance.retry_in > known.retry_in;
-        let is_in_use = instance.out.is_empty() && !is_ejected(known);
+        let is_ejected_longer = instance.retry_in > listed.retry_in;
+        let gets_requests = instance.out.is_empty();
+        let is_in_use = gets_requests && !is_ejected(listed);
         if is_ejected_longer || is_in_use {
-            known.out = instance.out;
-            known.out_for = instance.out_for;
-            known.retry_in = instance.retry_in;
+            listed.out = instance.out;
+            listed.out_for = instance.out_for;
+            listed.retry_in = instance.retry_in;
         }
     }
 }

@@ -21,7 +21,7 @@ pub struct TraceSettings {
     pub resource: Vec<(String, String)>,
 }
 
-/// A receiver of OTLP over HTTP.
+/// A server that receives spans in the OpenTelemetry protocol (OTLP) over HTTP.
 #[derive(Clone)]
 pub struct Collector {
     /// The collector's URL. A user and password in it have been moved into `headers`.
@@ -46,27 +46,30 @@ impl Collector {
     /// Fails if `endpoint` is not an HTTP or HTTPS URL.
     pub fn at(endpoint: &str) -> Result<Collector, SetupError> {
         Url::of_server(endpoint).ok_or(SetupError::Endpoint)?;
-        let (base, query) = endpoint.split_at(endpoint.find('?').unwrap_or(endpoint.len()));
+        let query_start = endpoint.find('?').unwrap_or(endpoint.len());
+        let (base, query) = endpoint.split_at(query_start);
         let base = base.trim_end_matches('/').trim_end_matches(TRACES_PATH);
         Collector::at_exactly(&format!("{base}{TRACES_PATH}{query}"))
     }
 
+    /// Creates a collector from a complete URL, without appending a path.
     pub(super) fn at_exactly(url: &str) -> Result<Collector, SetupError> {
         Collector::parse(url).ok_or(SetupError::Endpoint)
     }
 
+    /// Parses a collector's URL, and turns a `user:password` in it into an `Authorization` header.
     fn parse(url: &str) -> Option<Collector> {
         let url = Url::of_server(url)?;
         let mut headers = HeaderMap::new();
         if let Some(login) = url.login.filter(|login| !login.is_empty()) {
-            let login = STANDARD.encode(percent_decode_str(login).collect::<Vec<u8>>());
-            headers.insert(AUTHORIZATION, format!("Basic {login}").parse().ok()?);
+            let encoded = STANDARD.encode(percent_decode_str(login).collect::<Vec<u8>>());
+            headers.insert(AUTHORIZATION, format!("Basic {encoded}").parse().ok()?);
         }
-        let url = format!("{}://{}{}", url.scheme, url.host, url.target())
+        let url_without_login = format!("{}://{}{}", url.scheme, url.host, url.target())
             .parse()
             .ok()?;
         Some(Collector {
-            url,
+            url: url_without_login,
             headers,
             tls: TlsFiles::default(),
         })

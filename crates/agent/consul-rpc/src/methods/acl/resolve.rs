@@ -34,6 +34,7 @@ const IDS_MAX: usize = 10_000;
 /// The prefix of the id of a token's merged policy. The rest of the id is a hash of the rules.
 const MERGED_ID_PREFIX: &str = "merged-rules-";
 
+/// Identifies the requested token, by its secret or by its accessor id.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct TokenName {
@@ -55,26 +56,30 @@ enum IdKind {
 #[serde(rename_all = "PascalCase")]
 struct TokenReply<'a> {
     token: Option<Token>,
+    /// True if the token's secret is hidden from the caller.
     redacted: bool,
     /// The datacenter that resolved the token. A Consul agent accepts a local token only if this is
     /// the datacenter in which the agent runs.
     source_datacenter: &'a str,
 }
 
+/// Replies with the requested token, or without one if it does not exist.
 pub(super) async fn token(context: Context, name: TokenName) -> Result<Reply, RpcError> {
     let datacenter = &context.api.config.node.datacenter;
     let (token, meta) = match name.kind {
-        IdKind::Accessor => by_accessor(&context, name.id.expose()).await?,
-        IdKind::Secret => match by_secret(&context, &context.api, name.id.expose().into()).await? {
-            // A stale read means that a Consul agent is resolving the token, so it gets the token
-            // with all rules merged into one policy. A read that is not stale comes from a client
-            // of `acl/token/self`, which must see the token as it is stored.
-            Some((row, meta)) if context.options.allow_stale => {
-                (Some(token_for_agent(&context, &row, name.id).await?), meta)
+        IdKind::Accessor => token_by_accessor(&context, name.id.expose()).await?,
+        IdKind::Secret => {
+            match token_by_secret(&context, &context.api, name.id.expose().into()).await? {
+                // A stale read means that a Consul agent is resolving the token, so it gets the token
+                // with all rules merged into one policy. A read that is not stale comes from a client
+                // of `acl/token/self`, which must see the token as it is stored.
+                Some((row, meta)) if context.options.allow_stale => {
+                    (Some(token_for_agent(&context, &row, name.id).await?), meta)
+                }
+                Some((row, meta)) => (Some(in_api_form(&row)?), meta),
+                None => (None, tribune_http_api::meta::Meta::unread().into()),
             }
-            Some((row, meta)) => (Some(in_api_form(&row)?), meta),
-            None => (None, tribune_http_api::meta::Meta::unread().into()),
-        },
+        }
     };
     let redacted = token
         .as_ref()
@@ -89,7 +94,10 @@ pub(super) async fn token(context: Context, name: TokenName) -> Result<Reply, Rp
     )
 }
 
-async fn by_accessor(context: &Context, id: &str) -> Result<(Option<Token>, QueryMeta), RpcError> {
+async fn token_by_accessor(
+    context: &Context,
+    id: &str,
+) -> Result<(Option<Token>, QueryMeta), RpcError> {
     let response = RouteRequest::get(context, "/v1/acl/token")
         .name(id)
         .send()
@@ -105,7 +113,7 @@ async fn by_accessor(context: &Context, id: &str) -> Result<(Option<Token>, Quer
 
 /// Reads the token whose secret `holder` carries. An empty secret finds nothing, because an agent
 /// requests the anonymous token with the secret `anonymous`.
-async fn by_secret(
+async fn token_by_secret(
     context: &Context,
     api: &Api,
     holder: Caller,
@@ -163,6 +171,7 @@ async fn token_for_agent(
     })
 }
 
+/// The ids of the requested roles or policies.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Ids {
@@ -176,6 +185,7 @@ struct RolesReply {
     roles: Vec<Role>,
 }
 
+/// Replies with the requested roles, which must belong to the caller's token.
 pub(super) async fn roles(context: Context, Ids { ids }: Ids) -> Result<Reply, RpcError> {
     let (token, meta) = caller_token(&context, &ids).await?;
     let linked_roles = linked_ids(&token, AclKind::Role).collect_set();
@@ -190,9 +200,12 @@ struct PoliciesReply {
     policies: Vec<Policy>,
 }
 
+/// Replies with the requested policies. Each must be the merged policy of the caller's token, or a
+/// stored policy that belongs to the token or to one of its roles.
 pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<Reply, RpcError> {
     let (token, meta) = caller_token(&context, &ids).await?;
-    let merged: Vec<_> = ids
+    // Take out the ids of merged policies, so that `ids` keeps only those of stored policies.
+    let merged_ids: Vec<_> = ids
         .extract_if(.., |id| id.starts_with(MERGED_ID_PREFIX))
         .collect();
     let permissions = context
@@ -202,7 +215,7 @@ pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<R
         .await?;
     // A different id means that the rules have changed since the agent read the token. The denial
     // makes the agent read the token again.
-    if merged.iter().any(|id| *id != merged_id(&permissions)) {
+    if merged_ids.iter().any(|id| *id != merged_id(&permissions)) {
         return Err(RpcError::Denied);
     }
 
@@ -218,7 +231,11 @@ pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<R
     let mut rows = read_linked_rows(&context, AclKind::Policy, ids, linked_policies).await?;
 
     let encode = async move {
-        rows.extend(merged.into_iter().map(|id| merged_policy(id, &permissions)));
+        rows.extend(
+            merged_ids
+                .into_iter()
+                .map(|id| merged_policy(id, &permissions)),
+        );
         let policies = rows
             .into_iter()
             .map(policy_for_agent)
@@ -253,11 +270,12 @@ async fn caller_token(
         )));
     }
     let holder = context.caller.or(&"anonymous".into());
-    Ok(by_secret(context, &context.home, holder)
+    Ok(token_by_secret(context, &context.home, holder)
         .await?
         .ok_or(Denial::UnknownToken)?)
 }
 
+/// Returns the ids of the roles or policies (`wanted` says which) that a token or role refers to.
 fn linked_ids(row: &AclRow, wanted: AclKind) -> impl Iterator<Item = String> {
     row.grants().iter().filter_map(move |grant| match grant {
         Grant::Link { kind, id, .. } if *kind == wanted => Some(id.clone()),
@@ -325,16 +343,16 @@ fn merged_policy(id: String, permissions: &Permissions) -> AclRow {
         // File an intention rule under the resource `Service`, so that in `merged` it sorts
         // directly after the `service` rule with the same name.
         let is_intention = rule.resource == Resource::Intention;
-        let block = if is_intention {
+        let sort_resource = if is_intention {
             Resource::Service
         } else {
             rule.resource
         };
-        let known = merged
-            .entry((block, &rule.name, rule.is_prefix, is_intention))
+        let strongest = merged
+            .entry((sort_resource, &rule.name, rule.is_prefix, is_intention))
             .or_insert(rule);
-        if rule.access > known.access {
-            *known = rule;
+        if rule.access > strongest.access {
+            *strongest = rule;
         }
     }
     let rules = merged.into_values().cloned().collect();
@@ -349,6 +367,7 @@ fn merged_policy(id: String, permissions: &Permissions) -> AclRow {
     }
 }
 
+/// Converts a stored token, role or policy to the type that the API uses for it.
 fn in_api_form<T: Default + DeserializeOwned>(row: &AclRow) -> Result<T, RpcError> {
     from_value(row.into(), Unknown::Ignore).map_err(|error| {
         RpcError::failed(format!(

@@ -127,7 +127,8 @@ async fn sign_for_service(
     let control = context.api.mesh();
     let signed = leaves::sign_request(&control, &context.caller, &request).await;
     let Signature { pem, trust, index } = signed.map_err(HttpError::from)?;
-    let (issued, service_uri) = finish_issuing(context, pem + &trust.chain.concat(), index).await?;
+    let chain = pem + &trust.chain.concat();
+    let (issued, service_uri) = finish_issuing(context, chain, index).await?;
     Ok(IssuedCertificate {
         service,
         service_uri,
@@ -148,6 +149,17 @@ fn host_names(requested: &[String]) -> Vec<String> {
     hosts
 }
 
+/// Returns the datacenter and the percent-encoded node name in an agent's identity, which has the
+/// form `spiffe://TRUST_DOMAIN/agent/client/dc/DATACENTER/id/NODE`.
+fn parse_agent_uri(uri: &str) -> Option<(&str, &str)> {
+    let (_trust_domain, path) = uri.strip_prefix("spiffe://")?.split_once('/')?;
+    let segments: Vec<&str> = path.split('/').collect();
+    match *segments {
+        ["agent", "client", "dc", datacenter, "id", node] => Some((datacenter, node)),
+        _ => None,
+    }
+}
+
 /// Signs the certificate of an agent. The trust domain in `uri` is ignored, because a new agent
 /// cannot know it yet.
 async fn sign_for_agent(
@@ -155,19 +167,7 @@ async fn sign_for_agent(
     uri: &str,
     mut names: RequestedNames,
 ) -> Result<IssuedCertificate, RpcError> {
-    let parts: Vec<_> = uri.split('/').collect();
-    let [
-        "spiffe:",
-        "",
-        _,
-        "agent",
-        "client",
-        "dc",
-        datacenter,
-        "id",
-        node,
-    ] = *parts
-    else {
+    let Some((datacenter, node)) = parse_agent_uri(uri) else {
         return Err(RpcError::failed(format!(
             "this CA cannot sign for the identity \"{uri:.256}\" here"
         )));
@@ -185,7 +185,7 @@ async fn sign_for_agent(
     names.dns_names.retain(|name| name != LOCALHOST);
     names
         .addresses
-        .retain(|address| !["127.0.0.1", "::1"].contains(&&*address.to_string()));
+        .retain(|address| !matches!(address.to_string().as_str(), "127.0.0.1" | "::1"));
     // Consul's servers sign any DNS name, so an agent may ask for names that Tribune does not allow
     // in a client's certificate. Leave those names out but still sign, because a refusal would cut
     // the agent off when its current certificate expires.
@@ -224,19 +224,24 @@ async fn sign_for_agent(
         .refused
         .note_signed(context.peer.address.ip());
     if !left_out.is_empty() {
-        tracing::warn!(
-            node,
-            left_out = format!("{:.512}", format!("{left_out:?}")),
-            "signed the certificate of a Consul agent without some of its names, because they \
-             could pass for a server or are not plain DNS names. HTTPS clients cannot reach the \
-             agent by them: remove them from auto_encrypt.dns_san, or give HTTPS a cert_file"
-        );
+        warn_of_left_out_names(&node, &left_out);
     }
     Ok(IssuedCertificate {
         agent: node,
         agent_uri,
         ..issued
     })
+}
+
+fn warn_of_left_out_names(node: &str, left_out: &[String]) {
+    let names = format!("{left_out:?}");
+    tracing::warn!(
+        node,
+        left_out = format!("{names:.512}"),
+        "signed the certificate of a Consul agent without some of its names, because they could \
+         pass for a server or are not plain DNS names. HTTPS clients cannot reach the agent by \
+         them: remove them from auto_encrypt.dns_san, or give HTTPS a cert_file"
+    );
 }
 
 /// Builds the reply for a certificate that was signed at `signed_at`, and also returns its URI.
@@ -258,13 +263,14 @@ async fn finish_issuing(
         .into_iter()
         .next();
     let leaf = leaf.ok_or(ClusterError::UnknownRequest)?;
+    let issued_at = signed_at.0 + 1;
     let issued = IssuedCertificate {
         serial_number: leaf.serial,
         chain,
         valid_after: GoTime::from_unix_secs(leaf.not_before_s),
         valid_before: GoTime::from_unix_secs(leaf.not_after_s),
-        create_index: signed_at.0 + 1,
-        modify_index: signed_at.0 + 1,
+        create_index: issued_at,
+        modify_index: issued_at,
         ..IssuedCertificate::default()
     };
     Ok((issued, leaf.uris.concat()))

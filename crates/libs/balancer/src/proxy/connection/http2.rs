@@ -1,4 +1,7 @@
 //! Serves an HTTP/2 client. Each stream runs in its own task.
+//!
+//! `serve` performs the handshake and decides when the connection may close. The future `Streams`
+//! accepts the client's streams, and `serve_stream` answers the request on one of them.
 
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
@@ -39,6 +42,7 @@ use crate::proxy::upload::{RequestBody, Source};
 /// Accepts streams until the connection ends.
 struct Streams<'a> {
     connection: Connection<PacedFrames<ClientStream>, Bytes>,
+    /// The state of the connection that its streams share, such as whether it is blocked.
     peer: Arc<Peer>,
     has_had_request: &'a Cell<bool>,
     worker: &'a Rc<Worker>,
@@ -67,17 +71,21 @@ pub async fn serve(
         connection = builder.handshake(frames) => connection?,
         _ = ending(worker.clone(), client.clone()) => return Ok(()),
     };
-    let _pings = connection
+    let _ping_task = connection
         .ping_pong()
         .map(|pings| AbortOnDropHandle::new(spawn_boxed(ping(pings))));
 
-    let end = |mut streams: Pin<&mut Streams<'_>>| streams.connection.graceful_shutdown();
+    let begin_shutdown =
+        |mut streams: Pin<&mut Streams<'_>>| streams.connection.graceful_shutdown();
     let has_had_request = &Cell::new(false);
-    let delivered_at = Cell::new(Duration::ZERO);
-    let is_delivering = |time| {
+    // During a shutdown, `is_delivering` tells whether the client may still be reading responses.
+    // Its times count from the start of the shutdown.
+    let last_undelivered_at = Cell::new(Duration::ZERO);
+    let is_delivering = |since_shutdown| {
+        // How long the client has read nothing.
         let pause = match client.probe.pause() {
             Some(pause) => {
-                delivered_at.set(time);
+                last_undelivered_at.set(since_shutdown);
                 pause
             }
             // All data has reached the client's kernel, but many clients do not read from an idle
@@ -87,7 +95,7 @@ pub async fn serve(
             // A graceful HTTP/2 shutdown ends with a ping. The client acknowledges it after reading
             // all earlier data, and the connection then closes. Until then, assume that the client
             // has read nothing since the data reached its kernel.
-            None => time - delivered_at.get(),
+            None => since_shutdown - last_undelivered_at.get(),
         };
         has_had_request.get() && !client.pause_limit.is_over(pause)
     };
@@ -99,7 +107,15 @@ pub async fn serve(
         client,
     };
     let retired = client.probe.clone().retired();
-    Ok(until_end(streams, end, is_delivering, retired, worker, client).await?)
+    Ok(until_end(
+        streams,
+        begin_shutdown,
+        is_delivering,
+        retired,
+        worker,
+        client,
+    )
+    .await?)
 }
 
 /// Sends pings, so that intermediate proxies keep a quiet connection open. A late acknowledgement
@@ -126,30 +142,32 @@ impl Future for Streams<'_> {
                 continue;
             };
             let worker = self.worker.clone();
-            let open = ClientRequest::begin(self.client);
+            let open_request = ClientRequest::begin(self.client);
             let peer = self.peer.clone();
             self.has_had_request.set(true);
             spawn_local(async move {
-                serve_stream(&worker, &open.0, &peer, request, stream).await;
-                drop((open, permit));
+                let client = &open_request.0;
+                serve_stream(&worker, client, &peer, request, stream).await;
+                drop((open_request, permit));
             });
         }
         Poll::Ready(Ok(()))
     }
 }
 
+/// Gets the response to one request, and sends it. Gives up if the client resets the stream.
 async fn serve_stream(
     worker: &Worker,
     client: &Rc<Client>,
     peer: &Peer,
     request: Request<RecvStream>,
-    stream: SendResponse<Bytes>,
+    responder: SendResponse<Bytes>,
 ) {
     let limits = &client.limits;
-    let stream = RefCell::new(stream);
+    let responder = RefCell::new(responder);
     let (head, body) = request.into_parts();
     let inflow = Inflow::new(body, &head.headers, limits.max_header_bytes);
-    let has_body = head.method != Method::HEAD;
+    let wants_response_body = head.method != Method::HEAD;
     let request = Request::from_parts(
         head,
         RequestBody::new(Source::Http2(inflow), limits, &client.last_at),
@@ -163,7 +181,7 @@ async fn serve_stream(
             ));
         }
         worker
-            .answer(request, client, InterimChannel::Http2(&stream))
+            .answer(request, client, InterimChannel::Http2(&responder))
             .await
     };
     let Answer {
@@ -174,25 +192,26 @@ async fn serve_stream(
         ..
     } = tokio::select! {
         biased;
-        _ = poll_fn(|context| stream.borrow_mut().poll_reset(context)) => return,
+        _ = poll_fn(|context| responder.borrow_mut().poll_reset(context)) => return,
         answer = answering => answer,
     };
 
     // gRPC servers cancel the stream when a call's deadline expires. Pass the cancellation on to
     // the client. An error status would wrongly tell the client that the instance has failed.
     if is_cancelled {
-        return stream.borrow_mut().send_reset(Reason::CANCEL);
+        return responder.borrow_mut().send_reset(Reason::CANCEL);
     }
     let (head, mut body) = split(response);
-    let is_complete = !has_body || body.is_end_stream();
-    let mut stream = stream.into_inner();
-    let Ok(mut stream) = stream.send_response(head, is_complete) else {
-        return stream.send_reset(Reason::INTERNAL_ERROR);
+    let ends_with_head = !wants_response_body || body.is_end_stream();
+    let mut responder = responder.into_inner();
+    let Ok(mut stream) = responder.send_response(head, ends_with_head) else {
+        return responder.send_reset(Reason::INTERNAL_ERROR);
     };
-    if is_complete {
+    if ends_with_head {
         return;
     }
 
+    // Send the body, unless its deadline passes or the client's access is withdrawn first.
     let overdue = async {
         let Some(deadline) = &deadline else {
             return pending().await;
@@ -229,12 +248,12 @@ fn end_overdue(
     exchange: Option<&dyn Exchange>,
 ) {
     let status = body.status_of_timeout();
-    if let Some(exchange) = exchange
-        && Pin::new(body)
-            .poll_frame(&mut Context::from_waker(Waker::noop()))
-            .is_pending()
-    {
-        exchange.fail(Failure::Timeout);
+    if let Some(exchange) = exchange {
+        let next_frame = Pin::new(body).poll_frame(&mut Context::from_waker(Waker::noop()));
+        let is_instance_slow = next_frame.is_pending();
+        if is_instance_slow {
+            exchange.fail(Failure::Timeout);
+        }
     }
     end_early(stream, status);
 }

@@ -40,9 +40,9 @@ pub async fn serve(
 ) {
     let limits = worker.shared.rules().settings.limits;
     let client = Rc::new(Client::new((addresses, &stream), handler, limits, permit));
-    let number = worker.clients.add(client.clone());
+    let client_number = worker.clients.add(client.clone());
     let ended = serve_requests(&worker, &client, stream).await;
-    worker.clients.remove(number);
+    worker.clients.remove(client_number);
     // An error here is the client's fault: its connection broke, or it sent invalid HTTP.
     if let Err(error) = ended {
         tracing::debug!(client = %addresses.client, error, "a client connection closed early");
@@ -54,9 +54,9 @@ async fn serve_requests(
     client: &Rc<Client>,
     mut stream: ClientStream,
 ) -> Result<(), BoxError> {
-    let has_http2 = tls::has_http2(&stream);
+    let has_negotiated_http2 = tls::has_http2(&stream);
     let start = async {
-        if has_http2 {
+        if has_negotiated_http2 {
             Ok(Vec::new())
         } else {
             read_start(&mut stream).await
@@ -68,18 +68,24 @@ async fn serve_requests(
         _ = ending(worker.clone(), client.clone()) => return Ok(()),
     };
     // Both futures are boxed, so that a connection only holds the memory for its own protocol.
-    if has_http2 || prefix == PREFACE {
+    if has_negotiated_http2 || prefix == PREFACE {
         Box::pin(http2::serve(worker, client, stream, &prefix)).await
     } else {
         Box::pin(http1::serve(worker, client, stream, &prefix)).await
     }
 }
 
-/// Reads until it is clear whether the client speaks HTTP/2.
+/// Reads until it is clear whether the client speaks HTTP/2, and returns the bytes that were read.
 async fn read_start(stream: &mut ClientStream) -> io::Result<Vec<u8>> {
     let mut prefix = Vec::new();
-    while let Some(rest @ [_, ..]) = PREFACE.strip_prefix(&*prefix) {
-        let read_bytes = stream.take(rest.len() as u64).read_buf(&mut prefix).await?;
+    // An HTTP/2 client begins with `PREFACE`. Read on while the bytes so far are only a part of it.
+    while let Some(missing) = PREFACE.strip_prefix(&*prefix)
+        && !missing.is_empty()
+    {
+        let read_bytes = stream
+            .take(missing.len() as u64)
+            .read_buf(&mut prefix)
+            .await?;
         if read_bytes == 0 {
             break;
         }
@@ -104,21 +110,21 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
     let other_ending = ending(worker.clone(), client.clone());
     // A separate task waits for the events that close the connection, such as the idle timeout. If
     // this task waited for them, it would poll their timers again for every request.
-    let watch = AbortOnDropHandle::new(spawn_boxed(async move {
+    let ending_task = AbortOnDropHandle::new(spawn_boxed(async move {
         tokio::select! {
-            ending = other_ending => ending,
+            reason = other_ending => reason,
             () = retired => Ending::Retired,
         }
     }));
-    let ending = tokio::select! {
+    let reason = tokio::select! {
         biased;
-        ending = watch => ending,
-        ended = &mut connection => return ended,
+        reason = ending_task => reason,
+        result = &mut connection => return result,
     };
 
     end(connection.as_mut());
     client.is_ending.set(true);
-    let is_stopped = match ending {
+    let is_proxy_stopping = match reason {
         Ok(Ending::Cut) | Err(_) => return Ok(()),
         Ok(Ending::Idle | Ending::Retired) => false,
         Ok(Ending::Stopped) => true,
@@ -126,16 +132,16 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
     let began = Instant::now();
     // After announcing the shutdown, keep the connection open for at least `END_TIME_MAX`. The
     // client may have sent another request before it saw the announcement.
-    let is_done = async {
+    let grace_period = async {
         sleep(END_TIME_MAX).await;
-        while is_stopped || client.has_requests() || is_delivering(began.elapsed()) {
+        while is_proxy_stopping || client.has_requests() || is_delivering(began.elapsed()) {
             sleep(END_TIME_MAX).await;
         }
     };
     tokio::select! {
-        ended = connection => ended,
+        result = connection => result,
         () = client.until_cut() => Ok(()),
-        () = is_done => Ok(()),
+        () = grace_period => Ok(()),
     }
 }
 
@@ -152,6 +158,7 @@ enum Ending {
     Stopped,
 }
 
+/// Waits until the proxy has a reason to close the connection, other than `Ending::Retired`.
 async fn ending(worker: Rc<Worker>, client: Rc<Client>) -> Ending {
     let stop = &worker.shared.stop;
     tokio::select! {

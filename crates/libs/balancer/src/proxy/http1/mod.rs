@@ -1,6 +1,10 @@
 //! An HTTP/1.1 connection to an instance. The client's task drives it, so a request crosses no
 //! channel and needs no copy (ADR 15).
 //!
+//! The writer lives in a shared slot. Sending a request takes it out, and puts it back once the
+//! whole request is written, so an empty slot means that no other request can be sent. If the
+//! instance responds before it has the whole body, a separate task finishes the upload.
+//!
 //! Invariant: a connection is reused only if both messages are complete and no byte follows them.
 
 #[cfg(any(test, feature = "fuzzing"))]
@@ -37,6 +41,7 @@ use crate::limits::Limits;
 
 pub struct Http1 {
     pub address: String,
+    /// Reports the state of the underlying socket.
     probe: Probe,
     reader: Reader<ReadHalf<InstanceStream>>,
     /// The writer is absent while a request is being written, and after a write has failed.
@@ -110,45 +115,46 @@ impl Http1 {
         self.client = interim.link().cloned();
         let Http1 {
             reader,
-            writer: slot,
+            writer: writer_slot,
             client,
             ..
         } = self;
         let pass_on = |status, headers| interim.pass_on(status, headers);
-        let on_wait = || pass_half_close(client.as_deref(), slot);
-        if request.body().is_end_stream() {
+        let on_wait = || pass_half_close(client.as_deref(), writer_slot);
+        let has_no_body = request.body().is_end_stream();
+        if has_no_body {
             // Read the response even if the write fails, because an instance that has stopped
             // reading may still have sent an error response.
             let flushed = writer.flush().await;
             if flushed.is_ok() {
-                slot.replace(Some(writer));
+                writer_slot.replace(Some(writer));
             }
             return reader.head(request, pass_on, on_wait).await;
         }
 
-        let slot = Rc::clone(slot);
+        let writer_slot = Rc::clone(writer_slot);
         let mut body = request.body().clone();
         let mut upload = Box::pin(async move {
             match writer.send_body(&mut body, body_format).await {
                 Ok(()) => {
-                    slot.replace(Some(writer));
+                    writer_slot.replace(Some(writer));
                 }
                 // The instance has stopped reading. Discard the rest of the body, because many
                 // clients read the response only after they have sent everything.
-                Err(Http1Error::Io(_)) => {
-                    while let Some(Ok(_)) =
-                        poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
-                    {
+                Err(Http1Error::Io(_)) => loop {
+                    let frame = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await;
+                    if !matches!(frame, Some(Ok(_))) {
+                        break;
                     }
-                }
+                },
                 Err(error) => return Err(error),
             }
             Ok(())
         });
-        let mut head = pin!(reader.head(request, pass_on, on_wait));
+        let mut reading_head = pin!(reader.head(request, pass_on, on_wait));
         tokio::select! {
             biased;
-            head = &mut head => {
+            head = &mut reading_head => {
                 // The instance has responded early, so the upload continues in its own task.
                 if head.is_ok() {
                     self.upload = Some(spawn_local(upload));
@@ -157,7 +163,7 @@ impl Http1 {
             }
             sent = &mut upload => {
                 sent?;
-                head.await
+                reading_head.await
             }
         }
     }
@@ -171,7 +177,10 @@ impl Http1 {
             && let Poll::Ready(ended) = Pin::new(upload).poll(context)
         {
             self.upload = None;
-            ended.unwrap_or(Ok(()))?;
+            // An upload task that was aborted does not count as a failure.
+            if let Ok(Err(error)) = ended {
+                return Poll::Ready(Some(Err(error)));
+            }
         }
         let frame = self.reader.poll_frame(context);
         if frame.is_pending() {
@@ -218,7 +227,8 @@ fn pass_half_close(client: Option<&Http1Link>, writer: &RefCell<Option<Writer>>)
 impl Drop for Http1 {
     /// Aborts the upload of the request, unless the instance has sent its complete response.
     fn drop(&mut self) {
-        if self.bytes_left() != Some(0) {
+        let is_response_complete = self.bytes_left() == Some(0);
+        if !is_response_complete {
             self.abort_upload();
         }
     }

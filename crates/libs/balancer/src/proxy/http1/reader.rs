@@ -1,4 +1,8 @@
-//! Reads the responses of an instance.
+//! Reads the HTTP/1 responses of an instance: first a head, and then the frames of its body.
+//!
+//! Each read goes into `buffer`, and its bytes then move to `unread`, from which the parsers take
+//! them. Bytes that the parsers cannot use yet move back to `buffer`, so that the next read is
+//! appended to them.
 //!
 //! Invariant: at most `max_header_bytes` bytes wait to be parsed.
 
@@ -23,11 +27,15 @@ const READ_BYTES_MAX: usize = 64 << 10;
 
 pub struct Reader<S> {
     stream: S,
+    /// The bytes that have been received, but not parsed yet.
     unread: Bytes,
     /// The buffer for the next read. While that read is pending, it also holds the unread bytes.
     buffer: BytesMut,
-    read_bytes: usize,
+    /// The size of the next read, which adapts to how much the recent reads have returned.
+    next_read_bytes: usize,
+    /// How the end of the current body is found. `Length(0)` if no more of a body is expected.
     framing: Framing,
+    /// False once the connection cannot carry another request.
     keeps_alive: bool,
     head_bytes_max: usize,
     fields_max: usize,
@@ -39,7 +47,7 @@ impl<S: AsyncRead + Unpin> Reader<S> {
             stream,
             unread: Bytes::new(),
             buffer: BytesMut::new(),
-            read_bytes: READ_BYTES_MIN,
+            next_read_bytes: READ_BYTES_MIN,
             framing: Framing::Length(0),
             keeps_alive: true,
             head_bytes_max: limits.max_header_bytes as usize,
@@ -79,14 +87,14 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         on_wait: impl Fn(),
     ) -> Result<Response<()>, Http1Error> {
         loop {
-            let more = poll_fn(|context| {
-                let more = self.poll_more(context);
-                if more.is_pending() {
+            let read_more = poll_fn(|context| {
+                let polled = self.poll_more(context);
+                if polled.is_pending() {
                     on_wait();
                 }
-                more
+                polled
             });
-            more.await?;
+            read_more.await?;
             while let Some(head) = head::take(&mut self.unread, request, self.fields_max)? {
                 match head {
                     Head::Final {
@@ -113,6 +121,7 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         self.poll_body(context).map(Result::transpose)
     }
 
+    /// Returns how many bytes of the body are still to come, if that is known.
     pub fn bytes_left(&self) -> Option<u64> {
         if let Framing::Length(left) = self.framing {
             Some(left)
@@ -126,20 +135,22 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         (&self.unread, &mut self.stream)
     }
 
+    /// Reads the next frame of the body, or `None` at its end.
     fn poll_body(
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Result<Option<Frame<Bytes>>, Http1Error>> {
         loop {
             let frame = self.framing.take(&mut self.unread)?;
-            if frame.is_some() || self.bytes_left() == Some(0) {
+            let is_body_complete = self.bytes_left() == Some(0);
+            if frame.is_some() || is_body_complete {
                 return Poll::Ready(Ok(frame));
             }
             match ready!(self.poll_more(context)) {
                 Err(Http1Error::Closed) if self.framing == Framing::UntilClose => {
                     self.framing = Framing::Length(0);
                 }
-                read => read?,
+                result => result?,
             }
         }
     }
@@ -148,7 +159,8 @@ impl<S: AsyncRead + Unpin> Reader<S> {
     fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Http1Error>> {
         self.buffer
             .extend_from_slice(&std::mem::take(&mut self.unread));
-        let read_bytes_max = self.read_bytes.min(self.head_bytes_max - self.buffer.len());
+        let room = self.head_bytes_max - self.buffer.len();
+        let read_bytes_max = self.next_read_bytes.min(room);
         if read_bytes_max == 0 {
             return Poll::Ready(Err(Http1Error::Invalid(
                 "more headers than max_header_bytes allows",
@@ -157,8 +169,9 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         self.buffer.reserve(read_bytes_max);
         let mut limited = (&mut self.buffer).limit(read_bytes_max);
         let count = ready!(pin!(self.stream.read_buf(&mut limited)).poll(context))?;
-        self.read_bytes = (2 * count)
-            .max(self.read_bytes / 2)
+        // Offer twice as much as this read has returned, but shrink by at most half at a time.
+        self.next_read_bytes = (2 * count)
+            .max(self.next_read_bytes / 2)
             .clamp(READ_BYTES_MIN, READ_BYTES_MAX);
         self.unread = self.buffer.split().freeze();
         Poll::Ready(if count == 0 {
