@@ -28,7 +28,7 @@ impl MassFailure {
     pub fn of<'a>(instances: impl Iterator<Item = (bool, Option<&'a str>)>) -> Option<MassFailure> {
         let mut healthy = 0;
         let mut total = 0;
-        let mut percent = 0;
+        let mut percent: usize = 0;
         for (is_healthy, threshold) in instances {
             healthy += usize::from(is_healthy);
             total += 1;

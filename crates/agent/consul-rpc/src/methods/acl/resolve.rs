@@ -67,19 +67,17 @@ struct TokenReply<'a> {
 pub(super) async fn token(context: Context, name: TokenName) -> Result<Reply, RpcError> {
     let datacenter = &context.api.config.node.datacenter;
     let (token, meta) = match name.kind {
-        IdKind::Accessor => token_by_accessor(&context, name.id.expose()).await?,
-        IdKind::Secret => {
-            match token_by_secret(&context, &context.api, name.id.expose().into()).await? {
-                // A stale read means that a Consul agent is resolving the token, so it gets the token
-                // with all rules merged into one policy. A read that is not stale comes from a client
-                // of `acl/token/self`, which must see the token as it is stored.
-                Some((row, meta)) if context.options.allow_stale => {
-                    (Some(token_for_agent(&context, &row, name.id).await?), meta)
-                }
-                Some((row, meta)) => (Some(in_api_form(&row)?), meta),
-                None => (None, tribune_http_api::meta::Meta::unread().into()),
+        IdKind::Accessor => by_accessor(&context, name.id.expose()).await?,
+        IdKind::Secret => match by_secret(&context, &context.api, name.id.expose().into()).await? {
+            // A stale read means that a Consul agent is resolving the token, so it gets the token
+            // with all rules merged into one policy. A read that is not stale comes from a client
+            // of `acl/token/self`, which must see the token as it is stored.
+            Some((row, meta)) if context.options.allow_stale => {
+                (Some(token_for_agent(&context, &row, name.id).await?), meta)
             }
-        }
+            Some((row, meta)) => (Some(in_api_form(&row)?), meta),
+            None => (None, tribune_http_api::meta::Meta::unread().into()),
+        },
     };
     let redacted = token
         .as_ref()
@@ -94,10 +92,8 @@ pub(super) async fn token(context: Context, name: TokenName) -> Result<Reply, Rp
     )
 }
 
-async fn token_by_accessor(
-    context: &Context,
-    id: &str,
-) -> Result<(Option<Token>, QueryMeta), RpcError> {
+/// Reads the token that has the accessor id `id`.
+async fn by_accessor(context: &Context, id: &str) -> Result<(Option<Token>, QueryMeta), RpcError> {
     let response = RouteRequest::get(context, "/v1/acl/token")
         .name(id)
         .send()
@@ -113,7 +109,7 @@ async fn token_by_accessor(
 
 /// Reads the token whose secret `holder` carries. An empty secret finds nothing, because an agent
 /// requests the anonymous token with the secret `anonymous`.
-async fn token_by_secret(
+async fn by_secret(
     context: &Context,
     api: &Api,
     holder: Caller,
@@ -270,7 +266,7 @@ async fn caller_token(
         )));
     }
     let holder = context.caller.or(&"anonymous".into());
-    Ok(token_by_secret(context, &context.home, holder)
+    Ok(by_secret(context, &context.home, holder)
         .await?
         .ok_or(Denial::UnknownToken)?)
 }
