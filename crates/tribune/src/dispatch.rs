@@ -1,5 +1,8 @@
 //! Looks up the command that the arguments refer to, and runs it.
 //!
+//! `words` are the arguments as text, and `rest` are those after the command's name. A *parent*
+//! command, such as `kv`, only groups subcommands.
+//!
 //! Invariant: for every command that Consul also has, the exit code, standard output and standard
 //! error match Consul's. Source: transcripts/cli.
 
@@ -23,14 +26,15 @@ const EXIT_UNSUPPORTED: u8 = 1;
 
 /// Runs the command line of the process.
 pub fn main() -> ExitCode {
+    // As process 1, this process only supervises a child that runs the command.
     if let Some(code) = package::init::supervise() {
         return code;
     }
     tribune_os::net::resolver::use_built_in_resolver();
     version::BUILD.install();
 
-    let mut arguments = std::env::args_os();
-    let program_path = arguments.next().unwrap_or_default();
+    let mut command_line = std::env::args_os();
+    let program_path = command_line.next().unwrap_or_default();
     let name = Path::new(&program_path)
         .file_name()
         .and_then(|name| name.to_str());
@@ -41,7 +45,7 @@ pub fn main() -> ExitCode {
     };
     let mut console = Console::of_process(program);
 
-    let arguments: Vec<OsString> = arguments.collect();
+    let arguments: Vec<OsString> = command_line.collect();
     let words: Vec<String> = arguments
         .iter()
         .map(|word| word.to_string_lossy().into_owned())
@@ -79,7 +83,7 @@ pub fn unreadable_argument(arguments: &[OsString]) -> Option<&OsString> {
     let takes_bytes = match arguments {
         [group, name, ..] if group == "kv" => ["delete", "get", "import", "put"]
             .iter()
-            .any(|known| name == known),
+            .any(|subcommand| name == subcommand),
         _ => false,
     };
     let mut not_utf8 = arguments.iter().filter(|word| word.to_str().is_none());
@@ -106,10 +110,8 @@ pub fn run(console: &mut Console, words: &[String]) -> u8 {
             }
             // Nomad starts a sidecar's image with Envoy's arguments, which begin with `-c`.
             "-c" => {
-                return run(
-                    console,
-                    &[&["connect", "proxy"].map(str::to_owned), words].concat(),
-                );
+                let proxy_command: &[String] = &["connect", "proxy"].map(str::to_owned);
+                return run(console, &[proxy_command, words].concat());
             }
             "-h" | "-help" | "--help" => {
                 warn_of_ignored(console, &words[1..]);
@@ -123,23 +125,14 @@ pub fn run(console: &mut Console, words: &[String]) -> u8 {
         console.error(&unsupported::refusal(console.program(), name));
         return EXIT_UNSUPPORTED;
     }
-    if let Some(mut help) = help_words(words) {
-        // In `help COMMAND EXTRA`, the extra words are ignored with a warning. If the command only
-        // groups subcommands, as `kv` does, they are passed on instead, so that they are reported
-        // as an unknown subcommand.
-        if let Some((command, surplus)) = find(&help)
-            && !matches!(command.run, Run::Parent)
-        {
-            warn_of_ignored(console, surplus);
-            help = command.words().map(str::to_owned).collect();
-        }
-        help.push("-help".to_owned());
-        return run(console, &help);
+    if let Some(topic) = help_words(words) {
+        return run_help(console, topic);
     }
 
     let Some((command, rest)) = find(words) else {
         console.eprint(&program_help(console));
-        if let Some(error) = suggestion::unknown_command("", words) {
+        let no_parent = "";
+        if let Some(error) = suggestion::unknown_command(no_parent, words) {
             console.error_lines(&error);
         }
         return EXIT_NO_COMMAND;
@@ -153,6 +146,21 @@ pub fn run(console: &mut Console, words: &[String]) -> u8 {
         console.error_lines(&hint);
     }
     code
+}
+
+/// Runs `help TOPIC` as `TOPIC -help`, and returns the exit code.
+fn run_help(console: &mut Console, mut topic: Vec<String>) -> u8 {
+    // In `help COMMAND EXTRA`, the extra words are ignored with a warning. If the command only
+    // groups subcommands, as `kv` does, they are passed on instead, so that they are reported as an
+    // unknown subcommand.
+    if let Some((command, surplus)) = find(&topic)
+        && !matches!(command.run, Run::Parent)
+    {
+        warn_of_ignored(console, surplus);
+        topic = command.words().map(str::to_owned).collect();
+    }
+    topic.push("-help".to_owned());
+    run(console, &topic)
 }
 
 /// Returns the program's help. When the program is invoked as `consul`, the commands are listed in
@@ -201,18 +209,19 @@ fn help_words(words: &[String]) -> Option<Vec<String>> {
 /// Finds the command with the longest name that `words` starts with. Also returns the arguments
 /// after that name.
 pub fn find(words: &[String]) -> Option<(&'static Command, &[String])> {
-    let longest = COMMANDS
+    let name_words_max = COMMANDS
         .iter()
         .map(|command| command.words().count())
         .max()
         .unwrap_or(0);
-    (1..=longest.min(words.len())).rev().find_map(|count| {
-        let (name, rest) = words.split_at(count);
-        let command = COMMANDS
-            .iter()
-            .find(|command| command.words().eq(name.iter()))?;
-        Some((command, rest))
-    })
+    for name_words in (1..=name_words_max.min(words.len())).rev() {
+        let (name, rest) = words.split_at(name_words);
+        let has_name = |command: &&Command| command.words().eq(name.iter());
+        if let Some(command) = COMMANDS.iter().find(has_name) {
+            return Some((command, rest));
+        }
+    }
+    None
 }
 
 fn run_command(console: &mut Console, command: &Command, rest: &[String]) -> Result<(), Failure> {
@@ -307,10 +316,10 @@ fn check_flags(command: &Command, arguments: &[String]) -> Result<(), FlagError>
         Run::Parent => Ok(()),
         Run::Agent(_) => tribune_cli_agent::agent::check_flags(arguments),
         Run::Flags(_) => {
-            let known = command.all_flags();
-            let parsed = flags::parse(&known, arguments)?;
+            let known_flags = command.all_flags();
+            let parsed = flags::parse(&known_flags, arguments)?;
             if command.word_rule == WordRule::FlagsAnywhere {
-                parsed.with_later_flags(&known)?;
+                parsed.with_later_flags(&known_flags)?;
             }
             Ok(())
         }

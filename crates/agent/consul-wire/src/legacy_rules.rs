@@ -1,9 +1,10 @@
-//! `ACL.GetPolicy`: all rules of a token, in the form of Consul before 1.4.
+//! Answers the RPC `ACL.GetPolicy` with all rules of a token, in the form of Consul before 1.4.
 //!
 //! An agent older than 1.11 calls this after it starts, until it notices that the servers are
 //! newer. The legacy form has only prefix rules. A rule for an exact name therefore becomes a
 //! prefix rule, and each prefix that is one byte longer gets a rule that restores the access that
-//! it would have without the exact rule.
+//! it would have without the exact rule. For example, a rule for exactly `web` becomes one for
+//! the prefix `web`, and the prefixes `weba`, `webb` and so on undo it for longer names.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -102,28 +103,30 @@ impl<'a> Verdicts<'a> {
             )));
         }
 
-        let prefixes: Vec<_> = token.policies.iter().map(only_prefix_rules).collect();
+        let prefix_policies: Vec<_> = token.policies.iter().map(only_prefix_rules).collect();
         Ok(Verdicts {
             policies: &token.policies,
             by_all_rules: Authorizer::new(&token.policies, token.allows_by_default),
-            by_prefixes: Authorizer::new(&prefixes, token.allows_by_default),
+            by_prefixes: Authorizer::new(&prefix_policies, token.allows_by_default),
         })
     }
 
     /// Expands the token's rules for one kind of resource into prefix rules, sorted by prefix.
     fn rules(&self, resource: Resource) -> Vec<PrefixRule> {
+        // The empty prefix matches every name, so its rule states the default access.
         let mut prefixes = vec![Vec::new()];
-        let mut exact = HashSet::new();
-        let rules = self.policies.iter().flat_map(|policy| policy.rules.iter());
-        for rule in rules.filter(|rule| rule.resource == resource) {
+        let mut exact_names = HashSet::new();
+        let token_rules = self.policies.iter().flat_map(|policy| policy.rules.iter());
+        for rule in token_rules.filter(|rule| rule.resource == resource) {
             let name = rule.name.as_bytes();
             prefixes.push(name.to_vec());
             if rule.is_prefix {
                 continue;
             }
-            let is_new = exact.insert(name);
+            let is_new = exact_names.insert(name);
             if is_new {
-                prefixes.extend((0..=u8::MAX).map(|byte| [name, &[byte]].concat()));
+                let one_byte_longer = (0..=u8::MAX).map(|byte| [name, &[byte]].concat());
+                prefixes.extend(one_byte_longer);
             }
         }
         prefixes.order();
@@ -131,7 +134,7 @@ impl<'a> Verdicts<'a> {
 
         let mut rules = Vec::with_capacity(prefixes.len());
         for prefix in prefixes {
-            let authorizer = if exact.contains(prefix.as_slice()) {
+            let authorizer = if exact_names.contains(prefix.as_slice()) {
                 &self.by_all_rules
             } else {
                 &self.by_prefixes
@@ -179,10 +182,12 @@ fn highest_access(authorizer: &Authorizer, resource: Resource, name: &[u8]) -> A
     Access::Deny
 }
 
+/// One rule in the legacy form: the access to all names that begin with `prefix`.
 struct PrefixRule {
     resource: Resource,
     prefix: Bytes,
     access: Access,
+    /// The access to the intentions of these services. `None` for other kinds of resources.
     intentions: Option<Access>,
 }
 

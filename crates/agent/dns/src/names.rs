@@ -1,5 +1,6 @@
 //! Decides whether DNS can find services, nodes and tags by their names, for the log and the `why`
-//! command. `finder` answers questions; a test shows that both agree.
+//! command. The DNS server does not use these checks to answer questions, so a test below shows
+//! that they agree with the way in which it parses a question.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,5 @@
 //! Publishes in the gossip pool which cluster this agent belongs to, and remembers that on disk.
+//! One pool may contain the agents of several clusters.
 //! `tribune_replica::clusters` decides which cluster it is, and when a server moves to another one.
 //! Servers also publish the health of their disks.
 
@@ -71,10 +72,11 @@ pub fn remembered(config: &RuntimeConfig) -> Option<RememberedCluster> {
 pub fn first_tag(config: &RuntimeConfig, identity: &Identity) -> ClusterTag {
     // A server that starts for the first time has no Raft data, so ignore any cluster id that is
     // left in its data directory.
-    if config.role.server && identity.boot_count < 2 {
+    let is_first_start = identity.boot_count < 2;
+    if config.role.server && is_first_start {
         return ClusterTag::Empty;
     }
-    remembered(config).map_or(ClusterTag::Unknown, |known| ClusterTag::Of(known.id))
+    remembered(config).map_or(ClusterTag::Unknown, |cluster| ClusterTag::Of(cluster.id))
 }
 
 /// Whether this agent will try to join other agents at startup: either `retry_join` lists some, or
@@ -91,8 +93,9 @@ pub fn joins_others(config: &RuntimeConfig) -> bool {
     {
         return true;
     }
-    let known = data_dir(config).and_then(|dir| known_agents::read(dir, known_agents::LAN).ok());
-    known.is_some_and(|agents| !agents.is_empty())
+    let earlier_agents =
+        data_dir(config).and_then(|dir| known_agents::read(dir, known_agents::LAN).ok());
+    earlier_agents.is_some_and(|agents| !agents.is_empty())
 }
 
 /// Whether an entry of `retry_join` may lead to an agent on another IP address than this one's.
@@ -112,8 +115,8 @@ fn may_be_other_agent(agent: &str, config: &RuntimeConfig) -> bool {
 /// Announces in gossip tags which cluster this agent belongs to and how healthy its disk is,
 /// whenever either changes. The cluster's id is also saved on disk.
 ///
-/// `read` converts a value of the `cluster` channel into the `ClusterTag` to announce, and the
-/// `earlier` and `size` fields of [`RememberedCluster`].
+/// `read` converts a value of the `cluster` channel into the `ClusterTag` to announce, the cluster
+/// that the agent used before, and the number of servers in the current cluster.
 pub async fn publish<T>(
     pool: Arc<LanPool>,
     config: RuntimeConfig,
@@ -121,7 +124,7 @@ pub async fn publish<T>(
     mut disk: watch::Receiver<DiskHealth>,
     read: impl Fn(&T) -> (ClusterTag, Option<ClusterId>, usize),
 ) {
-    let mut written = None;
+    let mut last_saved = None;
     loop {
         let (tag, earlier, size) = read(&cluster.borrow_and_update());
         let health = *disk.borrow_and_update();
@@ -129,12 +132,12 @@ pub async fn publish<T>(
             return;
         }
         let lasting_id = tag.cluster().filter(|id| !id.is_temporary);
-        let remembered = lasting_id.map(|id| RememberedCluster { id, earlier, size });
-        if let Some(remembered) = remembered
+        let to_save = lasting_id.map(|id| RememberedCluster { id, earlier, size });
+        if let Some(remembered) = to_save
             && let Some(dir) = data_dir(&config)
-            && written != Some(remembered)
+            && last_saved != Some(remembered)
         {
-            written = Some(remembered);
+            last_saved = Some(remembered);
             let dir = dir.to_owned();
             let write = spawn_blocking(move || own_cluster::write(&dir, &remembered));
             if let Ok(Err(error)) = write.await {

@@ -1,5 +1,8 @@
 //! Tracks the Consul agents that this server recently refused, and lists them in its gossip tags
-//! for the diagnosis.
+//! so that the cluster's diagnosis can name them to an operator.
+//!
+//! The refusals are stored in watch channels. Each serves as a lock around its data, and also wakes
+//! the loop that publishes it. That loop runs until the last entry has expired.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -27,6 +30,7 @@ pub struct RefusedAgents {
     members: watch::Receiver<Members>,
     /// When each agent last tried to use Consul's streaming backend, by the agent's name.
     streaming: watch::Sender<SortedMap<String, Instant>>,
+    /// The agents that were refused for their certificate, and those known to have a valid one.
     uncertified: watch::Sender<CertificateRefusals>,
 }
 
@@ -44,9 +48,9 @@ impl RefusedAgents {
         let Some(name) = self.agent_at(address) else {
             return;
         };
-        self.streaming.send_modify(|known| {
-            if known.len() < NAMES_MAX || known.contains_key(&name) {
-                known.insert(name, Instant::now());
+        self.streaming.send_modify(|agents| {
+            if agents.len() < NAMES_MAX || agents.contains_key(&name) {
+                agents.insert(name, Instant::now());
             }
         });
     }
@@ -65,19 +69,20 @@ impl RefusedAgents {
     /// Records that this server accepted an agent's RPC connection.
     pub fn note_connected(&self, address: IpAddr) {
         self.uncertified
-            .send_modify(|known| known.prove(address, Proof::Connected, Instant::now()));
+            .send_modify(|agents| agents.prove(address, Proof::Connected, Instant::now()));
     }
 
     /// Records that this server signed a certificate for an agent's own use.
     pub fn note_signed(&self, address: IpAddr) {
         self.uncertified
-            .send_modify(|known| known.prove(address, Proof::Signed, Instant::now()));
+            .send_modify(|agents| agents.prove(address, Proof::Signed, Instant::now()));
     }
 
-    fn refuse(&self, address: IpAddr, needs: Proof) {
+    /// Lists the agent at `address` as lacking a certificate, until it gives `needed_proof`.
+    fn refuse(&self, address: IpAddr, needed_proof: Proof) {
         if let Some(name) = self.agent_at(address) {
             self.uncertified
-                .send_modify(|known| known.refuse(&name, address, needs, Instant::now()));
+                .send_modify(|agents| agents.refuse(&name, address, needed_proof, Instant::now()));
         }
     }
 
@@ -85,11 +90,9 @@ impl RefusedAgents {
     /// so peers that are not Consul agents in the pool are ignored.
     fn agent_at(&self, address: IpAddr) -> Option<String> {
         let members = self.members.borrow();
-        let mut found = members
+        members
             .values()
-            .filter(|member| member.address.ip().to_canonical() == address);
-        found
-            .find(|member| is_consul(member))
+            .find(|member| member.address.ip().to_canonical() == address && is_consul(member))
             .map(|agent| agent.name.to_string())
     }
 }
@@ -105,13 +108,15 @@ async fn publish_streaming(pool: &LanPool) -> Result<(), Stopped> {
     loop {
         let is_closed = refusals
             .subscribe()
-            .wait_for(|known| !known.is_empty())
+            .wait_for(|agents| !agents.is_empty())
             .await
             .is_err();
         if is_closed {
             return Ok(());
         }
-        refusals.send_modify(|known| known.retain(|_, tried| tried.elapsed() < AGENT_SHOWN_FOR));
+        refusals.send_modify(|agents| {
+            agents.retain(|_, tried_at| tried_at.elapsed() < AGENT_SHOWN_FOR)
+        });
         let names: Vec<_> = refusals.borrow().keys().cloned().collect();
         pool.set_tags([(STREAMING_AGENT, tag_value(&names).as_deref())])
             .await?;
@@ -124,15 +129,15 @@ async fn publish_certificates(pool: &LanPool) -> Result<(), Stopped> {
     loop {
         let is_closed = refusals
             .subscribe()
-            .wait_for(|known| !known.is_empty())
+            .wait_for(|agents| !agents.is_empty())
             .await
             .is_err();
         if is_closed {
             return Ok(());
         }
         let mut tags = CertificateTags::default();
-        refusals.send_modify(|known| {
-            tags = known.update(&pool.members.borrow(), &pool.name, Instant::now());
+        refusals.send_modify(|agents| {
+            tags = agents.update(&pool.members.borrow(), &pool.name, Instant::now());
         });
         pool.set_tags([
             (UNCERTIFIED_AGENT, tag_value(&tags.uncertified).as_deref()),
@@ -143,6 +148,7 @@ async fn publish_certificates(pool: &LanPool) -> Result<(), Stopped> {
     }
 }
 
+/// Joins the lines of a gossip tag. Returns `None`, which removes the tag, if there are none.
 fn tag_value(lines: &[String]) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join("\n"))
 }

@@ -1,4 +1,7 @@
 //! Summarises how the gossip pools answered a keyring request: what failed, and what changed.
+//!
+//! A keyring request lists, installs, uses or removes a gossip encryption key. It goes to the LAN
+//! pool of each datacenter, and to the WAN pool that the servers of all datacenters form.
 
 use tribune_api::json::decode_base64;
 use tribune_gossip::{KeyAction, KeyError};
@@ -44,28 +47,27 @@ impl PoolOutcome {
     /// The result is empty if nothing stands in the way.
     pub fn obstacles(&self, action: KeyAction, key: &[u8]) -> Vec<String> {
         let errors = self.errors();
-        if !errors.is_empty() {
-            return errors;
-        }
-        let Ok(report) = &self.report else {
-            return errors;
+        let report = match &self.report {
+            Ok(report) if errors.is_empty() => report,
+            _ => return errors,
         };
 
         let mut keys = report.keys.expose().iter();
-        let found = keys.find(|(text, _)| decode_base64(text).is_ok_and(|known| known == key));
-        let (installed, used) = found.map(|(_, counts)| *counts).unwrap_or_default();
-        let (count, reason) = match action {
+        let entry = keys.find(|(base64, _)| decode_base64(base64).is_ok_and(|bytes| bytes == key));
+        let (nodes_with_key, nodes_using_key) = entry.map_or((0, 0), |(_, counts)| *counts);
+        // A node can switch only to a key that it has, and cannot remove the key that it uses.
+        let (blocked_nodes, reason) = match action {
             KeyAction::Use => (
-                report.nodes.saturating_sub(installed),
+                report.nodes.saturating_sub(nodes_with_key),
                 KeyError::NotInstalled,
             ),
-            _ => (used, KeyError::IsPrimary),
+            _ => (nodes_using_key, KeyError::IsPrimary),
         };
-        if count == 0 {
+        if blocked_nodes == 0 {
             return Vec::new();
         }
         let message = format!(
-            "{} error: {count}/{} nodes cannot follow: {reason}",
+            "{} error: {blocked_nodes}/{} nodes cannot follow: {reason}",
             self.name(),
             report.nodes
         );
@@ -82,7 +84,8 @@ impl PoolOutcome {
         if !report.keys.expose().is_empty() {
             return None;
         }
-        match report.nodes.saturating_sub(report.failed + report.silent) {
+        let confirmed_nodes = report.nodes.saturating_sub(report.failed + report.silent);
+        match confirmed_nodes {
             0 => None,
             count if count == report.nodes => Some(self.name()),
             count => Some(format!("{} on {count}/{} nodes", self.name(), report.nodes)),

@@ -7,7 +7,9 @@ use std::path::Path;
 
 use tribune_disk::private_file;
 
+/// The subdirectory in which the files are written. After a crash, its content is discarded.
 const INCOMPLETE: &str = "import.incomplete";
+/// The name that the subdirectory gets once all files are in it.
 const COMMITTED: &str = "import.committed";
 
 /// The name and the content of a file.

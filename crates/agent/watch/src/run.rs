@@ -1,6 +1,9 @@
 //! Executes a watch plan: reads with blocking queries, and returns each value that differs from the
 //! previous one. The caller handles changes and errors.
 //!
+//! A blocking query sends the index of the last answer, and the agent delays its response until the
+//! data has changed or some time has passed.
+//!
 //! Invariants: if the index goes backwards, the watch starts over. An agent that answers at once
 //! without a change gets at most ten requests per second.
 
@@ -15,6 +18,9 @@ use tribune_client::{Client, Error, WAIT_DEFAULT};
 
 use super::value::value;
 use super::{Kind, WatchPlan};
+
+/// The value of `Runner::index` with which the next request does not wait for a change.
+const NO_INDEX: u64 = 0;
 
 /// A new value of the watched data.
 #[derive(Clone, Debug, PartialEq)]
@@ -36,17 +42,21 @@ impl Change {
 #[derive(Debug)]
 pub struct Runner {
     plan: WatchPlan,
-    /// The index of the last answer. If it is zero, the next request does not wait for a change.
+    /// The index of the last answer. If it is `NO_INDEX`, the next request does not wait for a
+    /// change.
     index: u64,
     /// The content hash of the last answer, which an `agent_service` watch uses instead of an
     /// index.
     hash: String,
-    seen: Option<Value>,
+    /// The value that [`Runner::next`] returned last.
+    last_value: Option<Value>,
     /// A hash of the body that [`Runner::next_answer`] received last.
-    seen_body: Option<u64>,
+    last_body_hash: Option<u64>,
+    /// The number of consecutive failed requests.
     failures: u32,
     /// The longest pause after a failure.
     pause_max: Duration,
+    /// The time at which the current pause between requests ends.
     not_before: Option<Instant>,
 }
 
@@ -55,10 +65,10 @@ impl Runner {
     pub fn new(plan: WatchPlan) -> Runner {
         Runner {
             plan,
-            index: 0,
+            index: NO_INDEX,
             hash: String::new(),
-            seen: None,
-            seen_body: None,
+            last_value: None,
+            last_body_hash: None,
             failures: 0,
             pause_max: Duration::MAX,
             not_before: None,
@@ -81,7 +91,7 @@ impl Runner {
     /// changed. Unlike [`Runner::restart`], this does not reset the backoff that follows a failed
     /// request.
     pub fn forget_answer(&mut self) {
-        self.index = 0;
+        self.index = NO_INDEX;
     }
 
     pub fn plan(&self) -> &WatchPlan {
@@ -105,7 +115,7 @@ impl Runner {
     where
         F: Future<Output = Result<Fetched, Error>>,
     {
-        self.next_by(fetch, Runner::change).await
+        self.next_by(fetch, Runner::changed_value).await
     }
 
     /// Like [`Runner::next`], but returns the raw answer whenever its body or index changes. This
@@ -117,13 +127,14 @@ impl Runner {
     where
         F: Future<Output = Result<Fetched, Error>>,
     {
-        self.next_by(fetch, Runner::new_answer).await
+        self.next_by(fetch, Runner::changed_answer).await
     }
 
+    /// Repeats the request until `extract_change` finds a change in an answer, or an error occurs.
     async fn next_by<F, T>(
         &mut self,
         fetch: impl Fn(String) -> F,
-        read: fn(&mut Runner, &Fetched) -> Result<Option<T>, Error>,
+        extract_change: fn(&mut Runner, &Fetched) -> Result<Option<T>, Error>,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Fetched, Error>>,
@@ -134,7 +145,7 @@ impl Runner {
                 self.not_before = None;
             }
             let fetched = fetch(self.target()).await;
-            match fetched.and_then(|fetched| read(self, &fetched)) {
+            match fetched.and_then(|fetched| extract_change(self, &fetched)) {
                 Ok(Some(change)) => {
                     self.failures = 0;
                     return Ok(change);
@@ -155,52 +166,59 @@ impl Runner {
 
     /// Returns the answer, unless it equals the previous one. The body is compared as well as the
     /// index, because a change of permissions changes the rows without changing the index.
-    fn new_answer(&mut self, fetched: &Fetched) -> Result<Option<Fetched>, Error> {
+    fn changed_answer(&mut self, fetched: &Fetched) -> Result<Option<Fetched>, Error> {
+        // After a denial, the next successful answer is returned even if it is unchanged.
         if fetched.status == 403 {
-            self.index = 0;
+            self.index = NO_INDEX;
         }
         if fetched.status != 200 {
             return Err(Error::refusal(fetched.status, &fetched.body));
         }
         let body_hash = Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(&fetched.body));
         let previous_index = self.index;
-        let is_same_body = self.seen_body == body_hash;
-        self.seen_body = body_hash;
+        let is_same_body = self.last_body_hash == body_hash;
+        self.last_body_hash = body_hash;
         self.index = next_index(previous_index, fetched.index);
-        if previous_index != 0 && previous_index == self.index && is_same_body {
+        let is_same_index = previous_index != NO_INDEX && previous_index == self.index;
+        if is_same_index && is_same_body {
             return Ok(None);
         }
         Ok(Some(fetched.clone()))
     }
 
     /// Converts an answer to a value, and returns it if it differs from the previous one.
-    fn change(&mut self, fetched: &Fetched) -> Result<Option<Change>, Error> {
+    fn changed_value(&mut self, fetched: &Fetched) -> Result<Option<Change>, Error> {
         let kind = self.plan.kind;
         let value = value(&self.plan, fetched.status, &fetched.body, self.index)?;
-        let mut index = fetched.index.to_string();
+        let mut index_or_hash = fetched.index.to_string();
         match kind {
             Kind::AgentService => {
                 let hash = value.get("ContentHash").and_then(Value::as_str);
-                index = hash.unwrap_or_default().to_owned();
-                self.hash.clone_from(&index);
+                index_or_hash = hash.unwrap_or_default().to_owned();
+                self.hash.clone_from(&index_or_hash);
             }
             // The indexes of events and prepared queries are hashes, so a lower one is not a reset.
             Kind::Event | Kind::Query => self.index = fetched.index.max(1),
             _ => self.index = next_index(self.index, fetched.index),
         }
         // An empty list of events means that there are no new ones.
-        let no_event = kind == Kind::Event && self.seen.is_some() && value == Value::Array(vec![]);
-        if no_event || self.seen.as_ref() == Some(&value) {
+        let is_first_answer = self.last_value.is_none();
+        let has_no_new_events =
+            kind == Kind::Event && !is_first_answer && value == Value::Array(vec![]);
+        if has_no_new_events || self.last_value.as_ref() == Some(&value) {
             return Ok(None);
         }
-        self.seen = Some(value.clone());
-        Ok(Some(Change { index, value }))
+        self.last_value = Some(value.clone());
+        Ok(Some(Change {
+            index: index_or_hash,
+            value,
+        }))
     }
 
     /// The path and query of the next request.
     fn target(&self) -> String {
         let mut call = Call::new("GET", &self.plan.target, "");
-        if self.index > 0 {
+        if self.index != NO_INDEX {
             call = call.with("index", self.index);
         } else if !self.hash.is_empty() {
             call = call.with("hash", &self.hash);
@@ -212,18 +230,18 @@ impl Runner {
     }
 }
 
-/// The pause after this many failures in a row.
+/// The pause after this many failures in a row. It grows with the square of their number.
 ///
 /// Source: Consul 2.1 documentation, "Watches".
 pub fn pause(failures: u32) -> Duration {
     let failures = failures.max(1);
-    RETRY
+    RETRY_PAUSE_MIN
         .saturating_mul(failures.saturating_mul(failures))
-        .min(RETRY_MAX)
+        .min(RETRY_PAUSE_MAX)
 }
 
 /// The pause before the next request if a blocking query returns at once without a change. It keeps
 /// the watch from flooding the agent with requests.
 const PAUSE_UNCHANGED: Duration = Duration::from_millis(100);
-const RETRY: Duration = Duration::from_secs(5);
-const RETRY_MAX: Duration = Duration::from_secs(180);
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(5);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(180);

@@ -53,8 +53,11 @@ pub enum Run {
 /// The result of a command that failed.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failure {
+    /// The exit code of the process.
     pub code: u8,
+    /// The error message, already escaped for printing.
     pub text: Option<String>,
+    /// True if the command's help is printed with the error.
     pub shows_usage: bool,
 }
 
@@ -83,6 +86,7 @@ impl Failure {
         }
     }
 
+    /// Creates a failure that only shows the command's help.
     pub fn usage() -> Self {
         Failure {
             code: 1,
@@ -91,6 +95,7 @@ impl Failure {
         }
     }
 
+    /// Creates a failure with a one-line message that also shows the command's help.
     pub fn with_usage(text: impl Into<String>) -> Self {
         Failure {
             shows_usage: true,
@@ -157,6 +162,7 @@ impl Command {
         }
     }
 
+    /// Returns the words of the command's name.
     pub fn words(&self) -> impl Iterator<Item = &'static str> {
         self.name.split(' ')
     }

@@ -3,17 +3,22 @@
 //! An agent, which may be Consul or an older Tribune, sends a list of errors as plain text, so
 //! [`error_lines`] has to recognise lists by their wording. A caller that has the items of a list
 //! as values does not depend on that: it uses [`field_list`].
+//!
+//! Two forms of list are recognised. A *counted list* has a heading such as `2 errors occurred:`,
+//! and one `* item` per line. A *field list* names the fields of a request that failed to decode.
 
 use std::fmt::Display;
 
 use tribune_api::messages::{KEYRING_CHANGED_IN, KEYRING_UNCHANGED, TAKEOVER_FAILED};
 use tribune_api::visible;
 
+/// The end of a heading such as `2 errors occurred:`, and the bullet of the first item.
 const LIST_START: &str = " occurred:\n\t* ";
 const ITEM_START: &str = "\n\t* ";
 const FIELD_LIST_HEADING: &str = "decoding failed due to the following error(s):\n\n";
 /// Each item in a list of fields begins with the name of its field, in quotes.
 const FIELD_START: &str = "\n'";
+/// The text that the HTTP client puts before the status code and the body of an error response.
 const STATUS_START: &str = "Unexpected response code: ";
 /// The prefixes that an agent may put before a list of errors.
 const LIST_INTRODUCTIONS: [&str; 4] = [
@@ -58,12 +63,14 @@ pub fn error_lines(error: &str) -> String {
 /// `None` if the message has another form.
 fn as_counted_list(error: &str) -> Option<String> {
     let (head, list) = error.split_once(LIST_START)?;
-    let (list, end) = split_off_last_line(list);
+    let (list, last_line) = split_off_last_line(list);
     let items: Vec<_> = list.split(ITEM_START).map(visible::line).collect();
+    // More items than the heading announces mean that quoted text imitates an item.
     if items.len() > announced_count(head)? {
         return None;
     }
-    Some(format!("{head}{LIST_START}{}{end}", items.join(ITEM_START)))
+    let escaped_list = items.join(ITEM_START);
+    Some(format!("{head}{LIST_START}{escaped_list}{last_line}"))
 }
 
 /// Splits off the last line of a list of error messages, if that line is not part of an error: a
@@ -73,8 +80,9 @@ fn split_off_last_line(list: &str) -> (&str, String) {
     if let Some((items, line)) = list.rsplit_once('\n') {
         // The client puts a response body in parentheses. If the body ends with a line break, the
         // closing parenthesis is on a line of its own.
-        let is_bracket = line == ")";
-        if is_bracket || LIST_CONCLUSIONS.iter().any(|start| line.starts_with(start)) {
+        let is_parenthesis = line == ")";
+        let is_conclusion = LIST_CONCLUSIONS.iter().any(|start| line.starts_with(start));
+        if is_parenthesis || is_conclusion {
             return (items, format!("\n{}", visible::line(line)));
         }
     }
@@ -86,7 +94,8 @@ fn split_off_last_line(list: &str) -> (&str, String) {
 /// if the message has another form.
 fn as_field_list(error: &str) -> Option<String> {
     let (head, list) = error.split_once(FIELD_LIST_HEADING)?;
-    if !without_introduction(head)?.is_empty() {
+    let has_other_text_before = !without_introduction(head)?.is_empty();
+    if has_other_text_before {
         return None;
     }
     let items: Vec<_> = list.split(FIELD_START).map(visible::line).collect();

@@ -1,6 +1,7 @@
 //! The response of `agent/why/service/<name>`, which explains why clients do or do not get each
 //! instance. Consul has no such route. Programs may rely on the kinds of reasons and their fields.
-//! Invariant: `In` is true if and only if there are no reasons.
+//!
+//! Invariant: in a `WhyEligibility`, the field `in` is true if and only if `reasons` is empty.
 
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +46,7 @@ pub struct WhyRemoval {
     pub ago: GoDuration,
 }
 
+/// One instance of the service, and whether clients get it from DNS and from health queries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WhyInstance {
@@ -60,6 +62,7 @@ pub struct WhyInstance {
     pub weight: i64,
     /// Whether health queries with the `passing` parameter return the instance.
     pub passing: WhyEligibility,
+    /// Whether DNS responses contain the instance.
     #[serde(rename = "DNS")]
     pub dns: WhyEligibility,
     pub checks: Vec<WhyCheck>,
@@ -70,7 +73,9 @@ pub struct WhyInstance {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WhyEligibility {
+    /// True if the instance is included in the results.
     pub r#in: bool,
+    /// Why the instance is left out. Empty if it is included.
     pub reasons: Vec<Reason>,
     /// Problems that some clients will have with the instance, even though it is included in query
     /// results.
@@ -136,6 +141,7 @@ pub struct WhyCheck {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WhyRuns {
+    /// The number of results that the check has produced since it was registered.
     pub results: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last: Option<WhyLastRun>,
@@ -166,6 +172,7 @@ pub struct WhyRuns {
     pub other_port: u16,
 }
 
+/// The most recent completed run of a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WhyLastRun {

@@ -44,11 +44,11 @@ pub async fn open_at_start<T>(
     time_max: Duration,
     mut open: impl AsyncFnMut() -> io::Result<T>,
 ) -> io::Result<T> {
-    let until = Instant::now() + time_max;
+    let deadline = Instant::now() + time_max;
     let mut is_reported = false;
     loop {
         match open().await {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < deadline => {
                 if !is_reported {
                     is_reported = true;
                     report_address_in_use(address, purpose, time_max);

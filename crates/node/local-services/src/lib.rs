@@ -1,6 +1,10 @@
-//! Runs the agent's core: one task with a timer, the catalog, the checks and one file.
+//! Manages the services and health checks that are registered with this agent.
 //!
-//! [`Local`] is the handle that the HTTP API holds. [`tribune_agent_core::AgentCore`] decides.
+//! [`tribune_agent_core::AgentCore`], the *core*, makes all decisions but does no I/O. One task
+//! owns it, and does what it asks for: run probes, write to the catalog, and save registrations.
+//! [`Local`] is the handle that the HTTP API holds. It sends requests to that task through a queue,
+//! and reads services and checks from a watch channel in which the task publishes them.
+//!
 //! Invariant: readers see a change before the request that made it is answered.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
@@ -39,7 +43,7 @@ pub use self::alias_checks::NodeWatches;
 pub use self::checks_by_service::ChecksByService;
 use self::driver::Driver;
 
-/// Runs probes. The crate `agent` implements it.
+/// Runs probes, which are single runs of a health check. The crate `agent` implements it.
 pub trait Prober: Send + Sync + 'static {
     /// Runs the probe once. It ends within the request's timeout.
     fn probe(&self, request: ProbeRequest) -> BoxFuture<'static, ProbeOutcome>;
@@ -50,21 +54,24 @@ pub trait Prober: Send + Sync + 'static {
 pub struct Local {
     messages: mpsc::Sender<Message>,
     published: watch::Receiver<LocalRows>,
+    /// True while the servers deny one of this agent's writes to the catalog.
     is_denied: watch::Receiver<bool>,
 }
 
 /// One message to the task of the agent's core.
 #[derive(Debug)]
 enum Message {
-    /// A request for a change.
+    /// A request for a change, with the caller's permissions and the channel for the answer.
     Request(
         Request,
         Permissions,
         oneshot::Sender<Result<(), RequestError>>,
     ),
+    /// A request for all services and checks, with their tokens.
     Registrations(oneshot::Sender<Vec<Registration>>),
     /// A request for diagnostics about the runs of a service's checks and of the node's checks.
     Runs(ServiceId, oneshot::Sender<BTreeMap<CheckId, WhyRuns>>),
+    /// A request for the listeners that a service's proxy opens for its checks.
     ExposedPaths(ServiceId, oneshot::Sender<Vec<ExposePath>>),
 }
 
@@ -138,11 +145,11 @@ impl Local {
         settings.persist = disk.is_some();
         settings.wall_ms_at_zero = wall_ms();
         let downtime = data_dir.map_or(Downtime::Brief, heartbeat::establish_downtime);
-        let file = match &mut disk {
+        let saved_registrations = match &mut disk {
             Some(disk) => read_registrations(disk)?,
             None => Vec::new(),
         };
-        let core = AgentCore::after_downtime(settings, &file, downtime)?;
+        let core = AgentCore::after_downtime(settings, &saved_registrations, downtime)?;
         log::downtime(downtime);
 
         let (messages, inbox) = mpsc::channel(MESSAGES_MAX);
@@ -219,6 +226,8 @@ impl Local {
             .ok()
     }
 
+    /// Sends a message to the task, and waits for the answer. `message` builds the message around
+    /// the channel for that answer.
     async fn send<T>(
         &self,
         message: impl FnOnce(oneshot::Sender<T>) -> Message,
@@ -257,8 +266,8 @@ impl Local {
     /// The latest removal of a service with this name, if the agent still remembers it.
     pub fn removed(&self, name: &str) -> Option<RemovedService> {
         let published = self.published.borrow();
-        let mut latest = published.removals().iter().rev();
-        latest
+        let mut newest_first = published.removals().iter().rev();
+        newest_first
             .find(|service| service.name.as_str().eq_ignore_ascii_case(name))
             .cloned()
     }
@@ -303,17 +312,16 @@ impl LocalRows {
     /// Records a removal, and forgets the oldest ones if they take too much memory.
     pub fn remember(&mut self, removed: RemovedService) {
         self.removed.push_back(removed);
-        while self
-            .removed
-            .iter()
-            .map(RemovedService::bytes)
-            .sum::<usize>()
-            > REMOVED_BYTES_MAX
-        {
+        while self.removed_bytes() > REMOVED_BYTES_MAX {
             self.removed.pop_front();
         }
     }
 
+    fn removed_bytes(&self) -> usize {
+        self.removed.iter().map(RemovedService::bytes).sum()
+    }
+
+    /// Stores or removes the changed rows, and wakes the tasks that wait on a changed service.
     fn apply(&mut self, changes: Vec<Change>) {
         let signals = self
             .signals

@@ -1,4 +1,9 @@
 //! The certificate verifiers for TLS handshakes between agents, and with HTTPS clients.
+//!
+//! `ServerVerifier` and `ClientVerifier` check a chain against CAs, `CheckVerifier` leaves that to
+//! a function, and `LaterVerifier` postpones it until after the handshake. All of them check that
+//! the peer has its certificate's private key. Before rustls parses a certificate, `readable`
+//! rewrites it into a form that rustls accepts.
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,7 +31,7 @@ macro_rules! verify_signatures {
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             verify_tls12_signature(message, &readable(certificate), signed, &self.algorithms)
-                .map_err(|error| with_cause(error, certificate))
+                .map_err(|error| explain_weak_key(error, certificate))
         }
 
         fn verify_tls13_signature(
@@ -36,7 +41,7 @@ macro_rules! verify_signatures {
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             verify_tls13_signature(message, &readable(certificate), signed, &self.algorithms)
-                .map_err(|error| with_cause(error, certificate))
+                .map_err(|error| explain_weak_key(error, certificate))
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -47,7 +52,7 @@ macro_rules! verify_signatures {
 
 /// Replaces the error if the certificate's key is too short. rustls reports that as a bad
 /// signature, which would wrongly point to the CA.
-fn with_cause(error: Error, certificate: &CertificateDer<'_>) -> Error {
+fn explain_weak_key(error: Error, certificate: &CertificateDer<'_>) -> Error {
     let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else {
         return error;
     };
@@ -87,12 +92,12 @@ impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        _: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        chain::verify(certificate, others, &self.roots, Role::Server, now)?;
+        chain::verify(certificate, intermediates, &self.roots, Role::Server, now)?;
         refuse_service(certificate)?;
         if self.verifies_name {
             verify_server_name(&ParsedCertificate::try_from(&readable(certificate))?, name)?;
@@ -107,6 +112,7 @@ impl ServerCertVerifier for ServerVerifier {
 #[derive(Debug)]
 pub struct ClientVerifier {
     roots: RootCertStore,
+    /// The names of the CAs, which are sent to clients so that they can choose a certificate.
     subjects: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
     is_required: bool,
@@ -148,11 +154,12 @@ impl ClientCertVerifier for ClientVerifier {
     fn verify_client_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        chain::verify(certificate, others, &self.roots, Role::Client, now)?;
-        refuse_service(certificate).map(|()| ClientCertVerified::assertion())
+        chain::verify(certificate, intermediates, &self.roots, Role::Client, now)?;
+        refuse_service(certificate)?;
+        Ok(ClientCertVerified::assertion())
     }
 
     verify_signatures!();
@@ -194,7 +201,7 @@ impl ServerCertVerifier for LaterVerifier {
         _: &CertificateDer<'_>,
         _: &[CertificateDer<'_>],
         _: &ServerName<'_>,
-        _: &[u8],
+        _ocsp_response: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         Ok(ServerCertVerified::assertion())
@@ -217,13 +224,15 @@ pub struct CheckVerifier {
 
 impl CheckVerifier {
     pub fn new(check: Box<Check>) -> Arc<CheckVerifier> {
-        CheckVerifier::build(check, false)
+        let verifies_host_names = false;
+        CheckVerifier::build(check, verifies_host_names)
     }
 
     /// Creates a verifier that runs `check`, and also verifies the name of a server unless the
     /// server is dialled by its IP address.
     pub fn with_host_names(check: Box<Check>) -> Arc<CheckVerifier> {
-        CheckVerifier::build(check, true)
+        let verifies_host_names = true;
+        CheckVerifier::build(check, verifies_host_names)
     }
 
     fn build(check: Box<Check>, verifies_host_names: bool) -> Arc<CheckVerifier> {
@@ -253,10 +262,11 @@ impl ClientCertVerifier for CheckVerifier {
     fn verify_client_cert(
         &self,
         leaf: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        (self.check)(leaf, others, now).map(|()| ClientCertVerified::assertion())
+        (self.check)(leaf, intermediates, now)?;
+        Ok(ClientCertVerified::assertion())
     }
 
     verify_signatures!();
@@ -266,12 +276,12 @@ impl ServerCertVerifier for CheckVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        _: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        (self.check)(leaf, others, now)?;
+        (self.check)(leaf, intermediates, now)?;
         if self.verifies_host_names && matches!(name, ServerName::DnsName(_)) {
             verify_server_name(&ParsedCertificate::try_from(&readable(leaf))?, name)?;
         }

@@ -30,6 +30,8 @@ pub(super) async fn pass_on(
 ) -> io::Result<()> {
     let opened = timeout(CONNECT_TIME_MAX, open(settings, greeting, address)).await;
     let opened = opened.unwrap_or_else(|_| Err(io::Error::other("it does not answer")));
+
+    // The agent gets an answer to its greeting in any case, with the reason if the attempt failed.
     let refusal = opened.as_ref().err().map(ToString::to_string);
     frame::write_frame(&mut agent, &agent_message::encode(&Welcome { refusal })).await?;
     let OpenConnection {
@@ -37,17 +39,20 @@ pub(super) async fn pass_on(
         session,
         ..
     } = opened?;
-    let copy = async { copy_bidirectional(&mut agent, &mut stream).await.map(drop) };
-    session.while_allowed(Box::pin(copy)).await
+
+    // The relay stops early if a reload of the TLS settings forbids the remote connection.
+    let relay = async { copy_bidirectional(&mut agent, &mut stream).await.map(drop) };
+    session.while_allowed(Box::pin(relay)).await
 }
 
+/// Connects to the server at `address`, and forwards the agent's greeting to it.
 async fn open(
     settings: &CallSettings,
     greeting: &Greeting,
     address: SocketAddr,
 ) -> io::Result<OpenConnection> {
-    let unknown = || io::Error::other("it is not in the WAN pool");
-    let (pool, access) = settings.wan.as_ref().ok_or_else(unknown)?;
+    let not_in_pool = || io::Error::other("it is not in the WAN pool");
+    let (pool, access) = settings.wan.as_ref().ok_or_else(not_in_pool)?;
     // Refuse the connection if several clusters share the datacenter's name. This server must check
     // that, because older client agents do not.
     if let Some(conflict) = pool
@@ -69,7 +74,7 @@ async fn open(
                 .any(|server| server.address == address)
         });
     if !is_in_pool {
-        return Err(unknown());
+        return Err(not_in_pool());
     }
 
     let mut connection = access.dial_in(&greeting.datacenter, address).await?;

@@ -1,5 +1,8 @@
-//! The thread that owns the log, so that no other thread waits for the disk. Between its jobs, it
-//! takes turns at running the replica.
+//! The thread that owns the Raft log, so that no other thread waits for the disk.
+//!
+//! Between its disk jobs, this thread also runs the *replica* (consensus and the state machine),
+//! because that is cheaper than waking another thread. One such run is called a *turn*.
+//! A *prefill* fills the log's next segment file in advance, on a short-lived thread of its own.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
@@ -36,6 +39,7 @@ pub(crate) struct DiskThread<D: Disk> {
     jobs: Receiver<DiskJob>,
     /// Sends jobs to this thread. Prefill threads use it to report their results.
     pub job_sender: Sender<DiskJob>,
+    /// Queues inputs for the replica. Its field `turns` runs the replica on the calling thread.
     replica: JobSender,
     clock: Clock,
 }
@@ -43,10 +47,11 @@ pub(crate) struct DiskThread<D: Disk> {
 impl<D: Disk + Clone + 'static> DiskThread<D> {
     pub fn new(writer: LogWriter<D>, disk: D, replica: JobSender, clock: Clock) -> Self {
         let (job_sender, jobs) = channel();
-        let waker = job_sender.clone();
-        replica
-            .turns
-            .set_disk(move || drop(waker.send(DiskJob::Turn)));
+        let turn_sender = job_sender.clone();
+        let wake_this_thread = move || {
+            let _ = turn_sender.send(DiskJob::Turn);
+        };
+        replica.turns.set_disk(wake_this_thread);
         DiskThread {
             writer,
             disk,
@@ -59,12 +64,12 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
 
     /// Runs until [`DiskJob::Stop`] or a fatal error.
     pub fn run(mut self) {
-        let mut prefill = None;
-        if let Err(error) = self.run_until_stopped(&mut prefill) {
+        let mut prefill_thread = None;
+        if let Err(error) = self.run_until_stopped(&mut prefill_thread) {
             self.replica.send(ReplicaJob::Failed(error.into()));
         }
         // The directory must not be opened again while a thread still writes to it.
-        if let Some(thread) = prefill {
+        if let Some(thread) = prefill_thread {
             let _ = thread.join();
         }
         if let Err(error) = self.writer.close() {
@@ -86,14 +91,17 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         Err(RecvTimeoutError::Timeout)
     }
 
+    /// Carries out jobs. The most recently started prefill thread is stored in `prefill_thread`.
     fn run_until_stopped(
         &mut self,
-        prefill: &mut Option<JoinHandle<()>>,
+        prefill_thread: &mut Option<JoinHandle<()>>,
     ) -> Result<(), AppendError> {
         loop {
             self.replica.turns.set_disk_busy(false);
-            let job = self.next_job(self.writer.wait_max().unwrap_or(IDLE_INTERVAL));
+            let wait = self.writer.wait_max().unwrap_or(IDLE_INTERVAL);
+            let job = self.next_job(wait);
             self.replica.turns.set_disk_busy(true);
+
             let DiskThread {
                 writer,
                 disk,
@@ -102,30 +110,35 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
                 clock,
                 ..
             } = self;
-            let mut emit = |output| match output {
+            let mut handle_output = |output| match output {
                 LogOutput::Event(event) => {
                     log_event(event);
                     replica.push(ReplicaJob::Input(Input::Log(event)));
+                    // Run the replica on this thread, so that it handles the event at once.
                     replica.turns.take();
                 }
-                LogOutput::Prefill(plan) => *prefill = start_prefill(plan, disk, job_sender),
+                LogOutput::Prefill(plan) => *prefill_thread = start_prefill(plan, disk, job_sender),
                 LogOutput::Failed { task, error } => {
                     tracing::warn!(%error, "could not {task}; trying again later");
                 }
             };
             match job {
+                // `next_job` handles turns itself, and never returns one.
                 Ok(DiskJob::Turn) => {}
-                Ok(DiskJob::Log(job)) => writer.run(job, clock.now(), &mut emit)?,
+                Ok(DiskJob::Log(job)) => writer.run(job, clock.now(), &mut handle_output)?,
                 Ok(DiskJob::Prefilled(filled)) => {
-                    writer.prefilled(filled, clock.now(), &mut emit)?;
+                    writer.prefilled(filled, clock.now(), &mut handle_output)?;
                 }
-                Err(RecvTimeoutError::Timeout) => writer.time_out(clock.now(), &mut emit)?,
+                Err(RecvTimeoutError::Timeout) => {
+                    writer.time_out(clock.now(), &mut handle_output)?
+                }
                 Ok(DiskJob::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
         }
     }
 }
 
+/// Tells the operator about an event that shows a problem with the disk, or the end of one.
 fn log_event(event: LogEvent) {
     match event {
         LogEvent::Appended { .. } => {}
@@ -159,9 +172,9 @@ fn start_prefill<D: Disk + Clone + 'static>(
     jobs: &Sender<DiskJob>,
 ) -> Option<JoinHandle<()>> {
     let mut disk = disk.clone();
-    let done = jobs.clone();
+    let result_sender = jobs.clone();
     let spawned = spawn_thread("prefill", move || {
-        let _ = done.send(DiskJob::Prefilled(plan.run(&mut disk)));
+        let _ = result_sender.send(DiskJob::Prefilled(plan.run(&mut disk)));
     });
     match spawned {
         Ok(thread) => Some(thread),

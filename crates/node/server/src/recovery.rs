@@ -2,8 +2,8 @@
 //! server, and makes that server continue alone. The `replica` crate decides how its log changes.
 //!
 //! Invariant: if the process is killed at any point, it leaves either the old state or the new one.
-//! The new Raft id is first saved in the identity as a plan, and takes effect only once the log
-//! contains it.
+//! The server gets a new *incarnation*, a UUID from which its Raft id is derived. That UUID is
+//! first saved in `identity.json` as a plan, and takes effect only once the log contains the id.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -21,9 +21,11 @@ use super::identity::{IDENTITY_FILE, Identity, IdentityError, raft_id};
 /// its other servers were lost.
 pub struct SurvivingServer {
     pub identity: Identity,
+    /// The server's log and state, as loaded from disk.
     pub data: Survivor,
-    root: FileDisk,
-    disk: FileDisk,
+    /// The data directory, which contains `identity.json`.
+    data_dir: FileDisk,
+    log_dir: FileDisk,
     _lock: DirLock,
 }
 
@@ -85,17 +87,18 @@ impl SurvivingServer {
         }
 
         let lock = DirLock::acquire(path)?;
-        let mut root = FileDisk::open(path)?;
-        let disk = FileDisk::open(&path.join(LOG_DIR))?;
-        let identity = Identity::read(&root)?.ok_or_else(no_server)?;
-        let identity = finish(identity, &mut root, &disk)?;
-        let log = read_log(&disk, &WalOptions::default())?.ok_or(RecoveryError::NoCluster)?;
-        let data = Survivor::load(&disk, log, identity.raft_id())?;
+        let mut data_dir = FileDisk::open(path)?;
+        let log_dir = FileDisk::open(&path.join(LOG_DIR))?;
+        let identity = Identity::read(&data_dir)?.ok_or_else(no_server)?;
+        // An earlier recovery may have been interrupted.
+        let identity = finish(identity, &mut data_dir, &log_dir)?;
+        let log = read_log(&log_dir, &WalOptions::default())?.ok_or(RecoveryError::NoCluster)?;
+        let data = Survivor::load(&log_dir, log, identity.raft_id())?;
         Ok(SurvivingServer {
             identity,
             data,
-            root,
-            disk,
+            data_dir,
+            log_dir,
             _lock: lock,
         })
     }
@@ -109,10 +112,10 @@ impl SurvivingServer {
         self.data.check()?;
         let incarnation = random_uuid();
         self.identity.recovered = Some(incarnation);
-        self.identity.save(&mut self.root)?;
+        self.identity.save(&mut self.data_dir)?;
         self.data
-            .recover(&mut self.disk, raft_id(incarnation), random_uuid())?;
-        finish(self.identity, &mut self.root, &self.disk)?;
+            .recover(&mut self.log_dir, raft_id(incarnation), random_uuid())?;
+        finish(self.identity, &mut self.data_dir, &self.log_dir)?;
         Ok(())
     }
 }
@@ -125,16 +128,17 @@ impl SurvivingServer {
 /// Fails if the log cannot be read, or `identity.json` cannot be written.
 pub(super) fn finish(
     mut identity: Identity,
-    root: &mut FileDisk,
-    disk: &FileDisk,
+    data_dir: &mut FileDisk,
+    log_dir: &FileDisk,
 ) -> Result<Identity, RecoverError> {
     let Some(incarnation) = identity.recovered.take() else {
         return Ok(identity);
     };
-    let log = read_log(disk, &WalOptions::default())?;
-    if log.and_then(|log| boot::writer(&log)) == Some(raft_id(incarnation)) {
+    let log = read_log(log_dir, &WalOptions::default())?;
+    let raft_id_in_log = log.and_then(|log| boot::writer(&log));
+    if raft_id_in_log == Some(raft_id(incarnation)) {
         identity.incarnation = incarnation;
     }
-    identity.save(root)?;
+    identity.save(data_dir)?;
     Ok(identity)
 }

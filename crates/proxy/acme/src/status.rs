@@ -1,4 +1,7 @@
-//! The state of each certificate, and the report from which `tribune status` learns of trouble.
+//! Computes the status of each certificate that this load balancer gets through ACME.
+//!
+//! Certificates with a problem are also written to a KV key, the *report*, which `tribune status`
+//! reads. That key is a `HeldKey`: it is tied to a session of this load balancer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +19,7 @@ use crate::schedule::{Observations, next_order};
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 
+/// The pause between two updates of the list of certificates that have a problem.
 const REPORT_PAUSE: Duration = Duration::from_secs(2);
 /// The longest pause between attempts to write this load balancer's problem report to the KV store.
 /// The pause is long because the ACL token may never be allowed to write it, and the agent logs
@@ -35,6 +39,7 @@ pub struct CertificateStatus {
     pub problem: Option<String>,
 }
 
+/// Returns the status of every host name that needs a certificate.
 pub(crate) fn all_statuses(shared: &Shared) -> Vec<CertificateStatus> {
     let snapshot = shared.snapshot.borrow().clone().unwrap_or_default();
     let presence_error = shared.presence.status().borrow().error.clone();
@@ -46,8 +51,8 @@ pub(crate) fn all_statuses(shared: &Shared) -> Vec<CertificateStatus> {
         // Prefer the expiry of the certificate that is being served to the expiry recorded in the
         // KV store. The KV record may have been deleted, or the ACL token may not be allowed to
         // read it.
-        let held = shared.store.held(&name, &shared.config.directory);
-        let served_until = held.map(|held| GoTime::from_unix_secs(held.info().not_after_s));
+        let served = shared.store.held(&name, &shared.config.directory);
+        let served_until = served.map(|served| GoTime::from_unix_secs(served.info().not_after_s));
         let status = name_status(name, &snapshot, blocking_error.as_ref(), names_max, now_ms);
         statuses.push(CertificateStatus {
             expires: served_until.or(status.expires),
@@ -68,13 +73,8 @@ fn name_status(
 ) -> CertificateStatus {
     let record = snapshot.names.get(&name).map(|record| &record.value);
     let issued = record.and_then(|record| record.certificate.as_ref());
-    let next = next_order(
-        &name,
-        snapshot,
-        &Observations::default(),
-        new_names_max,
-        now_ms,
-    );
+    let no_observations = Observations::default();
+    let next = next_order(&name, snapshot, &no_observations, new_names_max, now_ms);
     let is_ordering = snapshot.orders.contains_key(&name);
     let is_due = !is_ordering && next.at_ms <= now_ms;
     let last_error = record
@@ -92,14 +92,14 @@ fn name_status(
     } else {
         None
     };
-    let next_order = if is_ordering || is_due {
+    let next_order_at = if is_ordering || is_due {
         None
     } else {
         Some(GoTime::from_unix_ms(next.at_ms))
     };
     CertificateStatus {
         expires: issued.map(|issued| GoTime::from_unix_ms(issued.not_after_ms)),
-        next_order,
+        next_order: next_order_at,
         name,
         is_ordering,
         problem,
@@ -118,6 +118,7 @@ pub(crate) async fn keep_reporting(shared: Arc<Shared>) {
     }
 }
 
+/// Converts a status to an entry of the report, or returns `None` if it has no problem.
 fn to_trouble(status: CertificateStatus) -> Option<CertificateTrouble> {
     Some(CertificateTrouble {
         name: status.name,
@@ -130,6 +131,8 @@ pub(crate) fn report_key(cluster: Cluster) -> HeldKey {
     held_report(cluster, "report its certificates to `tribune status`")
 }
 
+/// Starts the task that maintains a KV key for reporting certificate problems. `purpose` describes
+/// the key in messages.
 pub(crate) fn held_report(cluster: Cluster, purpose: &'static str) -> HeldKey {
     HeldKey::start(
         cluster,
@@ -145,6 +148,7 @@ pub(crate) fn held_report(cluster: Cluster, purpose: &'static str) -> HeldKey {
 /// Without problems, the key is deleted. It is held by a session, which a healthy load balancer
 /// therefore does not need.
 pub(crate) fn report(key: &HeldKey, mut troubles: Vec<CertificateTrouble>) {
+    // Sort by expiry, with the names that have no certificate last.
     troubles.order_by_key(|trouble| (trouble.expires.is_none(), trouble.expires));
     troubles.truncate(TROUBLES_MAX);
     if troubles.is_empty() {

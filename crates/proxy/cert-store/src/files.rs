@@ -1,5 +1,8 @@
 //! Reads certificate files, and reads them again when they change.
 //!
+//! Certificates are configured one by one, or found by scanning a directory. A periodic check
+//! detects changes by comparing each file's *stamp*, which is a summary of its metadata.
+//!
 //! Invariant: a change counts once two checks in a row have seen the same files. A program can
 //! therefore replace a certificate and its key one after the other.
 
@@ -54,8 +57,10 @@ pub struct FileStatus {
 /// The certificates that have been read from the locations in [`Files`].
 #[derive(Default)]
 pub struct LoadedFiles {
-    named: Vec<WatchedPair>,
+    /// The certificate and key pairs that the configuration lists one by one.
+    configured: Vec<WatchedPair>,
     directory: Option<PathBuf>,
+    /// Why the directory, or one of its subdirectories, cannot be read.
     directory_error: Option<String>,
     /// The subdirectories that cannot be read. Certificates loaded from them earlier stay in use.
     unreadable: HashSet<PathBuf>,
@@ -63,17 +68,19 @@ pub struct LoadedFiles {
     found: SortedMap<PathBuf, WatchedPair>,
 }
 
+/// A certificate file and its key file, with the result of loading them.
 #[derive(Clone)]
 struct WatchedPair {
     pair: FilePair,
+    /// The last certificate that was loaded successfully. It stays in use after an error.
     certificate: Option<Arc<Certificate>>,
     error: Option<String>,
     /// The metadata of the certificate file and the key file when they were last checked for
     /// changes.
-    seen: Stamps,
+    at_last_check: Stamps,
     /// The metadata of the certificate file and the key file just before they were last read, or
     /// `None` if they never were.
-    read: Option<Stamps>,
+    at_last_read: Option<Stamps>,
 }
 
 /// The stamps by which changes to a certificate file and its key file are detected. A stamp is
@@ -98,9 +105,9 @@ impl Files {
         for pair in &self.pairs {
             let mut watched = WatchedPair::new(pair.clone());
             watched.read()?;
-            loaded.named.push(watched);
+            loaded.configured.push(watched);
         }
-        for (cert_file, key_file) in loaded.list()? {
+        for (cert_file, key_file) in loaded.scan_directory()? {
             let mut watched = WatchedPair::new(FilePair {
                 cert_file: cert_file.clone(),
                 key_file,
@@ -114,7 +121,7 @@ impl Files {
 
 impl LoadedFiles {
     pub(crate) fn has_paths(&self) -> bool {
-        !self.named.is_empty() || self.directory.is_some()
+        !self.configured.is_empty() || self.directory.is_some()
     }
 
     /// Carries state over from `earlier`, the files that were loaded before a reload. If a file in
@@ -133,26 +140,26 @@ impl LoadedFiles {
                 self.found.insert(path.clone(), watched.clone());
             }
         }
-        self.warn_if_new(earlier.directory_error.as_deref());
+        self.warn_of_new_directory_error(earlier.directory_error.as_deref());
     }
 
     /// Reloads the files that have changed. Returns true if any certificate or error has changed.
     pub(crate) fn check(&mut self) -> bool {
         let mut has_changed = self.check_directory();
-        for watched in self.named.iter_mut().chain(self.found.values_mut()) {
+        for watched in self.configured.iter_mut().chain(self.found.values_mut()) {
             has_changed |= watched.check();
         }
         has_changed
     }
 
     pub(crate) fn certificates(&self) -> Vec<Arc<Certificate>> {
-        self.all()
+        self.all_pairs()
             .filter_map(|watched| watched.certificate.clone())
             .collect()
     }
 
     pub(crate) fn statuses(&self) -> Vec<FileStatus> {
-        let mut statuses: Vec<_> = self.all().filter_map(WatchedPair::status).collect();
+        let mut statuses: Vec<_> = self.all_pairs().filter_map(WatchedPair::status).collect();
         if let Some(directory) = &self.directory
             && let Some(error) = &self.directory_error
         {
@@ -166,28 +173,29 @@ impl LoadedFiles {
         statuses
     }
 
-    fn all(&self) -> impl Iterator<Item = &WatchedPair> {
-        self.named.iter().chain(self.found.values())
+    fn all_pairs(&self) -> impl Iterator<Item = &WatchedPair> {
+        self.configured.iter().chain(self.found.values())
     }
 
     /// Maps each certificate file in the directory to its key file, and records which
     /// subdirectories cannot be read.
-    fn list(&mut self) -> Result<HashMap<PathBuf, PathBuf>, StoreError> {
+    fn scan_directory(&mut self) -> Result<HashMap<PathBuf, PathBuf>, StoreError> {
         let Some(directory) = &self.directory else {
             return Ok(HashMap::new());
         };
         let Listing { pairs, unreadable } = layout::list(directory)
             .map_err(|error| StoreError::Directory(directory.clone(), error))?;
         self.unreadable = unreadable.iter().map(|(path, _)| path.clone()).collect();
-        let first = unreadable
+        // Report only the first by path, so that the message is the same after every scan.
+        let first_unreadable = unreadable
             .into_iter()
             .min_by(|(one, _), (other, _)| one.cmp(other));
-        let first = first.map(|(path, error)| StoreError::Directory(path, error));
-        self.directory_error = first.as_ref().map(StoreError::to_string);
+        self.directory_error =
+            first_unreadable.map(|(path, error)| StoreError::Directory(path, error).to_string());
         Ok(pairs)
     }
 
-    fn warn_if_new(&self, earlier_error: Option<&str>) {
+    fn warn_of_new_directory_error(&self, earlier_error: Option<&str>) {
         if let Some(error) = self.directory_error.as_deref()
             && Some(error) != earlier_error
         {
@@ -198,27 +206,35 @@ impl LoadedFiles {
         }
     }
 
+    /// Scans the directory for added and removed files. Returns true if a file was removed, or the
+    /// directory's error has changed.
     fn check_directory(&mut self) -> bool {
         let earlier_error = self.directory_error.take();
-        let listed = self.list();
+        let listed = self.scan_directory();
         if let Err(error) = &listed {
             self.directory_error = Some(error.to_string());
         }
-        self.warn_if_new(earlier_error.as_deref());
+        self.warn_of_new_directory_error(earlier_error.as_deref());
         let mut has_changed = self.directory_error != earlier_error;
-        let Ok(listed) = listed else {
-            return has_changed;
-        };
+        if let Ok(listed) = listed {
+            has_changed |= self.forget_removed_files(&listed);
+            self.watch_listed_files(listed);
+        }
+        has_changed
+    }
 
+    /// Forgets the certificate files that are gone from the directory. `listed` maps the remaining
+    /// ones to their key files. Returns true if any file was forgotten.
+    fn forget_removed_files(&mut self, listed: &HashMap<PathBuf, PathBuf>) -> bool {
+        let mut has_changed = false;
         self.found.retain(|path, watched| {
+            if listed.contains_key(path) || is_in_any(path, &self.unreadable) {
+                return true;
+            }
             // Stop serving the certificate of a deleted file only if the file was already missing
             // at the previous check. If the file still exists but the directory scan does not count
             // it as a certificate, stop at once.
-            let is_unlisted = !listed.contains_key(path) && !is_in_any(path, &self.unreadable);
-            if !is_unlisted {
-                return true;
-            }
-            let was_missing = watched.seen.certificate.is_none();
+            let was_missing = watched.at_last_check.certificate.is_none();
             let is_gone = was_missing || path.is_file();
             if is_gone && watched.certificate.is_some() {
                 tracing::info!(file = %path.display(), "a certificate was removed");
@@ -226,36 +242,41 @@ impl LoadedFiles {
             has_changed |= is_gone;
             !is_gone
         });
+        has_changed
+    }
 
+    /// Starts watching the new certificate files in `listed`, and updates the key files of the
+    /// others.
+    fn watch_listed_files(&mut self, listed: HashMap<PathBuf, PathBuf>) {
         for (cert_file, key_file) in listed {
             let pair = FilePair {
                 cert_file: cert_file.clone(),
                 key_file,
             };
-            let new = || WatchedPair {
-                seen: Stamps::MISSING,
+            // A new file counts as just changed, so that it is read only after two equal checks.
+            let new_watch = || WatchedPair {
+                at_last_check: Stamps::MISSING,
                 ..WatchedPair::new(pair.clone())
             };
-            let watched = self.found.entry(cert_file).or_insert_with(new);
+            let watched = self.found.entry(cert_file).or_insert_with(new_watch);
             watched.pair = pair;
         }
-        has_changed
     }
 }
 
 impl WatchedPair {
     fn new(pair: FilePair) -> WatchedPair {
         WatchedPair {
-            seen: Stamps::of(&pair),
+            at_last_check: Stamps::of(&pair),
             pair,
             certificate: None,
             error: None,
-            read: None,
+            at_last_read: None,
         }
     }
 
     fn read(&mut self) -> Result<(), StoreError> {
-        self.read = Some(self.seen);
+        self.at_last_read = Some(self.at_last_check);
         self.certificate = Some(Certificate::read(&self.pair)?.into());
         Ok(())
     }
@@ -263,14 +284,14 @@ impl WatchedPair {
     /// Reloads the certificate and its key once their files have stopped changing. Returns true if
     /// `self.certificate` or `self.error` has changed.
     fn check(&mut self) -> bool {
-        let earlier = self.seen;
-        self.seen = Stamps::of(&self.pair);
-        if self.seen != earlier {
+        let previous_stamps = self.at_last_check;
+        self.at_last_check = Stamps::of(&self.pair);
+        if self.at_last_check != previous_stamps {
             return false;
         }
         // After an error, even unchanged files are read again, because the cause of the error may
         // lie outside the files.
-        let is_already_read = self.read == Some(self.seen);
+        let is_already_read = self.at_last_read == Some(self.at_last_check);
         if is_already_read && self.error.is_none() {
             return false;
         }
@@ -297,8 +318,10 @@ impl WatchedPair {
 
     /// Returns the status of the certificate file, or `None` if it has not been read yet.
     fn status(&self) -> Option<FileStatus> {
-        // There is no status to report before the first attempt to read the files.
-        self.read?;
+        let was_never_read = self.at_last_read.is_none();
+        if was_never_read {
+            return None;
+        }
         let in_use = self.certificate.as_deref();
         Some(FileStatus {
             path: self.pair.cert_file.clone(),
@@ -325,6 +348,7 @@ impl Stamps {
     }
 }
 
+/// Returns true if `file` is directly inside one of `directories`.
 fn is_in_any(file: &Path, directories: &HashSet<PathBuf>) -> bool {
     file.parent()
         .is_some_and(|parent| directories.contains(parent))

@@ -13,25 +13,32 @@ use crate::plan::Plan;
 use crate::steps::headers::{are_alike, remove_if};
 use crate::steps::{Authentication, PlannedStep};
 
+/// Returns a function that removes the forbidden trailers from a request on the route `entry`.
+/// `recorder` logs and traces requests, and sets some headers of its own.
 pub(crate) fn filter(
     entry: Arc<Entry>,
     recorder: Option<Arc<Recorder>>,
 ) -> Box<dyn Fn(&mut HeaderMap)> {
     Box::new(move |trailers| {
         let Ok(plan) = Plan::of(&entry) else {
-            return trailers.clear();
+            // Without the route's steps, no trailer is known to be safe.
+            trailers.clear();
+            return;
         };
         remove_if(trailers, |name| {
-            let recorded = recorder
-                .iter()
-                .flat_map(|recorder| recorder.written_headers());
-            let is_reserved = RESERVED
-                .into_iter()
-                .chain(recorded)
-                .any(|known| are_alike(name, known));
-            is_reserved || plan.steps.iter().any(|step| controls_header(step, name))
+            is_reserved(name, recorder.as_deref())
+                || plan.steps.iter().any(|step| controls_header(step, name))
         });
     })
+}
+
+/// Returns true if the proxy may write the header `name` regardless of the route's steps.
+fn is_reserved(name: &str, recorder: Option<&Recorder>) -> bool {
+    let recorder_headers = recorder.into_iter().flat_map(Recorder::written_headers);
+    RESERVED
+        .into_iter()
+        .chain(recorder_headers)
+        .any(|reserved| are_alike(name, reserved))
 }
 
 /// Returns true if the step may set or remove the request header `name`.
@@ -41,7 +48,7 @@ fn controls_header(step: &PlannedStep, name: &str) -> bool {
         PlannedStep::Authentication(Authentication::Basic(auth)) => auth
             .user_header
             .as_ref()
-            .is_some_and(|known| are_alike(name, known.as_str())),
+            .is_some_and(|header| are_alike(name, header.as_str())),
         PlannedStep::Authentication(Authentication::Forward(auth)) => auth.is_copied(name),
         PlannedStep::Redirect(_)
         | PlannedStep::Rewrite(_)

@@ -32,14 +32,14 @@ pub use self::trace::{
 /// It also waits for any access log or tracer that has been dropped but is still emptying its
 /// queue. It does not wait for those that other proxies in this process are using.
 pub fn flush(recorder: Option<&Recorder>, lines: Option<&LineWriter>) {
-    let log = recorder.and_then(|recorder| recorder.access_log.as_ref());
-    let writers = log.map(|log| &log.writer).into_iter().chain(lines);
+    let access_log = recorder.and_then(|recorder| recorder.access_log.as_ref());
     let tracer = recorder.and_then(|recorder| recorder.tracer.as_ref());
-    worker::flush(
-        writers
-            .map(|writer| &writer.worker)
-            .chain(tracer.map(|tracer| &tracer.worker)),
-    );
+    let workers = [
+        access_log.map(|log| &log.writer.worker),
+        lines.map(|writer| &writer.worker),
+        tracer.map(|tracer| &tracer.worker),
+    ];
+    worker::flush(workers.into_iter().flatten());
 }
 
 /// The reason why an access log or a tracer cannot start. No variant quotes a value that may be

@@ -1,6 +1,10 @@
 //! A worker is a thread that empties a queue in rounds. It sleeps while there is nothing to do, and
 //! otherwise lets a batch accumulate first. Dropping its handle requests a last round, but does not
 //! wait for it.
+//!
+//! The handle and the thread share a `Signal`. It holds the most urgent request for a round, and
+//! counts the rounds that have begun and finished. A round that is already running may miss the
+//! newest items, so a flush waits until the round after it has finished.
 
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
@@ -8,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use crate::lock;
 
+/// The handle to a worker thread.
 pub(crate) struct Worker {
     signal: Arc<Signal>,
 }
@@ -15,13 +20,16 @@ pub(crate) struct Worker {
 #[derive(Default)]
 struct Signal {
     state: Mutex<State>,
+    /// Notified when the priority rises, and when a round finishes.
     changed: Condvar,
 }
 
 #[derive(Default)]
 struct State {
+    /// The most urgent request since the last round began.
     priority: WakePriority,
     rounds_begun: u64,
+    /// The number of finished rounds. It is `u64::MAX` after the last one, which ends every wait.
     rounds_done: u64,
 }
 
@@ -42,25 +50,28 @@ pub(crate) enum WakePriority {
 
 /// Tells a worker thread that has just processed its queue when to process it again.
 pub(crate) enum NextRound {
+    /// Sleep until the worker is woken.
     OnDemand,
+    /// Run again after a short wait, even if nothing wakes the worker.
     Soon,
+    /// Run again after this pause, which only a flush or the end of the worker cuts short.
     AfterBackoff(Duration),
 }
 
 /// The workers whose handles have been dropped, but whose threads may still be emptying their
 /// queues.
-static ENDING: Mutex<Vec<Weak<Signal>>> = Mutex::new(Vec::new());
+static DROPPED_WORKERS: Mutex<Vec<Weak<Signal>>> = Mutex::new(Vec::new());
 
 /// Makes each of `workers` process its queue immediately, and waits a limited time for them to
 /// finish. Also waits for dropped workers that are still emptying their queues.
 pub(crate) fn flush<'a>(workers: impl Iterator<Item = &'a Worker>) {
     let mut signals: Vec<_> = workers.map(|worker| worker.signal.clone()).collect();
-    signals.extend(lock(&ENDING).iter().filter_map(Weak::upgrade));
+    signals.extend(lock(&DROPPED_WORKERS).iter().filter_map(Weak::upgrade));
     let rounds: Vec<_> = signals
         .iter()
         .map(|signal| signal.raise(WakePriority::Flush))
         .collect();
-    let deadline = Instant::now() + LAST_ROUND_TIME_MAX;
+    let deadline = Instant::now() + FLUSH_TIME_MAX;
     let all_finished = signals
         .iter()
         .zip(rounds)
@@ -71,6 +82,8 @@ pub(crate) fn flush<'a>(workers: impl Iterator<Item = &'a Worker>) {
 }
 
 impl Worker {
+    /// Starts a thread that calls `round` to process the queue. `gather_time` is how long it lets
+    /// items accumulate before a round.
     pub fn start(
         name: &str,
         gather_time: Duration,
@@ -111,9 +124,9 @@ impl Worker {
 impl Drop for Worker {
     fn drop(&mut self) {
         self.wake(WakePriority::End);
-        let mut ending = lock(&ENDING);
-        ending.retain(|signal| signal.strong_count() > 0);
-        ending.push(Arc::downgrade(&self.signal));
+        let mut dropped = lock(&DROPPED_WORKERS);
+        dropped.retain(|signal| signal.strong_count() > 0);
+        dropped.push(Arc::downgrade(&self.signal));
     }
 }
 
@@ -130,6 +143,7 @@ impl Signal {
         state.rounds_begun + 1
     }
 
+    /// Waits until the next round is due. Returns the priority with which it was requested.
     fn begin_round(&self, next: &NextRound, gather_time: Duration) -> WakePriority {
         let mut state = lock(&self.state);
         if matches!(next, NextRound::OnDemand) {
@@ -138,16 +152,16 @@ impl Signal {
                 .wait_while(state, |state| state.priority == WakePriority::Idle);
             state = woken.unwrap_or_else(PoisonError::into_inner);
         }
-        let (time, enough) = match next {
+        let (pause, priority_that_ends_pause) = match next {
             NextRound::OnDemand | NextRound::Soon => (gather_time, WakePriority::Now),
-            NextRound::AfterBackoff(time) => (*time, WakePriority::Flush),
+            NextRound::AfterBackoff(backoff) => (*backoff, WakePriority::Flush),
         };
-        let woken = self
-            .changed
-            .wait_timeout_while(state, time, |state| state.priority < enough);
+        let woken = self.changed.wait_timeout_while(state, pause, |state| {
+            state.priority < priority_that_ends_pause
+        });
         let (mut state, _) = woken.unwrap_or_else(PoisonError::into_inner);
         state.rounds_begun += 1;
-        std::mem::take(&mut state.priority)
+        std::mem::replace(&mut state.priority, WakePriority::Idle)
     }
 
     fn end_round(&self, priority: WakePriority) {
@@ -163,18 +177,18 @@ impl Signal {
     /// Waits until the worker thread has finished its pass number `round` over the queue. Returns
     /// false if the deadline comes first.
     fn wait_for(&self, round: u64, deadline: Instant) -> bool {
-        let time = deadline.saturating_duration_since(Instant::now());
-        let is_open = |state: &mut State| state.rounds_done < round;
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        let is_unfinished = |state: &mut State| state.rounds_done < round;
         let woken = self
             .changed
-            .wait_timeout_while(lock(&self.state), time, is_open);
+            .wait_timeout_while(lock(&self.state), time_left, is_unfinished);
         woken.is_ok_and(|(state, _)| state.rounds_done >= round)
     }
 }
 
 /// How long a flush waits. This is well within the time that service managers give a process to
 /// stop.
-const LAST_ROUND_TIME_MAX: Duration = Duration::from_secs(3);
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {

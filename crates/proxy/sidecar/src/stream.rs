@@ -1,5 +1,7 @@
-//! The link from a proxy's own process to its agent: one stream of updates, which the proxy reopens
-//! whenever it ends.
+//! Connects a mesh proxy that runs as its own process to its agent.
+//!
+//! The proxy receives its configuration as one long HTTP response, with one update per line, and
+//! reopens that stream whenever it ends. It sends its reports as separate requests.
 
 use std::time::Duration;
 
@@ -21,6 +23,9 @@ const LINE_BYTES_MAX: usize = 256 << 20;
 /// agent that has lost its data needs time to get its services registered again.
 const UNREGISTERED_TIME_MAX: Duration = Duration::from_secs(30);
 
+/// The stream counts as broken after this many heartbeat intervals without data.
+const SILENT_INTERVALS_MAX: u32 = 3;
+
 /// How a proxy identifies itself to its agent.
 pub enum ProxyName {
     /// The id of the proxy's registration.
@@ -35,6 +40,7 @@ pub fn follow(client: Client, name: ProxyName, updates: mpsc::Sender<Update>) ->
     boxed(async move {
         let mut has_started = false;
         let mut last_error = String::new();
+        // Since when the agent has answered every attempt with 404, as for an unknown proxy.
         let mut unknown_since = None;
         loop {
             let why = match open(&client, &name, has_started).await {
@@ -78,24 +84,29 @@ pub fn follow(client: Client, name: ProxyName, updates: mpsc::Sender<Update>) ->
     })
 }
 
+/// Opens the stream of updates. `is_running` tells the agent that the proxy is reconnecting.
 async fn open(client: &Client, name: &ProxyName, is_running: bool) -> Result<Download, Error> {
     const ROUTE: &str = "/v1/agent/connect/updates";
-    let proxy = match name {
+    let (proxy_param, proxy_value) = match name {
         ProxyName::Registered(id) => ("id", id.as_str()),
         ProxyName::Described(json) => ("service", json.as_str()),
     };
     let format = FORMAT.to_string();
-    let mut params = vec![proxy, ("format", &format)];
+    let mut params = vec![(proxy_param, proxy_value), ("format", &format)];
     if is_running {
         params.push(("running", "true"));
     }
-    let is_unknown = |error: &Error| error.to_string().contains(&unknown_local_service(proxy.1));
+    let is_unknown_proxy = |error: &Error| {
+        error
+            .to_string()
+            .contains(&unknown_local_service(proxy_value))
+    };
     match raw::stream(client, ROUTE, &params).await {
         // `format` asks for a newer version of the proxy configuration's encoding. An older agent
         // knows only the first version, and its gRPC port answers any other with a 404. So try
         // again without the parameter.
-        Err(error) if error.status() == Some(404) && !is_unknown(&error) => {
-            raw::stream(client, ROUTE, &[proxy]).await
+        Err(error) if error.status() == Some(404) && !is_unknown_proxy(&error) => {
+            raw::stream(client, ROUTE, &[(proxy_param, proxy_value)]).await
         }
         opened => opened,
     }
@@ -103,21 +114,19 @@ async fn open(client: &Client, name: &ProxyName, is_running: bool) -> Result<Dow
 
 /// Passes on the updates of one stream. Returns the reason why the stream has ended.
 async fn read(mut download: Download, updates: &mpsc::Sender<Update>) -> String {
+    let silence_max = HEARTBEAT_INTERVAL * SILENT_INTERVALS_MAX;
     let mut line = Vec::new();
     while line.len() <= LINE_BYTES_MAX {
-        let Ok(Ok(Some(part))) = timeout(HEARTBEAT_INTERVAL * 3, download.next()).await else {
+        let Ok(Ok(Some(part))) = timeout(silence_max, download.next()).await else {
             return "the agent has ended the stream, or is silent".to_owned();
         };
         for piece in part.split_inclusive(|byte| *byte == b'\n') {
             line.extend_from_slice(piece);
             if line == b"\n" {
+                // An empty line carries no update.
                 line.clear();
             } else if line.ends_with(b"\n") {
-                let update = Update::from_line(&std::mem::take(&mut line)).unwrap_or_else(|_| {
-                    Update::Problem(
-                        "the agent has sent an unknown update: upgrade the proxy".to_owned(),
-                    )
-                });
+                let update = decode_update(&std::mem::take(&mut line));
                 // Sending fails only if the receiver is gone, which means that the process is
                 // exiting.
                 let _ = updates.send(update).await;
@@ -127,6 +136,13 @@ async fn read(mut download: Download, updates: &mpsc::Sender<Update>) -> String 
     format!("an update is longer than {LINE_BYTES_MAX} bytes")
 }
 
+fn decode_update(line: &[u8]) -> Update {
+    Update::from_line(line).unwrap_or_else(|_| {
+        Update::Problem("the agent has sent an unknown update: upgrade the proxy".to_owned())
+    })
+}
+
+/// Returns a function that sends a report to the agent. A failure is only logged.
 pub fn reporter(client: Client) -> Box<Reporter> {
     Box::new(move |report| {
         let client = client.clone();
@@ -148,8 +164,10 @@ async fn send_report(client: &Client, report: Report) -> Result<(), Error> {
             if error.status() == Some(400) && !calls.received.is_empty() =>
         {
             let counts = calls.counts();
-            let plain = json!(Report::Calls(calls.service, counts));
-            raw::send(client, "PUT", ROUTE, "", &plain).await.map(drop)
+            let older_report = json!(Report::Calls(calls.service, counts));
+            raw::send(client, "PUT", ROUTE, "", &older_report)
+                .await
+                .map(drop)
         }
         (sent, _) => sent.map(drop),
     }

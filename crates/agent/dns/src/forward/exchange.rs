@@ -1,4 +1,5 @@
-//! One question to one server, by UDP and, if that answer is truncated, by TCP.
+//! Forwards one DNS question to one upstream server: over UDP, and again over TCP if the answer is
+//! truncated.
 //!
 //! Invariant: it accepts only an answer to this very question. The id and the source port are
 //! random, so that nobody can forge an answer without seeing the question. Source: RFC 5452, 7766.
@@ -27,8 +28,10 @@ const UDP_ANSWER_BYTES_MAX: u16 = 1_232;
 /// The size of the receive buffer, which allows for a server that ignores the announced size.
 const PACKET_BYTES_MAX: usize = 4_096;
 
-/// Flags of the client that are forwarded: recursion desired, authentic data, checking disabled.
-const FLAGS_PASSED: u16 = FLAG_RECURSION_DESIRED | 0x0030;
+const FLAG_AUTHENTIC_DATA: u16 = 0x0020;
+const FLAG_CHECKING_DISABLED: u16 = 0x0010;
+/// The header flags of the client's question that are forwarded.
+const FLAGS_PASSED: u16 = FLAG_RECURSION_DESIRED | FLAG_AUTHENTIC_DATA | FLAG_CHECKING_DISABLED;
 
 /// Sends a question to a DNS server over UDP, and again over TCP if the answer is truncated. Each
 /// attempt may take `time_max`.
@@ -42,8 +45,7 @@ pub async fn ask(
 ) -> Result<Vec<u8>, Error> {
     let sent = encode(question);
     let answer = timeout(time_max, by_udp(server, &sent)).await??;
-    let refuses = [Code::FormErr, Code::NotImp].map(|code| Some(code as u16));
-    if question.request.edns.is_some() && refuses.contains(&super::code(&answer)) {
+    if question.request.edns.is_some() && is_not_understood(&answer) {
         // An old server may not support EDNS, so ask again without it. Source: RFC 6891, 7.
         let request = &Request {
             edns: None,
@@ -55,8 +57,7 @@ pub async fn ask(
         };
         return Box::pin(ask(server, &question, time_max)).await;
     }
-    let flags = answer.get(2..).and_then(|mut rest| read_u16(&mut rest));
-    if flags.is_none_or(|flags| flags & FLAG_TRUNCATED == 0) {
+    if !is_truncated(&answer) {
         return Ok(answer);
     }
     match timeout(time_max, by_tcp(server, &sent)).await {
@@ -66,28 +67,54 @@ pub async fn ask(
     }
 }
 
+/// Whether the server has answered that it cannot parse or does not implement the question.
+fn is_not_understood(answer: &[u8]) -> bool {
+    let code = super::code(answer);
+    code == Some(Code::FormErr as u16) || code == Some(Code::NotImp as u16)
+}
+
+fn is_truncated(answer: &[u8]) -> bool {
+    // The flags follow the two bytes of the id.
+    let flags = answer.get(2..).and_then(|mut rest| read_u16(&mut rest));
+    flags.is_some_and(|flags| flags & FLAG_TRUNCATED != 0)
+}
+
+/// Builds the DNS message for a question, with a new random id.
 fn encode(question: &Question<'_>) -> Vec<u8> {
     let Request {
         flags, class, edns, ..
     } = question.request;
     let id = u16::try_from(random_u64() >> 48).unwrap_or_default();
-    let mut writer = Writer::new(false);
-    let extensions = u16::from(edns.is_some());
-    for word in [id, flags & FLAGS_PASSED, 1, 0, 0, extensions] {
+    let compresses_names = false;
+    let mut writer = Writer::new(compresses_names);
+
+    // The header ends with the number of entries in each of the four sections.
+    let (questions, answers, authorities) = (1, 0, 0);
+    let additionals = u16::from(edns.is_some());
+    for word in [
+        id,
+        flags & FLAGS_PASSED,
+        questions,
+        answers,
+        authorities,
+        additionals,
+    ] {
         writer.out.put_u16(word);
     }
-    writer.name(question.name, false);
+
+    writer.name(question.name, compresses_names);
     writer.out.put_u16(question.qtype);
     writer.out.put_u16(*class);
     if let Some(edns) = edns {
         let payload_min = u16::try_from(UDP_BYTES).unwrap_or(UDP_ANSWER_BYTES_MAX);
         let payload_bytes = edns.payload_bytes.clamp(payload_min, UDP_ANSWER_BYTES_MAX);
-        let flags = if edns.dnssec_ok {
+        let edns_flags = if edns.dnssec_ok {
             EDNS_FLAG_DNSSEC_OK
         } else {
             0
         };
-        writer.edns(payload_bytes, flags.into(), edns, false);
+        let is_for_subnet = false;
+        writer.edns(payload_bytes, edns_flags.into(), edns, is_for_subnet);
     }
     writer.out
 }
@@ -105,7 +132,7 @@ async fn by_udp(server: SocketAddr, question: &[u8]) -> Result<Vec<u8>, Error> {
     let mut packet = vec![0; PACKET_BYTES_MAX];
     loop {
         let length = socket.recv(&mut packet).await?;
-        if answers(packet.get(..length).unwrap_or_default(), question) {
+        if is_answer_to(packet.get(..length).unwrap_or_default(), question) {
             packet.truncate(length);
             return Ok(packet);
         }
@@ -120,7 +147,7 @@ async fn by_tcp(server: SocketAddr, question: &[u8]) -> Result<Vec<u8>, Error> {
         .await?;
     let mut answer = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut answer).await?;
-    if answers(&answer, question) {
+    if is_answer_to(&answer, question) {
         Ok(answer)
     } else {
         Err(ErrorKind::InvalidData.into())
@@ -129,34 +156,37 @@ async fn by_tcp(server: SocketAddr, question: &[u8]) -> Result<Vec<u8>, Error> {
 
 /// Whether a packet answers the question. An error response may omit the question section, because
 /// the server may not have understood it.
-fn answers(packet: &[u8], question: &[u8]) -> bool {
+fn is_answer_to(packet: &[u8], question: &[u8]) -> bool {
     let (Some(sent), Some(received)) = (Head::read(question), Head::read(packet)) else {
         return false;
     };
-    let is_same = match (&sent.question, &received.question) {
+    let is_error = received.flags & super::CODE_MASK != 0;
+    let matches_question = match (&sent.question, &received.question) {
         (Some((sent_name, sent_type, sent_class)), Some((name, qtype, class))) => {
             sent_name.is_same(name) && sent_type == qtype && sent_class == class
         }
-        (_, None) => received.flags & super::CODE_MASK != 0,
+        (_, None) => is_error,
         (None, Some(_)) => false,
     };
-    received.flags & FLAG_RESPONSE != 0 && sent.id == received.id && is_same
+    let is_response = received.flags & FLAG_RESPONSE != 0;
+    is_response && sent.id == received.id && matches_question
 }
 
 /// The id, flags and first question of a message.
 struct Head {
     id: u16,
     flags: u16,
+    /// The name, type and class of the first question, if the message has one.
     question: Option<(Name, u16, u16)>,
 }
 
 impl Head {
     fn read(message: &[u8]) -> Option<Head> {
-        let mut rest = message;
+        let mut header = message;
         let mut body = message.get(HEADER_BYTES..)?;
-        let id = read_u16(&mut rest)?;
-        let flags = read_u16(&mut rest)?;
-        let has_question = read_u16(&mut rest)? > 0;
+        let id = read_u16(&mut header)?;
+        let flags = read_u16(&mut header)?;
+        let has_question = read_u16(&mut header)? > 0;
         let question = if has_question {
             Some(read_question(&mut body)?)
         } else {

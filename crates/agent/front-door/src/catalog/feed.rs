@@ -1,4 +1,9 @@
-//! Reads the instances and nodes of the whole catalog from one stream of the feed.
+//! Follows the instances and nodes of the whole catalog through the agent's *feed* (`/v1/feed`),
+//! which is a stream of server-sent events.
+//!
+//! A snapshot begins with a `reset` event and ends with `ready`. Each `instance` or `node` event
+//! describes one row, and has `more` set if its write or snapshot continues. A `bookmark` event
+//! reports the agent's contact with the leader. An event's id is the position to resume from.
 //!
 //! Invariant: an update contains only complete writes or a complete snapshot, even if the stream
 //! breaks in the middle of one.
@@ -25,7 +30,7 @@ use crate::agent_api::{PAUSE_MAX, Parts};
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// An agent that has had no contact with a leader for this long counts as cut off. Normally, a
 /// client agent hears from its server every five seconds.
-const AGE_MS_MAX: u64 = 15_000;
+const LAST_CONTACT_MS_MAX: u64 = 15_000;
 /// If the catalog appears empty for this long, assume that the ACL token lacks permission to read
 /// it. Even a new cluster registers its own servers in less time.
 const EMPTY_TIME_MAX: Duration = Duration::from_secs(2);
@@ -34,11 +39,13 @@ const EMPTY_TIME_MAX: Duration = Duration::from_secs(2);
 pub(super) struct CatalogFeed {
     events: EventReader<Response>,
     collector: Collector,
+    /// True once a complete snapshot has arrived, so that a new stream can resume after it.
     has_snapshot: bool,
     /// True if the next stream allows a stale read, which a server without a leader can answer.
     is_stale: bool,
 }
 
+/// The body of a response from `/v1/feed`, as a stream of chunks.
 struct Response(Parts);
 
 /// Groups the events of the agent's change stream (`/v1/feed`) into updates. An update is released
@@ -58,13 +65,16 @@ impl CatalogFeed {
     /// Follows one stream until it fails. The next call resumes at the same position, if possible.
     pub async fn follow(&mut self, reader: &Reader) -> CatalogError {
         let Err(error) = self.read(reader).await;
-        if error.denial().is_some() || !matches!(error, CatalogError::Request(_)) {
+        let can_resume = error.denial().is_none() && matches!(error, CatalogError::Request(_));
+        if !can_resume {
             self.events.rewind();
             self.has_snapshot = false;
         }
         // If there is no leader and no snapshot yet, try a stale read on every other attempt: the
         // catalog of any server is better than none.
-        self.is_stale = !self.is_stale && !self.has_snapshot && error.status() == Some(500);
+        let may_lack_leader = error.status() == Some(500);
+        let was_stale = self.is_stale;
+        self.is_stale = may_lack_leader && !self.has_snapshot && !was_stale;
         self.collector.is_cut_off = false;
         error
     }
@@ -74,6 +84,7 @@ impl CatalogFeed {
         self.events.close();
     }
 
+    /// Passes updates on to `reader` until an error occurs.
     async fn read(&mut self, reader: &Reader) -> Result<Infallible, CatalogError> {
         let pause = |failures: u32| PAUSE_MAX.min(PAUSE_MIN * (1 << failures.min(8)));
         loop {
@@ -84,7 +95,8 @@ impl CatalogFeed {
             let event = self.events.next(open, pause).await?;
             if let Some(update) = self.collector.add(&event, &reader.settings)? {
                 // Do not trust an empty stale snapshot: its server may never have had a leader.
-                if is_stale && !self.has_snapshot && self.collector.empty_since.is_some() {
+                let is_catalog_empty = self.collector.empty_since.is_some();
+                if is_stale && !self.has_snapshot && is_catalog_empty {
                     return Err(CatalogError::CutOff);
                 }
                 self.has_snapshot = true;
@@ -95,15 +107,7 @@ impl CatalogFeed {
                 }
             }
 
-            if self.collector.is_cut_off {
-                reader.report(Some(CatalogError::CutOff));
-            } else if let Some(since) = self.collector.empty_since {
-                if since.elapsed() >= EMPTY_TIME_MAX {
-                    reader.report(Some(CatalogError::SeesNothing));
-                }
-            } else {
-                reader.report(None);
-            }
+            self.collector.report_problem(reader);
             // Yield now and then: within an agent, all events of a snapshot are ready at once.
             tokio::task::coop::consume_budget().await;
         }
@@ -177,7 +181,8 @@ impl Collector {
                 let row = after.and_then(|row| Row::of(row, settings));
                 // A row of `None` tells the receiver to remove the instance. A snapshot replaces
                 // all known instances anyway, so it needs no `None` rows.
-                if row.is_some() || self.update.reset.is_none() {
+                let is_in_snapshot = self.update.reset.is_some();
+                if row.is_some() || !is_in_snapshot {
                     self.update.rows.push((RowId { node, id: name }, row));
                 }
                 self.empty_since = None;
@@ -190,7 +195,8 @@ impl Collector {
                     more,
                     ..
                 } = decode(event)?;
-                self.update.nodes.push((name, !deleted));
+                let exists = !deleted;
+                self.update.nodes.push((name, exists));
                 !more
             }
             "ready" => true,
@@ -200,7 +206,8 @@ impl Collector {
                     last_contact,
                     ..
                 } = decode(event)?;
-                self.is_cut_off = !known_leader || last_contact > AGE_MS_MAX;
+                self.is_cut_off = !known_leader || last_contact > LAST_CONTACT_MS_MAX;
+                // A bookmark in the middle of a write or a snapshot must not end it.
                 self.update.is_empty()
             }
             // Ignore other kinds of events, which a newer agent may send.
@@ -210,6 +217,20 @@ impl Collector {
             return Ok(None);
         }
         Ok(Some(std::mem::take(&mut self.update)))
+    }
+
+    /// Tells `reader` which problem the events so far reveal, or that there is none. Reports
+    /// nothing while the catalog has appeared empty only briefly.
+    fn report_problem(&self, reader: &Reader) {
+        if self.is_cut_off {
+            reader.report(Some(CatalogError::CutOff));
+        } else if let Some(since) = self.empty_since {
+            if since.elapsed() >= EMPTY_TIME_MAX {
+                reader.report(Some(CatalogError::SeesNothing));
+            }
+        } else {
+            reader.report(None);
+        }
     }
 }
 

@@ -50,6 +50,7 @@ pub async fn propose(
         };
         let query = Query::Catalog(Catalog::NodeChecks(create.node.clone()).into());
         let index = api.cluster.ask(query, read).await?.answer().index;
+        // A read that waits for index 0 would not block, so wait for at least 1.
         wait_index = Some(Index(index.0.max(1)));
     }
 }
@@ -58,6 +59,7 @@ pub async fn propose(
 /// catalog. This holds for the node and the `serfHealth` check of any agent that is alive in the
 /// gossip pool, and for this agent's own checks.
 fn is_registering(api: &Api, node: &NodeName, refusal: &Refusal) -> bool {
+    // The agents of another datacenter are not in this agent's gossip pool.
     if api.membership.is_remote {
         return false;
     }
@@ -70,11 +72,10 @@ fn is_registering(api: &Api, node: &NodeName, refusal: &Refusal) -> bool {
         }
         Refusal::MissingCheck(check) => {
             let is_own_node = node.as_str().eq_ignore_ascii_case(&api.config.node.name);
-            is_own_node
-                && api
-                    .local
-                    .as_ref()
-                    .is_some_and(|local| local.checks().contains_key(check))
+            let Some(local) = &api.local else {
+                return false;
+            };
+            is_own_node && local.checks().contains_key(check)
         }
         _ => false,
     }
@@ -82,8 +83,8 @@ fn is_registering(api: &Api, node: &NodeName, refusal: &Refusal) -> bool {
 
 fn is_alive_in_pool(api: &Api, node: &NodeName) -> bool {
     let pool = &api.membership.lan;
-    let members = pool.watch();
-    let members = members.borrow();
+    let member_updates = pool.watch();
+    let members = member_updates.borrow();
     // If gossip is disabled, no node is about to be added to the catalog. The only agent is then a
     // server, which has registered its own node before it accepts any write.
     pool.has_gossip()

@@ -1,4 +1,5 @@
-//! The running instances of the sample services: their ports, web servers and registrations.
+//! The instances of the sample services that the demo runs: their ports, web servers and
+//! registrations. Each instance has a sidecar proxy, through which it can call other services.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -28,8 +29,8 @@ impl Fleet {
         let mut ports = PortBlock::claim()?;
         let instances = SAMPLES
             .iter()
-            .map(|sample| Instance::open(sample, &mut ports));
-        let instances = instances.collect::<io::Result<_>>()?;
+            .map(|sample| Instance::open(sample, &mut ports))
+            .collect::<io::Result<_>>()?;
         let balancer_port = ports.take()?;
         Ok(Fleet {
             instances,
@@ -50,7 +51,8 @@ impl Fleet {
                 let (status, text) = sample.answer(url.path(), started.elapsed().as_secs());
                 Reply::text(status, text)
             };
-            tasks.spawn(boxed(pages::serve(listener, page, std::future::pending())));
+            let never_stop = std::future::pending();
+            tasks.spawn(boxed(pages::serve(listener, page, never_stop)));
         }
         Ok(())
     }
@@ -62,6 +64,7 @@ impl Fleet {
     }
 }
 
+/// One instance of a sample service, with the ports of its sidecar.
 pub(super) struct Instance {
     sample: &'static Sample,
     listener: TcpListener,
@@ -78,16 +81,14 @@ pub(super) struct Upstream {
 
 impl Instance {
     fn open(sample: &'static Sample, ports: &mut PortBlock) -> io::Result<Instance> {
-        let listener = tribune_os::net::sockets::listen_at((Ipv4Addr::LOCALHOST, 0))?;
+        let any_port = 0;
+        let listener = tribune_os::net::sockets::listen_at((Ipv4Addr::LOCALHOST, any_port))?;
         let mut upstreams = Vec::new();
-        for (_, destination) in CALLS
-            .into_iter()
-            .filter(|(source, _)| *source == sample.service)
-        {
-            upstreams.push(Upstream {
-                destination,
-                port: ports.take()?,
-            });
+        for (source, destination) in CALLS {
+            if source == sample.service {
+                let port = ports.take()?;
+                upstreams.push(Upstream { destination, port });
+            }
         }
         let address = listener.local_addr()?;
         let sidecar_port = ports.take()?;

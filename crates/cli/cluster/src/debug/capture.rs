@@ -1,5 +1,8 @@
-//! Writes an agent's responses to files. The agent may be in trouble, so a target that fails is
-//! recorded as a problem, and the other targets continue.
+//! Collects the data for the `debug` command, by writing an agent's responses to files.
+//!
+//! A *target* is one kind of data, such as `logs` or `metrics`. All targets are captured
+//! concurrently in one task. The agent may be in trouble, so a target that fails is recorded as a
+//! problem, and the other targets continue.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -20,6 +23,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(20);
 pub(super) struct Capture<'a> {
     client: Client,
     folder: &'a Path,
+    /// The names of the kinds of data that the user has selected.
     targets: &'a [&'a str],
     timing: Timing,
     /// The bytes written so far for each kind of data that `debug` captures, such as `logs` or
@@ -51,6 +55,7 @@ impl<'a> Capture<'a> {
         }
     }
 
+    /// Captures all selected targets, and returns when each has finished or failed.
     pub async fn all(&self) {
         tokio::join!(
             self.run_if_selected("agent", self.agent()),
@@ -75,8 +80,8 @@ impl<'a> Capture<'a> {
         if !self.targets.contains(&name) {
             return;
         }
-        let done = timeout(self.timing.duration + GRACE_PERIOD, work).await;
-        if let Err(why) = done.unwrap_or_else(|_| Err("no answer in time".into())) {
+        let outcome = timeout(self.timing.duration + GRACE_PERIOD, work).await;
+        if let Err(why) = outcome.unwrap_or_else(|_| Err("no answer in time".into())) {
             self.problems.borrow_mut().push(format!("{name}: {why}"));
         }
     }
@@ -107,25 +112,30 @@ impl<'a> Capture<'a> {
     /// Writes the profiles of each interval to their own directory, so that an interrupted capture
     /// keeps the earlier ones.
     async fn profiles(&self) -> CaptureResult {
-        let index = self.client.get("/debug/pprof/").await;
-        if index.is_err_and(|error| error.status() == Some(404)) {
+        let index_page = self.client.get("/debug/pprof/").await;
+        if index_page.is_err_and(|error| error.status() == Some(404)) {
             return Err("set enable_debug = true and reload the agent to get profiles".into());
         }
-        let mut next = Instant::now();
-        let seconds = self.timing.interval.as_secs();
-        let end = next + self.timing.duration;
-        while next + self.timing.interval <= end && Instant::now() < end {
-            sleep_until(next).await;
-            next += self.timing.interval;
-            let time = jiff::Timestamp::now()
+        let Timing { duration, interval } = self.timing;
+        let seconds = interval.as_secs();
+        let mut next_start = Instant::now();
+        let end = next_start + duration;
+        while next_start + interval <= end && Instant::now() < end {
+            sleep_until(next_start).await;
+            next_start += interval;
+            let directory = jiff::Timestamp::now()
                 .strftime("%Y-%m-%dT%H-%M-%SZ")
                 .to_string();
-            fs::create_dir_all(self.folder.join(&time))?;
+            fs::create_dir_all(self.folder.join(&directory))?;
             tokio::try_join!(
-                self.fetch_profile(&time, "heap.prof", "heap".to_owned()),
-                self.fetch_profile(&time, "goroutine.prof", "goroutine".to_owned()),
-                self.fetch_profile(&time, "profile.prof", format!("profile?seconds={seconds}")),
-                self.fetch_profile(&time, "trace.json", format!("trace?seconds={seconds}")),
+                self.fetch_profile(&directory, "heap.prof", "heap".to_owned()),
+                self.fetch_profile(&directory, "goroutine.prof", "goroutine".to_owned()),
+                self.fetch_profile(
+                    &directory,
+                    "profile.prof",
+                    format!("profile?seconds={seconds}")
+                ),
+                self.fetch_profile(&directory, "trace.json", format!("trace?seconds={seconds}")),
             )?;
         }
         Ok(())
@@ -137,6 +147,7 @@ impl<'a> Capture<'a> {
             .await
     }
 
+    /// Requests `path` once, and appends the response to `file`.
     async fn fetch(&self, target: &'static str, file: &str, path: &str) -> CaptureResult {
         let time_max = self.timing.interval + GRACE_PERIOD;
         let body = self.client.get(path).timeout(time_max).await?;
@@ -147,7 +158,7 @@ impl<'a> Capture<'a> {
     async fn follow(&self, target: &'static str, file: &str, path: &str) -> CaptureResult {
         // Create the file even if the agent sends nothing.
         self.append(target, file, &[])?;
-        let follow = async {
+        let copy_lines = async {
             let mut stream = self.client.download(path).await?;
             let mut pending = Vec::new();
             while let Some(chunk) = stream.next().await? {
@@ -165,14 +176,16 @@ impl<'a> Capture<'a> {
             }
             Err("the agent has closed the stream".into())
         };
-        timeout(self.timing.duration, follow)
+        // The timeout is the normal end of the capture, not a failure.
+        timeout(self.timing.duration, copy_lines)
             .await
             .unwrap_or(Ok(()))
     }
 
+    /// Appends to `file`. Fails once all files of `target` together would exceed `FILE_BYTES_MAX`.
     fn append(&self, target: &'static str, file: &str, bytes: &[u8]) -> CaptureResult {
-        let mut written = self.written_bytes.borrow_mut();
-        let written = written.entry(target).or_default();
+        let mut written_by_target = self.written_bytes.borrow_mut();
+        let written = written_by_target.entry(target).or_default();
         *written += bytes.len();
         if *written > FILE_BYTES_MAX {
             return Err(format!("the limit of {} MiB is reached", FILE_BYTES_MAX >> 20).into());

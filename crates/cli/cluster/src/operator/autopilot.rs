@@ -10,6 +10,9 @@ use tribune_client::api::visible;
 
 use crate::members::build;
 
+/// The error prefix for an optional request, whose failure is never printed.
+const UNSHOWN_ERROR_PREFIX: &str = "";
+
 pub const COMMAND: Command = Command {
     name: "operator autopilot",
     synopsis: "Shows the health of servers, and when they vote",
@@ -98,36 +101,38 @@ Shows how many servers may fail, and the health and role of each.
     ..Command::FOR_SERVERS
 };
 
+/// Runs `operator autopilot get-config`, which prints each setting on a line.
+///
 /// Source: transcripts/cli/operator.txt.
 fn get_config(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
-    let found = client.operator().autopilot();
-    let found = console.wait(found, "Error querying Autopilot configuration")?;
+    let read = client.operator().autopilot();
+    let settings = console.wait(read, "Error querying Autopilot configuration")?;
     console.line(&format!(
         "CleanupDeadServers = {}",
-        found.cleanup_dead_servers
+        settings.cleanup_dead_servers
     ));
     console.line(&format!(
         "LastContactThreshold = {}",
-        found.last_contact_threshold
+        settings.last_contact_threshold
     ));
-    console.line(&format!("MaxTrailingLogs = {}", found.max_trailing_logs));
-    console.line(&format!("MinQuorum = {}", found.min_quorum));
+    console.line(&format!("MaxTrailingLogs = {}", settings.max_trailing_logs));
+    console.line(&format!("MinQuorum = {}", settings.min_quorum));
     console.line(&format!(
         "ServerStabilizationTime = {}",
-        found.server_stabilization_time
+        settings.server_stabilization_time
     ));
     console.line(&format!(
         "RedundancyZoneTag = {:?}",
-        found.redundancy_zone_tag
+        settings.redundancy_zone_tag
     ));
     console.line(&format!(
         "DisableUpgradeMigration = {}",
-        found.disable_upgrade_migration
+        settings.disable_upgrade_migration
     ));
     console.line(&format!(
         "UpgradeVersionTag = {:?}",
-        found.upgrade_version_tag
+        settings.upgrade_version_tag
     ));
     Ok(())
 }
@@ -193,7 +198,8 @@ fn duration_flag(flags: &Parsed, name: &str) -> Result<Option<GoDuration>, Failu
 }
 
 fn bool_flag(flags: &Parsed, name: &str) -> Option<bool> {
-    flags.text(name).is_some().then(|| flags.bool(name))
+    let is_given = flags.text(name).is_some();
+    is_given.then(|| flags.bool(name))
 }
 
 fn count_flag(flags: &Parsed, name: &str) -> Option<u64> {
@@ -206,19 +212,23 @@ fn count_flag(flags: &Parsed, name: &str) -> Option<u64> {
 fn state(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let client = console.client(flags)?;
-    let found = client.operator().autopilot_state();
-    let found = console.wait(found, "Error checking autopilot state")?;
+    let read = client.operator().autopilot_state();
+    let state = console.wait(read, "Error checking autopilot state")?;
     // The gossip member list is needed only to show which build each server runs. If the request
     // for it fails, the state is printed without the builds.
     let members = if console.is_consul() || as_json {
         Vec::new()
     } else {
         console
-            .wait(client.agent().members(), "")
+            .wait(client.agent().members(), UNSHOWN_ERROR_PREFIX)
             .unwrap_or_default()
     };
-    show(console, as_json, &found, |state| text(state, &members));
-    if !as_json && let Ok(Some(backups)) = console.wait(client.snapshot().schedule(), "") {
+    show(console, as_json, &state, |state| {
+        format_state(state, &members)
+    });
+    if !as_json
+        && let Ok(Some(backups)) = console.wait(client.snapshot().schedule(), UNSHOWN_ERROR_PREFIX)
+    {
         console.line(&format!(
             "Last Backup:                  {}",
             super::backup::summary(&backups)
@@ -228,7 +238,7 @@ fn state(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 /// Formats the state. `members` provides the build of each server, and may be empty.
-fn text(state: &AutopilotState, members: &[Member]) -> String {
+fn format_state(state: &AutopilotState, members: &[Member]) -> String {
     let mut lines = vec![
         format!("Healthy:                      {}", state.healthy),
         format!("Failure Tolerance:            {}", state.failure_tolerance),

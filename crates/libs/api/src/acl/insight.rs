@@ -1,4 +1,5 @@
-//! The answers of Tribune's own routes about permissions: who has them, and who uses them.
+//! The JSON responses of the ACL routes that only Tribune has. They explain which tokens have a
+//! permission, and which permissions a token has used.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,9 +20,12 @@ pub struct Explanation {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Usage {
+    /// The text of a policy that allows everything in `uses`.
     pub rules: String,
     pub uses: Vec<Use>,
+    /// The time since which every agent that answered has been counting.
     pub complete_since: GoTime,
+    /// The node names of the agents that sent no counts.
     pub silent_agents: Vec<String>,
     pub missing_tokens: Vec<MissingTokens>,
 }

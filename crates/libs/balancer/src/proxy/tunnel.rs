@@ -1,5 +1,8 @@
 //! Copies bytes between a client and an instance, until both have closed or one has failed.
 //!
+//! The two directions run concurrently. When the first one ends, `finish` decides how long the
+//! other may go on. A `Probe` watches the state of a side's socket without reading from it.
+//!
 //! Invariant: each side sees the connection end as it would without the proxy. After a failure, it
 //! receives the data that was sent before the failure, and then a reset.
 
@@ -23,11 +26,13 @@ struct Side {
 
 /// How one direction of a tunnel has ended.
 enum End {
+    /// The sending side has closed its stream normally, and that was passed on.
     Closed,
+    /// The sending side has failed. The receiving side gets a reset when its socket is dropped.
     SenderFailed,
     /// Writing to the receiving side has failed. Data that this side sent earlier, in the opposite
     /// direction, may still be undelivered.
-    ReaderFailed,
+    ReceiverFailed,
 }
 
 /// Copies bytes in both directions. Each stream comes with a probe of its socket, because nothing
@@ -41,21 +46,22 @@ pub async fn carry(
     let (from_instance, to_instance) = split(instance);
     let client = &Side::new(client_probe);
     let instance = &Side::new(instance_probe);
-    let mut up = pin!(one_way((from_client, client), (to_instance, instance)));
-    let mut down = pin!(one_way((from_instance, instance), (to_client, client)));
+    let mut upload = pin!(one_way((from_client, client), (to_instance, instance)));
+    let mut download = pin!(one_way((from_instance, instance), (to_client, client)));
     // Either side may end the connection at any time.
     tokio::select! {
-        end = &mut up => finish(end, down, &client.probe).await,
-        end = &mut down => finish(end, up, &instance.probe).await,
+        end = &mut upload => finish(end, download, &client.probe).await,
+        end = &mut download => finish(end, upload, &instance.probe).await,
     }
 }
 
+/// Copies bytes from one side to the other until the stream ends or fails, and passes that on.
 async fn one_way(
     (mut from, sender): (impl AsyncRead + Unpin, &Side),
-    (mut to, reader): (impl AsyncWrite + Unpin, &Side),
+    (mut to, receiver): (impl AsyncWrite + Unpin, &Side),
 ) -> End {
     let mut buffer = Vec::with_capacity(BUFFER_BYTES);
-    let is_closed = loop {
+    let has_reached_eof = loop {
         buffer.clear();
         match from.read_buf(&mut buffer).await {
             Ok(0) => break true,
@@ -68,37 +74,39 @@ async fn one_way(
             written = to.flush().await;
         }
         if let Err(error) = written {
-            reader.note_write_error(&error);
-            return End::ReaderFailed;
+            receiver.note_write_error(&error);
+            return End::ReceiverFailed;
         }
     };
-    if is_closed && !sender.has_failed.load(Relaxed) {
+    if has_reached_eof && !sender.has_failed.load(Relaxed) {
         // Report a normal close even if the shutdown fails. The receiving peer may have finished
         // sending and gone away, and then it does not need to be told that the stream has ended.
         if let Err(error) = to.shutdown().await {
-            reader.note_write_error(&error);
+            receiver.note_write_error(&error);
         }
         return End::Closed;
     }
-    reader.probe.delivered().await;
-    reader.probe.reset_on_close();
+    // The sender has failed. A reset discards undelivered data, so wait for its delivery first.
+    receiver.probe.delivered().await;
+    receiver.probe.reset_on_close();
     End::SenderFailed
 }
 
-/// Runs the remaining direction of a tunnel after the first one has ended. `reader` is the side
+/// Runs the remaining direction of a tunnel after the first one has ended. `receiver` is the side
 /// that the remaining direction writes to.
-async fn finish(end: End, rest: Pin<&mut impl Future>, reader: &Probe) {
-    match end {
+async fn finish(first_end: End, remaining: Pin<&mut impl Future>, receiver: &Probe) {
+    match first_end {
         End::SenderFailed => {}
+        // After a half-close, keep copying for as long as the side that closed is still connected.
         End::Closed => tokio::select! {
-            _ = rest => {}
-            () = reader.closed() => {}
+            _ = remaining => {}
+            () = receiver.closed() => {}
         },
         // The surviving side may be blocked in a write that nobody reads any more. A reset tells it
         // that the connection has failed.
-        End::ReaderFailed => {
-            if timeout(reader.dead_after, rest).await.is_err() {
-                reader.reset_on_close();
+        End::ReceiverFailed => {
+            if timeout(receiver.dead_after, remaining).await.is_err() {
+                receiver.reset_on_close();
             }
         }
     }

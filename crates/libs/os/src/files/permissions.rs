@@ -10,6 +10,8 @@ use std::path::Path;
 use rustix::fs::{Access, Mode, RawMode, access};
 
 const SET_GROUP_ID: u32 = 0o2000;
+/// The bits of a mode that hold permissions, as opposed to the type of the file.
+const PERMISSION_BITS: u32 = 0o7777;
 
 /// The group and the mode bits that the system gives to a new directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,10 +34,11 @@ impl Inheritance {
             };
         }
         let mode = parent.mode() & SET_GROUP_ID;
-        let group = if mode == 0 {
-            rustix::process::getegid().as_raw()
-        } else {
+        let inherits_group = mode != 0;
+        let group = if inherits_group {
             parent.gid()
+        } else {
+            rustix::process::getegid().as_raw()
         };
         Inheritance { group, mode }
     }
@@ -43,7 +46,7 @@ impl Inheritance {
 
 /// Converts permission bits to a `Mode`, which has 16 bits on macOS and 32 bits on Linux.
 pub fn mode(bits: u32) -> Mode {
-    Mode::from_raw_mode(RawMode::try_from(u64::from(bits & 0o7777)).unwrap_or_default())
+    Mode::from_raw_mode(RawMode::try_from(u64::from(bits & PERMISSION_BITS)).unwrap_or_default())
 }
 
 /// Returns true if this user may read a file. The file is not opened, because the writer of a named
@@ -60,11 +63,11 @@ pub fn can_read(path: &Path) -> bool {
 pub fn copy_access_list(from: &File, to: &File) -> io::Result<()> {
     const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
-    let mut value = vec![0; ATTRIBUTE_BYTES_MAX];
-    let acl_result = copy_attribute(from, to, "system.posix_acl_access", &mut value);
+    let mut buffer = vec![0; ATTRIBUTE_BYTES_MAX];
+    let acl_result = copy_attribute(from, to, "system.posix_acl_access", &mut buffer);
     // An SELinux policy may forbid setting labels. It then sets them itself, so an error is
     // ignored.
-    let _ = copy_attribute(from, to, "security.selinux", &mut value);
+    let _ = copy_attribute(from, to, "security.selinux", &mut buffer);
     acl_result
 }
 

@@ -1,4 +1,9 @@
 //! Fetches a service's instances from its keepers, and verifies that a server has signed them.
+//!
+//! A *keeper* is a client agent that stores services for other agents to use while no server is
+//! reachable. It holds them as `SealedRows`: a list of instances with a server's signature.
+//! The keepers of a service are asked at most once per `ASK_INTERVAL`. Each such attempt is a
+//! `Round`: the first read makes the requests, and the other reads wait for its `OnceCell`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,6 +38,7 @@ const LISTS_BYTES_MAX: usize = 32 << 20;
 /// The estimated memory of a cached list, in addition to its rows.
 const LIST_FIXED_BYTES: usize = 1 << 10;
 
+/// The latest fetch of each service.
 type Rounds = Cache<ServiceName, Arc<Round>, LISTS_BYTES_MAX>;
 
 /// One attempt to fetch a service's instances from its keepers (the client agents that store it for
@@ -42,7 +48,15 @@ struct Round {
     /// The service's instances as previously fetched from other agents. They stay in use unless
     /// this fetch returns newer ones.
     earlier: Option<SealedRows>,
+    /// The result of this fetch, once it has finished. It holds `None` if there is no signed list.
     newest: OnceCell<Option<SealedRows>>,
+}
+
+impl Round {
+    /// Returns the result of this fetch or, if it has not finished, that of the previous one.
+    fn best_list(&self) -> Option<&SealedRows> {
+        self.newest.get().unwrap_or(&self.earlier).as_ref()
+    }
 }
 
 /// What this agent knows about keepers, and what it has fetched from them. A keeper is a client
@@ -55,11 +69,13 @@ pub struct Keepers {
     /// A copy of `living` from the last time that this agent knew of a server. It is used while
     /// `living` is empty, as it is after this agent has left the gossip pool.
     pub(super) remembered: ArcSwap<BTreeMap<String, SocketAddr>>,
+    /// The credentials with which this agent and a keeper authenticate each other, if it has any.
     pub(super) pass: ArcSwapOption<KeeperCredentials>,
     rounds: Mutex<Rounds>,
 }
 
 impl Keepers {
+    /// Returns the terms on which this agent may ask keepers, or `None` if it has no credentials.
     pub fn access(&self) -> Option<KeeperAccess> {
         let note = &self.pass.load_full()?.note;
         Some(KeeperAccess {
@@ -70,16 +86,19 @@ impl Keepers {
 
     /// Returns the newest list of a service's instances that a server has signed.
     pub async fn list(&self, now: Duration, service: &ServiceName) -> Option<SealedRows> {
-        let pass = &self.pass.load_full()?;
+        let credentials = &self.pass.load_full()?;
         let round = self.current_round(now, service);
         let ask_all = async || {
             let mut keepers = self.living.load_full();
             if keepers.is_empty() {
                 keepers = self.remembered.load_full();
             }
-            let holders = holders(service, keepers.keys().map(String::as_str));
-            let addresses = holders.into_iter().filter_map(|name| keepers.get(name));
-            let answers = join_all(addresses.map(|address| ask(pass, *address, service))).await;
+            let holder_names = holders(service, keepers.keys().map(String::as_str));
+            let addresses = holder_names
+                .into_iter()
+                .filter_map(|name| keepers.get(name));
+            let answers =
+                join_all(addresses.map(|address| ask(credentials, *address, service))).await;
 
             let candidates = answers.into_iter().flatten().chain(round.earlier.clone());
             let newest = candidates.max_by_key(SealedRows::recency);
@@ -98,7 +117,7 @@ impl Keepers {
         let mut rounds = self.rounds();
         let earlier = match rounds.find(service, |round| Some(round.clone())) {
             Some(round) if now < round.asked_at + ASK_INTERVAL => return round,
-            Some(round) => round.newest.get().unwrap_or(&round.earlier).clone(),
+            Some(expired) => expired.best_list().cloned(),
             None => None,
         };
         let bytes = cached_bytes(service, earlier.as_ref());
@@ -124,12 +143,12 @@ fn cached_bytes(service: &ServiceName, list: Option<&SealedRows>) -> usize {
 /// Asks the client agent at `keeper` for its stored list of a service's instances. Returns `None`
 /// unless it sends a list that a server has signed.
 async fn ask(
-    pass: &KeeperCredentials,
+    credentials: &KeeperCredentials,
     keeper: SocketAddr,
     service: &ServiceName,
 ) -> Option<SealedRows> {
     let exchange = async {
-        let mut stream = pass.dial(keeper).await?;
+        let mut stream = credentials.dial(keeper).await?;
         frame::write_frame(&mut stream, &agent_message::encode(service)).await?;
         credentials::read::<Option<SealedRows>>(&mut stream, VIEW_BYTES_MAX).await
     };
@@ -145,7 +164,7 @@ async fn ask(
         }
     };
 
-    let is_authentic = pass.servers.have_signed(&list.seal, &list.signature)
+    let is_authentic = credentials.servers.have_signed(&list.seal, &list.signature)
         && list.seal.covers(service, &Vec::from(list.rows.clone()));
     if !is_authentic {
         tracing::warn!(

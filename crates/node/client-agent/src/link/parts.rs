@@ -1,4 +1,7 @@
-//! Collects the parts of a long answer, and limits the memory that all huge answers use together.
+//! Collects the parts in which a server sends a long answer, and limits the memory that they use.
+//!
+//! An answer is *huge* if it is longer than `FREE_BYTES`. The bytes beyond that length count
+//! against one budget for the whole process, from their arrival until the answer is dropped.
 //!
 //! Invariant: an answer always fits if it is the only huge one, or is no longer than `FREE_BYTES`.
 
@@ -16,18 +19,18 @@ const FREE_BYTES: usize = 8 << 20;
 /// The memory limit that all huge answers in this process share. It is only a sixteenth of the
 /// available memory, because an answer needs about four times its size in total: once as received,
 /// once decoded, and twice for the responses built from it.
-static PROCESS_BUDGET: LazyLock<Arc<HugeAnswers>> =
-    LazyLock::new(|| HugeAnswers::new(tribune_os::machine::allowance::bytes() / 16));
+static PROCESS_BUDGET: LazyLock<Arc<Budget>> =
+    LazyLock::new(|| Budget::new(tribune_os::machine::allowance::bytes() / 16));
 
 /// A memory budget for the bytes by which answers exceed `FREE_BYTES`.
-struct HugeAnswers {
+struct Budget {
     bytes_max: usize,
     used_bytes: AtomicUsize,
 }
 
-impl HugeAnswers {
-    fn new(bytes_max: usize) -> Arc<HugeAnswers> {
-        Arc::new(HugeAnswers {
+impl Budget {
+    fn new(bytes_max: usize) -> Arc<Budget> {
+        Arc::new(Budget {
             bytes_max,
             used_bytes: AtomicUsize::new(0),
         })
@@ -39,7 +42,7 @@ impl HugeAnswers {
 /// [`Bytes`] of the complete answer.
 pub struct Parts {
     bytes: Vec<u8>,
-    budget: Arc<HugeAnswers>,
+    budget: Arc<Budget>,
 }
 
 impl Default for Parts {
@@ -53,27 +56,30 @@ impl Default for Parts {
 
 impl Parts {
     pub fn add(&mut self, part: &[u8]) {
-        let before = self.counted_bytes();
+        let counted_before = self.counted_bytes();
         self.bytes.extend_from_slice(part);
         self.budget
             .used_bytes
-            .fetch_add(self.counted_bytes() - before, Relaxed);
+            .fetch_add(self.counted_bytes() - counted_before, Relaxed);
     }
 
     /// False if other huge answers have left too little memory for this one.
     pub fn has_room(&self) -> bool {
         let own_bytes = self.counted_bytes();
         let used_bytes = self.budget.used_bytes.load(Relaxed);
+        let is_huge = own_bytes > 0;
         let is_only_huge_answer = own_bytes == used_bytes;
-        own_bytes == 0 || is_only_huge_answer || used_bytes <= self.budget.bytes_max
+        !is_huge || is_only_huge_answer || used_bytes <= self.budget.bytes_max
     }
 
+    /// Adds the last part, and returns the whole answer.
     pub fn complete(mut self, last: &[u8]) -> Bytes {
         self.add(last);
         self.bytes.shrink_to_fit();
         Bytes::from_owner(self)
     }
 
+    /// The number of this answer's bytes that count against the budget.
     fn counted_bytes(&self) -> usize {
         self.bytes.len().saturating_sub(FREE_BYTES)
     }
@@ -99,11 +105,11 @@ mod tests {
 
     #[test]
     fn a_huge_answer_has_no_room_while_others_hold_the_memory() {
-        let all = HugeAnswers::new(100);
+        let budget = Budget::new(100);
         let received = |bytes| {
             let mut parts = Parts {
                 bytes: Vec::new(),
-                budget: all.clone(),
+                budget: budget.clone(),
             };
             parts.add(&vec![0; FREE_BYTES + bytes]);
             parts

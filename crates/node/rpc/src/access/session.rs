@@ -12,6 +12,7 @@ use tribune_pki::{PeerRole, PortTls, Purpose};
 
 use crate::Stream;
 
+/// The facts about one connection that decide whether new TLS settings still allow it.
 #[derive(Debug)]
 pub struct Session {
     /// For an accepted connection: what it is used for, and what the peer's certificate allows.
@@ -19,6 +20,7 @@ pub struct Session {
     pub admitted: Option<(Purpose, PeerRole)>,
     /// The datacenter of the server that this agent dialled, if it is not the agent's own.
     pub(super) datacenter: Option<String>,
+    /// The peer's certificates, or `None` if the connection does not use TLS.
     chain: Option<Vec<CertificateDer<'static>>>,
     /// Certificates are checked against this time, so that one that has expired since the
     /// connection was opened does not close it.
@@ -52,7 +54,7 @@ impl Session {
     ) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
             tokio::select! {
-                ended = work => ended,
+                result = work => result,
                 error = self.forbidden() => Err(error),
             }
         })
@@ -64,14 +66,21 @@ impl Session {
             let tls = self.settings.borrow_and_update().clone();
             let chain = self.chain.as_deref();
             let is_allowed = match &self.admitted {
+                // This agent has opened the connection, so the peer is a server.
                 None => tls.trusts(chain, self.datacenter.as_deref(), self.began_at),
+                // The peer's certificate is from the built-in CA, which a reload does not remove.
                 Some((_, PeerRole::Node(_))) => true,
-                Some((purpose, _)) => tls.admit(chain, *purpose, self.began_at, &[]).is_ok(),
+                Some((purpose, _)) => {
+                    let built_in_roots = &[];
+                    tls.admit(chain, *purpose, self.began_at, built_in_roots)
+                        .is_ok()
+                }
             };
             if !is_allowed {
                 return io::Error::other("the TLS settings have changed");
             }
         }
+        // The settings can no longer change, so the connection stays allowed.
         pending().await
     }
 }

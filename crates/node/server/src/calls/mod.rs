@@ -1,6 +1,8 @@
-//! Carries out the calls of operators, and signs the certificates of client agents.
+//! Carries out each `ServerCall`: a request to a server that is not a plain read or write of the
+//! state, such as running a prepared query or rotating the CA's root. Also signs the certificates
+//! of client agents.
 //!
-//! A machine that is set up from a shared directory has a token that may only add a node. Its agent
+//! New machines can be set up with a shared token that may only add a node. Such a machine's agent
 //! chooses a secret, and its first certificate request turns that secret into the node's token. The
 //! token's accessor is derived from the node name, so each name can be claimed only once.
 
@@ -77,17 +79,19 @@ impl From<String> for AgentRefusal {
     }
 }
 
+const HOUR_MS: u64 = 3_600_000;
 /// The lifetime of a permit with which client agents exchange service instances during an outage,
 /// if ACLs are enabled and the server has checked the agent's token.
-const CHECKED_NOTE_MS: u64 = 3_600_000;
+const PERMIT_MS_WITH_ACLS: u64 = HOUR_MS;
 /// The lifetime of a permit with which client agents exchange service instances during an outage,
 /// if ACLs are disabled.
-const OPEN_NOTE_MS: u64 = 7 * 24 * CHECKED_NOTE_MS;
+const PERMIT_MS_WITHOUT_ACLS: u64 = 7 * 24 * HOUR_MS;
 
 /// How long a call waits for a backup before it answers `Pending`. This is shorter than the time
 /// after which a client agent suspects that its server has failed.
 const BACKUP_WAIT: Duration = Duration::from_millis(400);
 
+/// Carries out one call on behalf of `caller`.
 pub(super) async fn call(
     server: &Server,
     call: ServerCall,
@@ -149,14 +153,16 @@ pub(super) async fn call(
             permissions.await?.require(Resource::Acl.write(""))?;
             Ok(save_backup(server, id).await)
         }
-        ServerCall::Mesh(call) => mesh::call(server, *call, caller, false).await,
-        ServerCall::MeshOfPrimary(call) => mesh::call(server, *call, caller, true).await,
+        ServerCall::Mesh(call) => {
+            let is_forwarded = false;
+            mesh::call(server, *call, caller, is_forwarded).await
+        }
+        ServerCall::MeshOfPrimary(call) => {
+            let is_forwarded = true;
+            mesh::call(server, *call, caller, is_forwarded).await
+        }
         ServerCall::ClusterTrend => {
-            let name = server
-                .view()
-                .server(server.profile.raft_id)
-                .map(|row| row.name.to_string());
-            let name = name.unwrap_or_else(|| server.profile.rpc_address.clone());
+            let name = own_name(server);
             trends::cluster(trends_of(server), name, &permissions.await?)
         }
         ServerCall::ServiceTrend(name) => {
@@ -170,8 +176,8 @@ pub(super) async fn call(
             let permissions = permissions.await?;
             permissions.require(Resource::Service.read("").and_below())?;
             permissions.require(Resource::Node.read("").and_below())?;
-            keeper_note(server, certificate, permissions != Permissions::All)
-                .ok_or(ClusterError::NoLeader)
+            let is_checked = permissions != Permissions::All;
+            sign_keeper_permit(server, certificate, is_checked).ok_or(ClusterError::NoLeader)
         }
     }
 }
@@ -220,6 +226,15 @@ impl mesh::MeshHost for Server {
     }
 }
 
+/// Returns this server's node name, or its address if the state does not list it yet.
+fn own_name(server: &Server) -> String {
+    let view = server.view();
+    match view.server(server.profile.raft_id) {
+        Some(row) => row.name.to_string(),
+        None => server.profile.rpc_address.clone(),
+    }
+}
+
 fn local_server(server: &Server) -> LocalServer<'_> {
     let settings = &server.profile.calls;
     let datacenter = server.profile.datacenter.as_str();
@@ -247,6 +262,7 @@ async fn remove_datacenter(
     Ok(CallOutcome::Done)
 }
 
+/// Asks the backup task to save a backup, and answers `Pending` if it is not done in `BACKUP_WAIT`.
 async fn save_backup(server: &Server, id: u64) -> CallOutcome {
     let Some(backups) = &server.profile.calls.backups else {
         return CallOutcome::Done;
@@ -265,10 +281,12 @@ async fn send_event(
     name: String,
     payload: Vec<u8>,
 ) -> Result<CallOutcome, ClusterError> {
-    let have = name.len() + payload.len();
-    let limit = EVENT_BYTES_MAX;
-    if have > limit {
-        return Err(ClusterError::TooLarge { have, limit });
+    let event_bytes = name.len() + payload.len();
+    if event_bytes > EVENT_BYTES_MAX {
+        return Err(ClusterError::TooLarge {
+            have: event_bytes,
+            limit: EVENT_BYTES_MAX,
+        });
     }
     let pool = settings.lan.as_ref().ok_or(ClusterError::UnknownRequest)?;
     pool.copy_event_for_consul(&name, &payload).await;
@@ -312,14 +330,19 @@ async fn change_keys(
 }
 
 /// Signs a permit that lets the agent with this certificate serve cached service instances to other
-/// agents during an outage, and fetch instances from them.
+/// agents during an outage, and fetch instances from them. `is_checked` is true if ACLs applied to
+/// the agent's token.
 ///
 /// Returns `None` if this server knows no leader, or cannot sign with the CA's active root.
-fn keeper_note(server: &Server, certificate: [u8; 32], is_checked: bool) -> Option<CallOutcome> {
+fn sign_keeper_permit(
+    server: &Server,
+    certificate: [u8; 32],
+    is_checked: bool,
+) -> Option<CallOutcome> {
     let life_ms = if is_checked {
-        CHECKED_NOTE_MS
+        PERMIT_MS_WITH_ACLS
     } else {
-        OPEN_NOTE_MS
+        PERMIT_MS_WITHOUT_ACLS
     };
     let note = Note {
         certificate,
@@ -412,11 +435,17 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
     }
 
     let caller = caller.clone().of_client_agent();
-    let permissions = || server.permissions(caller.clone(), Consistency::Default);
-    let permissions = match (permissions().await, new_node) {
-        (Err(ClusterError::Denied(_)), Some((token, id))) => {
-            add_node(server, request, &token.clone().of_client_agent(), id).await?;
-            permissions().await
+    let resolve_permissions = || server.permissions(caller.clone(), Consistency::Default);
+    let permissions = match (resolve_permissions().await, new_node) {
+        (Err(ClusterError::Denied(_)), Some((shared_token, node_id))) => {
+            add_node(
+                server,
+                request,
+                &shared_token.clone().of_client_agent(),
+                node_id,
+            )
+            .await?;
+            resolve_permissions().await
         }
         (permissions, _) => permissions,
     };
@@ -437,6 +466,7 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
     refuse_server_name(server, node)
 }
 
+/// Signs a request that `allow_signing` has accepted. Returns the certificate and its chain as PEM.
 async fn issue(server: &Server, request: &CertificateRequest) -> Result<String, AgentRefusal> {
     let view = server.view();
     mesh::ledger::hold_root(server, &view, LeafKind::Agent).await;
@@ -502,6 +532,7 @@ pub fn trends_of(server: &Server) -> &Arc<Trends> {
     &server.profile.calls.trends
 }
 
+/// Fails if a server has the node name `node`, in any letter case.
 fn refuse_server_name(server: &Server, node: &str) -> Result<(), AgentRefusal> {
     if server
         .view()
@@ -515,18 +546,18 @@ fn refuse_server_name(server: &Server, node: &str) -> Result<(), AgentRefusal> {
 
 /// Creates the ACL token of a new node, with the secret that its agent sent in the request.
 ///
-/// The parameter `token` authorises this, and must have the policy that allows adding nodes. No
+/// `shared_token` authorises this, and must have the policy that allows adding nodes. No
 /// other agent may have used the node's name before.
 async fn add_node(
     server: &Server,
-    CertificateRequest { node, caller, .. }: &CertificateRequest,
-    token: &Caller,
+    request: &CertificateRequest,
+    shared_token: &Caller,
     node_id: &str,
 ) -> Result<(), AgentRefusal> {
+    let CertificateRequest { node, caller, .. } = request;
     let cluster: &dyn Cluster = server;
-    let datacenter = server.profile.datacenter.clone();
     let token_rows = cluster
-        .read(query::acl(AclQuery::OwnToken), Read::of(token))
+        .read(query::acl(AclQuery::OwnToken), Read::of(shared_token))
         .await;
     let token_rows = token_rows.map_err(|error| {
         not_ready(server, &error).unwrap_or_else(|| format!("auto_encrypt.token: {error}").into())
@@ -539,7 +570,7 @@ async fn add_node(
     }
     refuse_server_name(server, node)?;
 
-    let found = cluster
+    let catalog_entry = cluster
         .read(
             query::node(NodeName::from(&**node)),
             Read::of(&Caller::Server),
@@ -547,43 +578,12 @@ async fn add_node(
         .await;
     // The leader registers every agent that joins the gossip pool, but only the agent itself adds
     // metadata. So if the node has no metadata and no services, no agent has written to it yet.
-    let is_new = match &*found.map_err(|error| error.to_string())? {
+    let is_new = match &*catalog_entry.map_err(|error| error.to_string())? {
         None => return Err(AgentRefusal::NotRegistered),
         Some((row, services)) => row.id == node_id && row.meta.is_none() && services.is_empty(),
     };
 
-    let node_grant = Grant::Node {
-        name: node.clone(),
-        datacenter: datacenter.clone(),
-    };
-    let mut accessor = node_accessor(node, None);
-    // In a secondary datacenter, the token's accessor id is derived from the names of both the node
-    // and the datacenter. Older versions of Tribune used only the node's name, as the primary does.
-    // A node that already has a token with that older id keeps the id.
-    let existing_token = server.view().acl().get(AclKind::Token, &accessor).cloned();
-    let is_secondary = server.view().has_acl_copies() || !copies::is_primary(server);
-    if is_secondary && !existing_token.is_some_and(|row| row.grants().contains(&node_grant)) {
-        accessor = node_accessor(node, Some(&datacenter));
-    }
-    let grants = vec![
-        node_grant,
-        Grant::Template {
-            template: "builtin/dns".to_owned(),
-            name: None,
-            datacenters: Vec::new(),
-        },
-    ];
-    let details = TokenDetails {
-        secret: caller.expose().into(),
-        grants,
-        ..TokenDetails::default()
-    };
-    let description = format!("Agent token of the node {node}");
-    let row = AclRow {
-        description,
-        ..AclRow::new(&accessor, Details::Token(details))
-    };
-
+    let (accessor, row) = new_node_token(server, request);
     if is_new && is_uuid(node_id) {
         let command = Command::Acl(AclCommand::BuiltIn(Box::new(row)));
         match cluster
@@ -605,6 +605,50 @@ async fn add_node(
          way, run `tribune operator readmit {node}`"
     )
     .into())
+}
+
+/// Builds the ACL token of a new node, whose secret is the one that the agent has sent. Returns the
+/// token's accessor id and its row.
+fn new_node_token(server: &Server, request: &CertificateRequest) -> (String, AclRow) {
+    let CertificateRequest { node, caller, .. } = request;
+    let datacenter = server.profile.datacenter.clone();
+    let node_grant = Grant::Node {
+        name: node.clone(),
+        datacenter: datacenter.clone(),
+    };
+    let mut accessor = node_accessor(node, None);
+    // In a secondary datacenter, the token's accessor id is derived from the names of both the node
+    // and the datacenter. Older versions of Tribune used only the node's name, as the primary does.
+    // A node that already has a token with that older id keeps the id.
+    let existing_token = server.view().acl().get(AclKind::Token, &accessor).cloned();
+    let is_secondary = server.view().has_acl_copies() || !copies::is_primary(server);
+    let has_older_id = || {
+        existing_token
+            .as_ref()
+            .is_some_and(|row| row.grants().contains(&node_grant))
+    };
+    if is_secondary && !has_older_id() {
+        accessor = node_accessor(node, Some(&datacenter));
+    }
+    let grants = vec![
+        node_grant,
+        Grant::Template {
+            template: "builtin/dns".to_owned(),
+            name: None,
+            datacenters: Vec::new(),
+        },
+    ];
+    let details = TokenDetails {
+        secret: caller.expose().into(),
+        grants,
+        ..TokenDetails::default()
+    };
+    let description = format!("Agent token of the node {node}");
+    let row = AclRow {
+        description,
+        ..AclRow::new(&accessor, Details::Token(details))
+    };
+    (accessor, row)
 }
 
 /// Derives the accessor id of the ACL token that `add_node` creates for a new node. A secondary

@@ -1,6 +1,10 @@
 //! Runs prepared queries. They run on a server, so that a token that is stored in a query never
 //! reaches a client agent.
 //!
+//! A query first selects instances in this datacenter. If none is usable, it *fails over* to its
+//! other *targets*, each of which is a service in a datacenter. The `Dependencies` of a result
+//! record the index of everything that was read, so that a watch can wait for a change.
+//!
 //! Invariant: a datacenter that does not answer delays a failover by [`NEXT_AFTER`] at most.
 
 use std::time::Duration;
@@ -46,7 +50,9 @@ enum Purpose {
 /// The instances that a prepared query selects for one target: a service in a datacenter.
 struct Candidate {
     found: Execution,
+    /// The index of the catalog's answer.
     index: Index,
+    /// The condition of the instances. Lower is better, and `Normal` can serve requests.
     rank: FailoverRank,
 }
 
@@ -83,13 +89,15 @@ pub(super) async fn call(
         ServerCall::ExecuteForProxy(request) => (request, Consistency::Stale, Purpose::Upstream),
         _ => return Err(ClusterError::UnknownRequest),
     };
-    let found = execute(server, request, caller, consistency, purpose).await?;
+    let result = execute(server, request, caller, consistency, purpose).await?;
     Ok(match call {
-        ServerCall::Execute(..) => CallOutcome::Executed(found.map(|(found, _)| found)),
-        _ => CallOutcome::ExecutedForWatch(found),
+        ServerCall::Execute(..) => CallOutcome::Executed(result.map(|(execution, _)| execution)),
+        _ => CallOutcome::ExecutedForWatch(result),
     })
 }
 
+/// Looks up a prepared query and runs it. The inner error means that the query is missing or
+/// invalid, and the outer one that the cluster could not be read.
 async fn execute(
     server: &LocalServer<'_>,
     request: &Execute,
@@ -122,6 +130,7 @@ async fn execute(
     }
     query.service.connect |= request.connect;
 
+    // A token that is stored in the query takes precedence over the caller's.
     let caller = Caller::from(query.token.expose()).or(caller);
     let service = &query.service;
     let read = Read {
@@ -129,14 +138,14 @@ async fn execute(
         source: Source::Http,
         ..Read::of(&caller)
     };
-    let first = QueryTarget {
+    let home_target = QueryTarget {
         datacenter,
         service: service.service.clone(),
     };
-    let at_home = candidate(home, &first, service, read.clone(), purpose).await?;
+    let at_home = candidate(home, &home_target, service, read.clone(), purpose).await?;
     let mut dependencies = Dependencies {
         definitions: rows.shared().answer().index,
-        targets: vec![(first, Some(at_home.index))],
+        targets: vec![(home_target, Some(at_home.index))],
         connect: service.connect,
     };
     let mut found = if at_home.ends_failover() {
@@ -145,16 +154,9 @@ async fn execute(
         fail_over(server, service, &read, purpose, at_home, &mut dependencies).await
     };
 
-    let mut random = random_u64();
+    let seed = random_u64();
     if purpose == Purpose::Lookup {
-        found.instances.order_by_cached_key(|_| {
-            // Shuffle with Knuth's linear congruential generator, because a system call for each
-            // instance would be slow.
-            random = random
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1);
-            random
-        });
+        shuffle(&mut found, seed);
     }
     if found.datacenter == server.datacenter
         && let Some(node) = near(server, request, service, &read).await?
@@ -182,6 +184,17 @@ async fn execute(
     )))
 }
 
+/// Puts the instances in random order. It uses Knuth's linear congruential generator, because a
+/// system call for each instance would be slow.
+fn shuffle(found: &mut Execution, seed: u64) {
+    const MULTIPLIER: u64 = 6_364_136_223_846_793_005;
+    let mut random = seed;
+    found.instances.order_by_cached_key(|_| {
+        random = random.wrapping_mul(MULTIPLIER).wrapping_add(1);
+        random
+    });
+}
+
 /// Selects the instances of one target from the catalog of its datacenter.
 async fn candidate(
     cluster: &dyn Cluster,
@@ -198,11 +211,11 @@ async fn candidate(
         connect: query.connect,
         ..service_read.clone()
     });
-    let shared = cluster.ask(wanted.query.into(), read.clone()).await?;
-    let Body::Catalog(CatalogBody::Instances(all)) = &shared.answer().body else {
+    let response = cluster.ask(wanted.query.into(), read.clone()).await?;
+    let Body::Catalog(CatalogBody::Instances(registered)) = &response.answer().body else {
         return Err(ClusterError::AnswerTooLong);
     };
-    let instances: Vec<_> = all
+    let instances: Vec<_> = registered
         .iter()
         .filter(|instance| selects(query, instance))
         .cloned()
@@ -213,7 +226,8 @@ async fn candidate(
         if has_proxies(&instances) {
             let service = cluster.read(query::instances(service_read), read).await?;
             let is_filtered = service.shared().answer().is_filtered;
-            behind_proxies = ServiceBehindProxies::new(&service, is_filtered, None);
+            let subset = None;
+            behind_proxies = ServiceBehindProxies::new(&service, is_filtered, subset);
         }
         rank = Endpoints::new(&instances, behind_proxies, query.only_passing).rank_in_query();
     }
@@ -221,12 +235,12 @@ async fn candidate(
         service: target.service.clone(),
         instances,
         datacenter: target.datacenter.clone(),
-        is_filtered: shared.answer().is_filtered,
+        is_filtered: response.answer().is_filtered,
         ..Execution::default()
     };
     Ok(Candidate {
         found,
-        index: shared.answer().index,
+        index: response.answer().index,
         rank,
     })
 }
@@ -243,10 +257,12 @@ async fn near(
     } else {
         &request.near
     };
-    let is_here = is_same_datacenter(&request.agent_datacenter, server.datacenter);
+    // `_agent` stands for the node of the calling agent, and `_ip` for the node that has the
+    // client's address.
+    let is_agent_here = is_same_datacenter(&request.agent_datacenter, server.datacenter);
     Ok(match (near.as_str(), request.client) {
         ("", _) | ("_ip", None) => None,
-        ("_agent", _) if is_here => Some(request.agent.clone()),
+        ("_agent", _) if is_agent_here => Some(request.agent.clone()),
         ("_agent", _) => None,
         ("_ip", Some(address)) => {
             let found = server
@@ -274,6 +290,7 @@ async fn fail_over(
         return best.found;
     };
     let names = federation.names().await;
+    // The first name is that of this datacenter.
     let others: Vec<_> = names.iter().skip(1).map(String::as_str).collect();
     let order = failover_order(query, federation.home(), &others);
     let ask = |target: QueryTarget| async move {
@@ -290,41 +307,45 @@ async fn fail_over(
 
     let mut remaining = order.into_iter();
     let mut in_flight = FuturesUnordered::new();
-    let until = Instant::now() + FAILOVER_TIME_MAX;
+    let deadline = Instant::now() + FAILOVER_TIME_MAX;
     let targets = &mut dependencies.targets;
-    while !best.ends_failover() && Instant::now() < until {
+    while !best.ends_failover() && Instant::now() < deadline {
         if let Some(target) = remaining.next() {
             targets.push((target.clone(), None));
             in_flight.push(ask(target));
         }
-        let next_at = if remaining.len() == 0 {
-            until
+        let wait_until = if remaining.len() == 0 {
+            deadline
         } else {
             Instant::now() + NEXT_AFTER
         };
-        match timeout_at(next_at.min(until), in_flight.next()).await {
+        match timeout_at(wait_until.min(deadline), in_flight.next()).await {
             Ok(Some(Ok(answer))) => {
-                let Execution {
-                    datacenter,
-                    service,
-                    ..
-                } = &answer.found;
-                for (target, index) in targets.iter_mut() {
-                    if target.datacenter == *datacenter && target.service == *service {
-                        *index = Some(answer.index);
-                    }
-                }
+                record_index(targets, &answer);
                 if answer.replaces(&best) {
                     best = answer;
                 }
             }
             Ok(Some(Err(error))) => tracing::debug!(%error, "a failover skips a datacenter"),
+            // Every target has answered or failed.
             Ok(None) => break,
-            Err(_) => {}
+            // The requests so far are slow. They keep running while the next target is asked.
+            Err(_elapsed) => {}
         }
     }
     Execution {
+        // The first target is this datacenter, which is not a failover.
         failovers: targets.len() - 1,
         ..best.found
+    }
+}
+
+/// Stores the index of `answer` next to the target that it came from.
+fn record_index(targets: &mut [(QueryTarget, Option<Index>)], answer: &Candidate) {
+    let found = &answer.found;
+    for (target, index) in targets {
+        if target.datacenter == found.datacenter && target.service == found.service {
+            *index = Some(answer.index);
+        }
     }
 }

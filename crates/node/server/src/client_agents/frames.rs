@@ -2,7 +2,9 @@
 //! the queue is empty, a sender may write its frame directly.
 //!
 //! Invariant: frames are never interleaved, and are written in the order in which they were
-//! accepted.
+//! accepted. For that, a direct write needs the lock on the stream, no queued frame that is still
+//! unwritten, and no remainder of an earlier direct write. If the stream takes only part of a
+//! direct write, the task writes the remainder before any queued frame.
 
 use std::io;
 use std::pin::Pin;
@@ -26,10 +28,15 @@ pub(super) struct Frames<W> {
     queue: mpsc::Sender<Vec<u8>>,
     /// The number of frames that were queued but are not written yet.
     unwritten: AtomicUsize,
-    /// The stream, and the unwritten remainder of a frame that [`Frames::send_now`] has started.
-    writer: Mutex<(W, Vec<u8>)>,
+    writer: Mutex<Writer<W>>,
     /// Wakes the connection's task to finish or flush a frame that `send_now` has started.
-    has_rest: Notify,
+    has_remainder: Notify,
+}
+
+struct Writer<W> {
+    stream: W,
+    /// The unwritten end of a frame that [`Frames::send_now`] has started.
+    remainder: Vec<u8>,
 }
 
 impl<W: AsyncWrite + Unpin> Frames<W> {
@@ -39,8 +46,11 @@ impl<W: AsyncWrite + Unpin> Frames<W> {
         let frames = Frames {
             queue,
             unwritten: AtomicUsize::new(0),
-            writer: Mutex::new((writer, Vec::new())),
-            has_rest: Notify::new(),
+            writer: Mutex::new(Writer {
+                stream: writer,
+                remainder: Vec::new(),
+            }),
+            has_remainder: Notify::new(),
         };
         (frames, outgoing)
     }
@@ -60,20 +70,22 @@ impl<W: AsyncWrite + Unpin> Frames<W> {
         let Ok(mut writer) = self.writer.try_lock() else {
             return false;
         };
-        let (stream, rest) = &mut *writer;
-        if self.unwritten.load(Ordering::SeqCst) > 0 || !rest.is_empty() {
+        let Writer { stream, remainder } = &mut *writer;
+        let has_queued_frames = self.unwritten.load(Ordering::SeqCst) > 0;
+        if has_queued_frames || !remainder.is_empty() {
             return false;
         }
+        // The stream is polled only once, so no waker is needed.
         let context = &mut Context::from_waker(Waker::noop());
         // A write error is ignored here, because the connection's task will run into it too.
         let written = match Pin::new(&mut *stream).poll_write(context, frame) {
             Poll::Ready(Ok(written)) => written,
             Poll::Ready(Err(_)) | Poll::Pending => return false,
         };
-        rest.extend_from_slice(frame.get(written..).unwrap_or_default());
+        remainder.extend_from_slice(frame.get(written..).unwrap_or_default());
         let is_flushed = matches!(Pin::new(stream).poll_flush(context), Poll::Ready(Ok(())));
-        if !rest.is_empty() || !is_flushed {
-            self.has_rest.notify_one();
+        if !remainder.is_empty() || !is_flushed {
+            self.has_remainder.notify_one();
         }
         true
     }
@@ -81,26 +93,27 @@ impl<W: AsyncWrite + Unpin> Frames<W> {
     /// Writes the queued frames until the connection fails.
     pub async fn write(&self, mut outgoing: mpsc::Receiver<Vec<u8>>) -> io::Result<()> {
         loop {
-            let (first, mut count) = tokio::select! {
-                Some(first) = outgoing.recv() => (first, 1),
-                () = self.has_rest.notified() => (Vec::new(), 0),
+            // Wait for a queued frame, or for a direct write that must be completed.
+            let (first_frame, mut dequeued) = tokio::select! {
+                Some(queued) = outgoing.recv() => (queued, 1),
+                () = self.has_remainder.notified() => (Vec::new(), 0),
             };
             let mut writer = self.writer.lock().await;
-            let (stream, rest) = &mut *writer;
-            let mut bytes = if rest.is_empty() {
-                first
+            let Writer { stream, remainder } = &mut *writer;
+            let mut bytes = if remainder.is_empty() {
+                first_frame
             } else {
-                [std::mem::take(rest), first].concat()
+                [std::mem::take(remainder), first_frame].concat()
             };
             // Combine many short answers into one write.
             while bytes.len() < PART_BYTES
-                && let Ok(more) = outgoing.try_recv()
+                && let Ok(next_frame) = outgoing.try_recv()
             {
-                bytes.extend_from_slice(&more);
-                count += 1;
+                bytes.extend_from_slice(&next_frame);
+                dequeued += 1;
             }
             timeout(WRITE_TIME_MAX, frame::write(stream, &bytes)).await??;
-            self.unwritten.fetch_sub(count, Ordering::SeqCst);
+            self.unwritten.fetch_sub(dequeued, Ordering::SeqCst);
         }
     }
 }

@@ -26,7 +26,7 @@ const WRITE_BYTES_MAX: usize = 256 << 10;
 pub(super) struct Outbox {
     queue: Mutex<Queue>,
     /// Wakes the task that sends what the socket did not accept at once.
-    rest: Notify,
+    has_unsent: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -34,6 +34,7 @@ struct Queue {
     connection: Option<Arc<TcpStream>>,
     /// The TLS session, if any. It buffers encrypted data that the socket has not accepted yet.
     tls: Option<rustls::Connection>,
+    /// The encoded frames that have not been passed to the socket or the TLS session yet.
     frames: BytesMut,
 }
 
@@ -47,8 +48,8 @@ impl Outbox {
     /// queue is full.
     pub fn push(&self, content: &[u8]) -> bool {
         let mut queue = self.queue();
-        let bytes = queue.frames.len() + HEAD_BYTES + content.len();
-        if queue.connection.is_none() || bytes > QUEUE_BYTES_MAX {
+        let new_length = queue.frames.len() + HEAD_BYTES + content.len();
+        if queue.connection.is_none() || new_length > QUEUE_BYTES_MAX {
             return false;
         }
         put_frame(&mut queue.frames, content)
@@ -62,7 +63,7 @@ impl Outbox {
         // reports the error.
         if written.is_err() || !queue.is_empty() {
             drop(queue);
-            self.rest.notify_one();
+            self.has_unsent.notify_one();
         }
     }
 
@@ -80,13 +81,16 @@ impl Outbox {
             tls,
             ..Queue::default()
         };
-        let _connected = ConnectedOutbox(self);
+        let _clear_on_exit = ClearOnDrop(self);
         loop {
-            self.rest.notified().await;
+            self.has_unsent.notified().await;
             while !self.queue().is_empty() {
-                let writable = timeout(WRITE_STALL_MAX, connection.writable()).await;
-                let written = writable.map_err(io::Error::from).flatten();
-                if let Err(error) = written.and_then(|()| self.queue().write()) {
+                let written = match timeout(WRITE_STALL_MAX, connection.writable()).await {
+                    Ok(Ok(())) => self.queue().write(),
+                    Ok(Err(error)) => Err(error),
+                    Err(elapsed) => Err(io::Error::from(elapsed)),
+                };
+                if let Err(error) = written {
                     return error;
                 }
             }
@@ -96,7 +100,8 @@ impl Outbox {
 
 impl Queue {
     fn is_empty(&self) -> bool {
-        self.frames.is_empty() && !self.tls.as_ref().is_some_and(|tls| tls.wants_write())
+        let tls_has_unsent = self.tls.as_ref().is_some_and(|tls| tls.wants_write());
+        self.frames.is_empty() && !tls_has_unsent
     }
 
     /// Makes one non-blocking write of at most `WRITE_BYTES_MAX` bytes.
@@ -111,13 +116,14 @@ impl Queue {
         let written = match &mut self.tls {
             None => connection
                 .try_write(part)
-                .map(|written| self.frames.advance(written)),
+                .map(|sent_bytes| self.frames.advance(sent_bytes)),
             Some(tls) => {
+                // Encrypt more only after the previous encrypted data has been sent.
                 if !tls.wants_write() {
-                    let encrypted = tls.writer().write(part)?;
-                    self.frames.advance(encrypted);
+                    let accepted_bytes = tls.writer().write(part)?;
+                    self.frames.advance(accepted_bytes);
                 }
-                tls.write_tls(&mut WithoutWait(connection)).map(drop)
+                tls.write_tls(&mut NonBlockingWriter(connection)).map(drop)
             }
         };
         if let Err(error) = written
@@ -135,9 +141,9 @@ impl Queue {
 }
 
 /// Adapts a socket to `Write` for rustls. A write that would have to wait fails with `WouldBlock`.
-struct WithoutWait<'a>(&'a TcpStream);
+struct NonBlockingWriter<'a>(&'a TcpStream);
 
-impl Write for WithoutWait<'_> {
+impl Write for NonBlockingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.try_write(bytes)
     }
@@ -152,9 +158,9 @@ impl Write for WithoutWait<'_> {
 }
 
 /// A guard that empties the outbox when its connection closes.
-struct ConnectedOutbox<'a>(&'a Outbox);
+struct ClearOnDrop<'a>(&'a Outbox);
 
-impl Drop for ConnectedOutbox<'_> {
+impl Drop for ClearOnDrop<'_> {
     fn drop(&mut self) {
         *self.0.queue() = Queue::default();
     }

@@ -77,6 +77,7 @@ pub(crate) struct RemoteSnapshot {
 /// A complete snapshot, with a reader at its first chunk.
 pub(crate) type FetchedSnapshot = (SnapshotMeta, SnapshotReader);
 
+/// The state of a download after a part has been written.
 enum Progress {
     Incomplete(SnapshotDownload),
     Complete(FetchedSnapshot),
@@ -85,22 +86,23 @@ enum Progress {
 /// Copies snapshots to and from other servers.
 pub(super) struct SnapshotTransfers {
     /// The Raft id of this server.
-    id: u64,
+    raft_id: u64,
+    /// Opens connections to other servers, and knows which of them may copy a snapshot.
     access: Arc<PortAccess>,
     /// The directory of the snapshots, or `None` if the server keeps everything in memory.
     disk: Option<SharedDisk>,
     /// Held while this server copies a snapshot.
-    fetches: tokio::sync::Mutex<()>,
+    download_lock: tokio::sync::Mutex<()>,
 }
 
 impl SnapshotTransfers {
     pub fn new(id: u64, access: Arc<PortAccess>, disk: Option<Box<dyn Disk>>) -> SnapshotTransfers {
         let disk = disk.map(|disk| Arc::new(Mutex::new(disk)));
         SnapshotTransfers {
-            id,
+            raft_id: id,
             access,
             disk,
-            fetches: tokio::sync::Mutex::default(),
+            download_lock: tokio::sync::Mutex::default(),
         }
     }
 
@@ -117,13 +119,13 @@ impl SnapshotTransfers {
             if length != request_bytes(is_proven) {
                 return Err(ErrorKind::InvalidData.into());
             }
-            let request = read_content(stream, length).await?;
-            let mut request = request.as_slice();
+            let request_frame = read_content(stream, length).await?;
+            let mut request = request_frame.as_slice();
             let index = request.try_get_u64_le()?;
             let term = request.try_get_u64_le()?;
             let offset = request.try_get_u64_le()?;
             let may_copy = match request.try_get_u64_le() {
-                Ok(reader) => self.access.snapshot_readers().contains(&reader),
+                Ok(requester) => self.access.snapshot_readers().contains(&requester),
                 // A request in the first version of the protocol has no Raft id. Allow it if this
                 // server has offered a snapshot to any server.
                 Err(_) => !self.access.snapshot_readers().is_empty(),
@@ -135,21 +137,23 @@ impl SnapshotTransfers {
                     Err(SnapshotError::NotFound { index, term })
                 }
             };
-            let mut content = Vec::new();
+            let mut answer = Vec::new();
             match with_disk(disk, read).await? {
                 Ok(part) => {
-                    content.put_u64_le(part.file_bytes);
-                    content.extend_from_slice(&part.bytes);
+                    answer.put_u64_le(part.file_bytes);
+                    answer.extend_from_slice(&part.bytes);
                 }
+                // An empty answer says that the file does not exist.
                 Err(SnapshotError::NotFound { .. }) => {}
                 Err(error) => return Err(io::Error::other(error)),
             }
-            frame::write_frame(stream, &content).await?;
+            frame::write_frame(stream, &answer).await?;
         }
         Ok(())
     }
 
     /// Copies a snapshot from another server, verifies the file and gives it its final name.
+    /// `address` returns the current address of that server, if it is known.
     pub async fn fetch(
         &self,
         snapshot: RemoteSnapshot,
@@ -161,10 +165,10 @@ impl SnapshotTransfers {
             .ok_or_else(|| io::Error::from(ErrorKind::Unsupported))?;
         // Download one snapshot at a time, because the storage layer supports only one unfinished
         // download.
-        let _guard = self.fetches.lock().await;
+        let _guard = self.download_lock.lock().await;
         let mut download = None;
         let mut connection = None;
-        let mut attempts = 0;
+        let mut failures_in_a_row = 0;
         let mut retry = Retry::new(RETRY_DELAY_MAX);
         loop {
             let offset = download.as_ref().map_or(0, SnapshotDownload::offset);
@@ -173,7 +177,7 @@ impl SnapshotTransfers {
                 .await
             {
                 Ok(part) => {
-                    attempts = 0;
+                    failures_in_a_row = 0;
                     retry = Retry::new(RETRY_DELAY_MAX);
                     let partial = download.take();
                     let progress =
@@ -184,10 +188,11 @@ impl SnapshotTransfers {
                         Progress::Complete(fetched) => return Ok(fetched),
                     }
                 }
-                Err(FetchError::Connection(error)) if attempts < ATTEMPTS_MAX => {
-                    attempts += 1;
+                Err(FetchError::Connection(error)) if failures_in_a_row < ATTEMPTS_MAX => {
+                    failures_in_a_row += 1;
                     connection = None;
-                    sleep(retry.failed("the leader", &error, false)).await;
+                    let may_warn = false;
+                    sleep(retry.failed("the leader", &error, may_warn)).await;
                 }
                 Err(error) => {
                     if let Some(download) = download {
@@ -219,13 +224,15 @@ impl SnapshotTransfers {
                 connection.insert(connect(&self.access, &address, SNAPSHOTS).await?)
             }
         };
+
         let mut request = Vec::with_capacity(REQUEST_BYTES);
-        for number in [index, term, offset, self.id] {
+        for number in [index, term, offset, self.raft_id] {
             request.put_u64_le(number);
         }
         // A server that speaks the first version of the protocol does not expect the Raft id at the
         // end of the request.
         request.truncate(request_bytes(*is_proven));
+
         let exchange = async {
             frame::write_frame(stream, &request).await?;
             frame::read_frame(stream).await
@@ -236,6 +243,7 @@ impl SnapshotTransfers {
         if bytes.is_empty() {
             return Err(SnapshotError::NotFound { index, term }.into());
         }
+        // The answer begins with the length of the whole file.
         let file_bytes = bytes.as_slice().try_get_u64_le().map_err(io::Error::from)?;
         bytes.drain(..size_of::<u64>());
         Ok(SnapshotPart { file_bytes, bytes })

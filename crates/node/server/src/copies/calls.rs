@@ -1,5 +1,11 @@
-//! Handles the calls about copies that operators and other datacenters make, and carries out the
-//! steps of a promotion.
+//! Handles the calls about replication between datacenters, which operators and other datacenters
+//! make, and carries out the steps of a promotion.
+//!
+//! A *copy* is the rows that one datacenter replicates from another. A *promotion* makes this
+//! datacenter the primary, and a *claim* is the record that says so. A promotion is *planned* if
+//! the old primary is reachable and can hand over its role without losing a write. A *forced*
+//! promotion goes ahead despite obstacles, and takes the role at once.
+//! `CurrentContext` does not follow later changes of the state, so it is taken anew for each step.
 
 use std::sync::Arc;
 
@@ -14,7 +20,7 @@ use tribune_cluster::{Cluster, ClusterError, Consistency, PendingResult, Read};
 use tribune_federation::{FederationStatus, Peer, promotion};
 use tribune_state::acl::{Denial, Resource};
 use tribune_state::backup::tokens::fingerprint;
-use tribune_state::copies::Claim;
+use tribune_state::copies::{Claim, RowId};
 use tribune_state::{Caller, Permissions, Query, Source};
 
 use super::reconcile::{self, ATTEMPTS_MAX};
@@ -25,6 +31,9 @@ use super::{
 use crate::{Server, mesh};
 
 const PRIMARY_CHANGED: &str = "the primary was changed at the same time: try again";
+
+/// Tells `store` that the commands originate here, and are not copied from another datacenter.
+const NO_SOURCE: &str = "";
 
 pub fn call(server: &Server, call: CopyCall, caller: Caller) -> PendingResult<'_, CallOutcome> {
     Box::pin(async move {
@@ -68,7 +77,8 @@ async fn carry_out(
         CopyCall::Differences => {
             let permissions = permissions().await?;
             permissions.require(Resource::Operator.read(""))?;
-            CopyOutcome::Differences(list(server, &permissions, &|_| true))
+            let every_row = |_: &RowId| true;
+            CopyOutcome::Differences(list(server, &permissions, &every_row))
         }
         CopyCall::Settle(settlement) => CopyOutcome::Differences(
             settle(server, &caller, &permissions().await?, &settlement).await?,
@@ -112,8 +122,8 @@ pub async fn replication_tokens(server: &Server, caller: &Caller) -> Vec<u64> {
             _ => None,
         }
     };
-    let all = join_all(reconcile::other_datacenters(server).into_iter().map(ask)).await;
-    all.into_iter().flatten().collect()
+    let fingerprints = join_all(reconcile::other_datacenters(server).into_iter().map(ask)).await;
+    fingerprints.into_iter().flatten().collect()
 }
 
 /// Checks whether this datacenter can become the primary datacenter, and starts making it the
@@ -152,20 +162,21 @@ async fn promote(
     let Some(claim) = promotion::claim(current.context(), &peers) else {
         return Ok(report);
     };
-    let previous = &report.previous;
+    let old_primary = &report.previous;
     if promotion::is_planned(current.context(), &peers) {
-        match hand_over(server, previous, &claim, caller).await {
+        match hand_over(server, old_primary, &claim, caller).await {
             Ok(()) if !options.is_forced => {
-                return follow_claim(server, &claim).await.map(|()| report);
+                follow_claim(server, &claim).await?;
+                return Ok(report);
             }
             Ok(()) => {
                 // The operator may have forced this promotion because the replication token is
                 // broken. If fetching the old primary's last changes fails with that token, try the
                 // operator's token.
                 let has_caught_up =
-                    reconcile::catch_up(server, previous, &current.context().token()).await;
+                    reconcile::catch_up(server, old_primary, &current.context().token()).await;
                 if !has_caught_up {
-                    reconcile::catch_up(server, previous, caller).await;
+                    reconcile::catch_up(server, old_primary, caller).await;
                 }
             }
             Err(error) if !options.is_forced => return Err(error.to_string().into()),
@@ -173,10 +184,11 @@ async fn promote(
         }
     }
 
+    // Become the primary at once. The write is retried if the state has changed in the meantime.
     for _ in 0..ATTEMPTS_MAX {
         let command =
             promotion::take_over(CurrentContext::of(server).context(), Some(claim.clone()));
-        let is_stored = store(server, "", vec![command])
+        let is_stored = store(server, NO_SOURCE, vec![command])
             .await
             .map_err(|error| error.to_string())?;
         if is_stored {
@@ -200,8 +212,8 @@ async fn check(
         .context()
         .owned_scopes()
         .filter_map(|scope| state(server).status(&scope));
-    let error = statuses.find_map(|status| status.error);
-    let mut report = promotion::check(current.context(), peers, error.as_ref());
+    let replication_error = statuses.find_map(|status| status.error);
+    let mut report = promotion::check(current.context(), peers, replication_error.as_ref());
     let is_planned = promotion::is_planned(current.context(), peers);
     report
         .obstacles
@@ -215,7 +227,8 @@ async fn check(
             let query = promotion::query(current.context(), &scope, name);
             let name = name.clone();
             fetches.push(async move {
-                let answer = follow::changes(server, &name, query, caller, None).await;
+                let wait_index = None;
+                let answer = follow::changes(server, &name, query, caller, wait_index).await;
                 (answer, name, scope)
             });
         }
@@ -281,6 +294,7 @@ async fn hand_over(
 
 /// Records in this datacenter's state that the datacenter in `claim` is the new primary.
 async fn follow_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
+    // Each round first checks whether the claim is stored, so a successful write ends the next one.
     for _ in 0..ATTEMPTS_MAX {
         let current = CurrentContext::of(server);
         if current.context().claim() == Some(claim) {
@@ -289,7 +303,7 @@ async fn follow_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
         }
         let command =
             promotion::follow(current.context(), claim).ok_or("another promotion came first")?;
-        store(server, "", vec![command])
+        store(server, NO_SOURCE, vec![command])
             .await
             .map_err(|error| error.to_string())?;
     }

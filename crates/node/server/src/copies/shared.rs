@@ -1,4 +1,8 @@
-//! The state that the tasks that copy rows share with each other, and with requests.
+//! The state of replication between datacenters, which a server's background tasks share with each
+//! other and with request handlers.
+//!
+//! A *copy* is the rows that this datacenter replicates from another one, usually the primary. A
+//! `CopyScope` says which rows a copy covers.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,9 +23,12 @@ pub struct CopiesState {
     /// Wakes the task that starts and stops replication, after the settings have changed or another
     /// datacenter has become the primary.
     pub(super) changed: Notify,
+    /// Decides whether this datacenter follows another primary, or becomes the primary itself.
     pub(super) reconciler: Mutex<OwnershipReconciler>,
+    /// The latest state of replication for each set of copied rows.
     pub(super) statuses: Mutex<HashMap<CopyScope, CopyStatus>>,
     pub(super) announcement: watch::Sender<Announcement>,
+    /// Limits how many unknown tokens are looked up in the primary at once.
     pub(super) lookups: Semaphore,
 }
 

@@ -1,5 +1,9 @@
 //! Routes a write to the datacenter that owns its rows.
 //!
+//! The primary datacenter owns the rows that other datacenters, the secondaries, copy from it. A
+//! datacenter that is sent a write for rows that it does not own answers `Refusal::NotOwner`, with
+//! the name of the owner. An `Origin` identifies a write, so that a retry is applied only once.
+//!
 //! Invariant: only the server that received a write from a client forwards it. Any other datacenter
 //! applies the write or reports the owner, so no write can travel in a loop.
 
@@ -36,7 +40,8 @@ pub fn needs_route(server: &Server, command: &Command, caller: &Caller) -> bool 
         return true;
     }
     let may_write_keys = !matches!(command, Command::Session(_) | Command::Catalog(_));
-    if may_write_keys && !state(server).settings.load().key_sources.is_empty() {
+    let has_replicated_keys = || !state(server).settings.load().key_sources.is_empty();
+    if may_write_keys && has_replicated_keys() {
         return true;
     }
     token_lookup::is_needed(server, caller)
@@ -55,12 +60,13 @@ pub async fn write(
     check_datacenter(write.datacenter.as_deref(), &server.profile.datacenter)?;
     let until = Instant::now() + MOVE_WAIT_MAX;
     loop {
-        if matches!(&command, Command::Acl(change) if change.is_global(server.view().acl())) {
+        let is_global_acl_change =
+            matches!(&command, Command::Acl(change) if change.is_global(server.view().acl()));
+        if is_global_acl_change {
             await_owner(server, until).await;
         }
         let outcome = attempt(server, &mut command, &write, origin, sender).await?;
-        if let Command::Acl(AclCommand::Delete(AclKind::Method, method)) = &command
-            && outcome == Outcome::Flag(true)
+        if let Some(method) = deleted_auth_method(&command, &outcome)
             && let Some(remaining) = await_token_deletion(server, method, until).await
         {
             // The auth method was deleted, but some of the tokens that it issued still work. Return
@@ -87,6 +93,16 @@ pub async fn write(
     }
 }
 
+/// Returns the name of the auth method that `command` has deleted, if it has deleted one.
+fn deleted_auth_method<'a>(command: &'a Command, outcome: &Outcome) -> Option<&'a str> {
+    let Command::Acl(AclCommand::Delete(AclKind::Method, method)) = command else {
+        return None;
+    };
+    let name: &str = method;
+    let is_deleted = *outcome == Outcome::Flag(true);
+    is_deleted.then_some(name)
+}
+
 /// Decides whether a write must be applied in this datacenter, in the primary or in both, and makes
 /// one attempt to apply it.
 async fn attempt(
@@ -104,7 +120,7 @@ async fn attempt(
             current.context().primary().to_owned(),
         )
     };
-    let here = async || {
+    let write_here = async || {
         token_lookup::look_up(server, &write.caller).await;
         server
             .write_here(command.clone(), write.clone(), origin)
@@ -121,11 +137,13 @@ async fn attempt(
     }
     match route {
         Route::Refuse(outcome) => Ok(outcome),
-        Route::Here => here().await,
+        Route::Here => write_here().await,
+        // A write that another datacenter has forwarded is never forwarded again.
         _ if sender != WriteSender::Client => Ok(Outcome::Refused(Refusal::NotOwner(primary))),
         Route::Primary => pass_on(server, primary, command, write, origin).await,
         Route::PrimaryAndHere => {
-            let outcome = here().await?;
+            let outcome = write_here().await?;
+            // The local outcome counts, even if the primary fails or is slow.
             let _ = timeout(
                 COPY_WAIT_MAX,
                 pass_on(server, primary, command, write, origin),
@@ -168,11 +186,11 @@ async fn pass_on(
                      answered: {reason}"
                 )));
             }
-            Ok(Outcome::Refused(Refusal::NotOwner(next))) => {
-                if !may_send_on(&server.profile.datacenter, hops, &next) {
-                    return Ok(Outcome::Refused(Refusal::NotOwner(next)));
+            Ok(Outcome::Refused(Refusal::NotOwner(next_primary))) => {
+                if !may_send_on(&server.profile.datacenter, hops, &next_primary) {
+                    return Ok(Outcome::Refused(Refusal::NotOwner(next_primary)));
                 }
-                primary = next;
+                primary = next_primary;
             }
             Ok(outcome) => {
                 await_copy(server, command, &outcome).await;

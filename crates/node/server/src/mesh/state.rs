@@ -6,17 +6,19 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tribune_pki::built_in::Lifetimes;
 
-/// The status shows an error about the roots only after it has lasted this long, which gives the
-/// leader time to store new roots.
+/// A failure to copy the CA's root certificates from the primary datacenter is reported only after
+/// it has lasted this long, which gives the leader time to store new roots.
 const ROOT_ERROR_DELAY: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub struct MeshSettings {
     pub is_enabled: bool,
+    /// True if a connection between services is denied unless an intention allows it.
     pub denies_by_default: bool,
     pub datacenter: String,
     /// The DNS domain, which is also part of the names in servers' certificates.
     pub domain: String,
+    /// How long the certificates of the built-in CA are valid.
     pub lifetimes: Lifetimes,
 }
 
@@ -28,7 +30,7 @@ pub struct MeshState {
     /// The state of the signing rate limiter: the time at which the recent signatures would have
     /// been finished at exactly the configured rate.
     pub(super) signing_until: Mutex<Option<Instant>>,
-    /// Since when and why this server lacks the primary's roots.
+    /// Since when and why this server lacks the root certificates of the primary datacenter's CA.
     root_error: Mutex<Option<(Instant, String)>>,
 }
 
@@ -64,10 +66,15 @@ impl MeshState {
             .root_error
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let since = error
-            .as_ref()
-            .map_or_else(Instant::now, |(since, _)| *since);
-        *error = reason.map(|reason| (since, reason));
-        error.as_ref().map(|_| since)
+        let Some(reason) = reason else {
+            *error = None;
+            return None;
+        };
+        let failing_since = match &*error {
+            Some((since, _)) => *since,
+            None => Instant::now(),
+        };
+        *error = Some((failing_since, reason));
+        Some(failing_since)
     }
 }

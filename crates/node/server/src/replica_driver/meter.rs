@@ -1,4 +1,9 @@
-//! Measures the replica for the metrics: the latency of batches, and how busy it is.
+//! Records metrics about the replica, which is the core of a server: consensus and the state.
+//!
+//! A batch of log entries passes three stages, and its latencies count from the first:
+//! `dispatched` (sent to the log), `appended` (durable) and `published` (visible to readers).
+//! *Saturation* is the share of a one-second window in which the replica was busy.
+//! Points in time are given as a `Duration` on the server's monotonic clock.
 
 use std::time::Duration;
 
@@ -11,14 +16,24 @@ use crate::metrics::{RaftMetrics, ServerMetrics};
 /// The interval over which the saturation is measured.
 const WINDOW: Duration = Duration::from_secs(1);
 
+/// The value of `Role::leader` while no leader is known.
+const NO_LEADER: u64 = 0;
+
+/// A batch of entries that was sent to the log, and is not visible to readers yet.
+#[derive(Clone, Copy, Debug)]
+struct PendingBatch {
+    entries: usize,
+    sent_at: Duration,
+}
+
 #[derive(Debug)]
 pub(crate) struct Meter {
     metrics: ServerMetrics,
-    /// The number of entries in the current batch, and when it was sent to the log.
-    dispatched: Option<(usize, Duration)>,
+    pending: Option<PendingBatch>,
     /// The duration of the last call to `Replica::step`.
-    step: Duration,
+    last_step_time: Duration,
     window_start: Duration,
+    /// How long the replica has been busy since `window_start`.
     busy: Duration,
     /// The total duration of the calls to `Replica::step` that applied log entries.
     applying: Duration,
@@ -28,8 +43,8 @@ impl Meter {
     pub fn new(metrics: ServerMetrics, now: Duration) -> Meter {
         Meter {
             metrics,
-            dispatched: None,
-            step: Duration::ZERO,
+            pending: None,
+            last_step_time: Duration::ZERO,
             window_start: now,
             busy: Duration::ZERO,
             applying: Duration::ZERO,
@@ -43,11 +58,11 @@ impl Meter {
     /// Records that the replica was busy from `from` to `now`.
     pub fn worked(&mut self, from: Duration, now: Duration) {
         self.busy += now.saturating_sub(from);
-        let all = now.saturating_sub(self.window_start);
-        if all >= WINDOW {
+        let window = now.saturating_sub(self.window_start);
+        if window >= WINDOW {
             // Both values are between 0 and 1. Consensus and the state machine never run at the
             // same time, so both are shares of the same window.
-            let share = |part: Duration| part.as_secs_f64() / all.as_secs_f64();
+            let share = |part: Duration| part.as_secs_f64() / window.as_secs_f64();
             self.raft().saturation.record(share(self.busy));
             self.raft().fsm_saturation.record(share(self.applying));
             self.window_start = now;
@@ -58,14 +73,14 @@ impl Meter {
 
     /// Records the duration of one call to `Replica::step`.
     pub fn stepped(&mut self, took: Duration) {
-        self.step = took;
+        self.last_step_time = took;
     }
 
     /// Records that a batch was sent to the log.
     pub fn dispatched(&mut self, batch: &Batch, on_disk: bool, now: Duration) {
         let ServerMetrics { raft, wal, .. } = &self.metrics;
-        let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
-        let entries = count(batch.entries.len());
+        let to_u64 = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
+        let entries = to_u64(batch.entries.len());
         raft.apply.add(entries);
         raft.dispatch_logs.set(count_as_f64(entries));
         if on_disk {
@@ -74,19 +89,22 @@ impl Meter {
             let bytes = batch
                 .entries
                 .iter()
-                .map(|entry| count(entry.data.len()))
+                .map(|entry| to_u64(entry.data.len()))
                 .sum();
             wal.bytes.add(bytes);
         }
-        self.dispatched = Some((batch.entries.len(), now));
+        self.pending = Some(PendingBatch {
+            entries: batch.entries.len(),
+            sent_at: now,
+        });
     }
 
     /// Records that the batch that was last sent to the log is now durable.
     pub fn appended(&self, now: Duration) {
-        if let Some((_, since)) = self.dispatched {
+        if let Some(PendingBatch { sent_at, .. }) = self.pending {
             self.raft()
                 .dispatch_time
-                .record_time(now.saturating_sub(since));
+                .record_time(now.saturating_sub(sent_at));
         }
     }
 
@@ -94,15 +112,17 @@ impl Meter {
     pub fn published(&mut self, now: Duration) {
         // One call to `Replica::step` may lead to several calls of this method. Reset its duration,
         // so that it is counted only once.
-        let step = std::mem::take(&mut self.step);
-        self.applying += step;
-        if let Some((entries, since)) = self.dispatched.take() {
+        let step_time = std::mem::take(&mut self.last_step_time);
+        self.applying += step_time;
+        if let Some(PendingBatch { entries, sent_at }) = self.pending.take() {
             self.raft()
                 .commit_time
-                .record_time(now.saturating_sub(since));
+                .record_time(now.saturating_sub(sent_at));
             self.raft().commit_logs.set(count_as_f64(entries));
-            let per_entry = step.checked_div(u32::try_from(entries).unwrap_or(u32::MAX));
-            self.raft().fsm_apply.record_time(per_entry.unwrap_or(step));
+            let per_entry = step_time.checked_div(u32::try_from(entries).unwrap_or(u32::MAX));
+            self.raft()
+                .fsm_apply
+                .record_time(per_entry.unwrap_or(step_time));
         }
     }
 
@@ -113,7 +133,7 @@ impl Meter {
             self.raft().candidate.incr();
             self.raft().leader.incr();
         }
-        let follows = |role: &Role| !role.is_leader && role.leader != 0;
+        let follows = |role: &Role| !role.is_leader && role.leader != NO_LEADER;
         let followed_same_leader = follows(before) && before.leader == after.leader;
         if follows(after) && !followed_same_leader {
             self.raft().follower.incr();

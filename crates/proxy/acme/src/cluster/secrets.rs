@@ -1,4 +1,7 @@
 //! Reads the KV keys whose values contain a private key, and keeps those values out of the history.
+//!
+//! The servers can keep the earlier values of a KV key as its *history*. A private key that was
+//! replaced or deleted must not stay readable there.
 
 use std::time::Duration;
 
@@ -36,9 +39,9 @@ pub(crate) async fn require_no_history(
     if is_history_off(cluster, key).await? {
         return Ok(());
     }
-    let answer = cluster
-        .put(format!("/v1/kv-limits/{prefix}?history=0"), Vec::new())
-        .await?;
+    let turn_off = format!("/v1/kv-limits/{prefix}?history=0");
+    let empty_body = Vec::new();
+    let answer = cluster.put(turn_off, empty_body).await?;
     let reason = match answer.status {
         200 if is_history_off(cluster, key).await? => {
             tracing::info!(
@@ -63,10 +66,11 @@ pub(crate) async fn require_no_history(
 /// Reading the history settings directly would need operator permission. Matching the text of the
 /// error is safe, since the servers never reword it.
 async fn is_history_off(cluster: &Cluster, key: &str) -> Result<bool, AcmeError> {
-    let answer = cluster
-        .get(format!("/v1/kv/{key}?at=1&consistent"), Duration::ZERO)
-        .await?;
+    let old_version = format!("/v1/kv/{key}?at=1&consistent");
+    let no_wait = Duration::ZERO;
+    let answer = cluster.get(old_version, no_wait).await?;
     match answer.status {
+        // The expected error is: the history of "KEY" is off
         400 => Ok(answer.body.trim_ascii().ends_with(b"\" is off")),
         200 | 404 => Ok(false),
         403 => Err(denied_key(key)),

@@ -1,5 +1,9 @@
-//! Decides when a certificate is ordered. The module is pure: times are arguments, in milliseconds
-//! since 1970, and everything that must survive a restart is in the shared records.
+//! Decides when a load balancer orders, renews or deletes the ACME certificate of a host name.
+//!
+//! The module does no I/O: times are arguments, in milliseconds since 1970. Everything that must
+//! survive a restart is in the KV store, which all load balancers share. A `Snapshot` is a copy of
+//! that data: a record for each host name, a lock for each order in progress, and the *ledger*,
+//! which counts how much of the CA's rate limits has been used.
 //!
 //! Source of the limits: Let's Encrypt's page "Rate Limits" (2025).
 
@@ -40,9 +44,12 @@ const UNCHANGED_BEFORE_DELETION_MS: u64 = DAY_MS;
 /// Everything that a load balancer needs to decide which certificates to order, renew or delete
 /// next.
 pub(crate) struct PlanInput<'a> {
+    /// The host names that need a certificate.
     pub wanted: &'a BTreeSet<String>,
     pub snapshot: &'a Snapshot,
+    /// The id of the session with which this load balancer holds KV locks.
     pub session: &'a str,
+    /// The weekly limit on host names that get their first certificate.
     pub new_names_max: usize,
     pub observations: &'a Observations,
 }
@@ -56,10 +63,12 @@ pub(crate) struct Observations {
     /// The host names that a client has requested in a TLS handshake since the last attempt to
     /// order their certificate.
     pub visited: BTreeSet<String>,
+    /// How long this load balancer has seen each host name's record stay unchanged.
     pub ages: Ages,
 }
 
 impl Observations {
+    /// Returns a retry that may precede the end of the pause after a failed order, if there is one.
     pub fn early_retry(&self, name: &str, record: &NameRecord) -> Option<EarlyRetry> {
         let hints = ReachabilityHints {
             ports: &self.ports,
@@ -104,23 +113,35 @@ impl<'a> Plan<'a> {
     }
 }
 
+/// Returns the actions that are due at `now_ms`, and the time at which to plan again.
 pub(crate) fn plan<'a>(input: &PlanInput<'a>, now_ms: u64) -> Plan<'a> {
+    let mut plan = Plan::default();
+    for (name, lock) in &input.snapshot.orders {
+        if lock.session == input.session {
+            let due_ms = now_ms;
+            plan.add(Step::Unlock, name, due_ms, now_ms);
+        }
+    }
+    plan_orders(&mut plan, input, now_ms);
+    plan_deletions(&mut plan, input, now_ms);
+    plan.steps.order();
+    plan
+}
+
+/// Adds the actions that get or renew the certificates of the wanted host names.
+fn plan_orders<'a>(plan: &mut Plan<'a>, input: &PlanInput<'a>, now_ms: u64) {
     let PlanInput {
         wanted,
         snapshot,
-        session,
         new_names_max,
         observations,
+        ..
     } = *input;
-    let mut plan = Plan::default();
-    for (name, lock) in &snapshot.orders {
-        if lock.session == session {
-            plan.add(Step::Unlock, name, now_ms, now_ms);
+    for name in wanted {
+        let is_being_ordered = snapshot.orders.contains_key(name);
+        if is_being_ordered {
+            continue;
         }
-    }
-
-    let is_free = |name: &String| !snapshot.orders.contains_key(name);
-    for name in wanted.iter().filter(|name| is_free(name)) {
         let record = snapshot.names.get(name).map(|record| &record.value);
         let due_ms = next_order(name, snapshot, observations, new_names_max, now_ms).at_ms;
         let issued = record.and_then(|record| record.certificate.as_ref());
@@ -134,46 +155,57 @@ pub(crate) fn plan<'a>(input: &PlanInput<'a>, now_ms: u64) -> Plan<'a> {
             plan.add(Step::Ask, name, ask_ms, now_ms);
         }
     }
+}
 
+/// Adds the deletion of the KV keys of host names that need no certificate anymore.
+fn plan_deletions<'a>(plan: &mut Plan<'a>, input: &PlanInput<'a>, now_ms: u64) {
+    let PlanInput {
+        wanted,
+        snapshot,
+        observations,
+        ..
+    } = *input;
     let ca_time_ms = ca_time_ms(snapshot);
     for (name, record) in &snapshot.names {
-        let NameRecord {
-            certificate,
-            last_attempt_ms,
-            retry_ms,
-            ..
-        } = &record.value;
-        let has_expired = certificate
-            .as_ref()
-            .is_none_or(|issued| issued.not_after_ms < ca_time_ms);
+        let certificate = record.value.certificate.as_ref();
+        let has_expired = certificate.is_none_or(|issued| issued.not_after_ms < ca_time_ms);
         let is_abandoned =
             has_expired && observations.ages.age_ms(name) >= UNCHANGED_BEFORE_DELETION_MS;
-        if is_abandoned && !wanted.contains(name) && is_free(name) && is_dns_name(name) {
-            let end_ms = certificate
-                .as_ref()
-                .map_or(*retry_ms, |issued| issued.not_after_ms);
-            let days = match record.value.order_kind() {
-                OrderKind::Renewal => KEPT_DAYS,
-                OrderKind::First | OrderKind::Retry | OrderKind::RetryForClient => FAILED_KEPT_DAYS,
-            };
-            let forget_ms = end_ms.max(*last_attempt_ms).saturating_add(days * DAY_MS);
-            plan.add(Step::Forget, name, forget_ms, now_ms);
+        let is_in_use = wanted.contains(name) || snapshot.orders.contains_key(name);
+        if is_abandoned && !is_in_use && is_dns_name(name) {
+            plan.add(Step::Forget, name, deletion_time_ms(&record.value), now_ms);
         }
     }
-    plan.steps.order();
-    plan
+}
+
+/// Returns the time until which the KV keys of a host name that is no longer wanted are kept.
+fn deletion_time_ms(record: &NameRecord) -> u64 {
+    let end_ms = match &record.certificate {
+        Some(issued) => issued.not_after_ms,
+        None => record.retry_ms,
+    };
+    let kept_days = match record.order_kind() {
+        OrderKind::Renewal => KEPT_DAYS,
+        OrderKind::First | OrderKind::Retry | OrderKind::RetryForClient => FAILED_KEPT_DAYS,
+    };
+    let unused_since_ms = end_ms.max(record.last_attempt_ms);
+    unused_since_ms.saturating_add(kept_days * DAY_MS)
 }
 
 /// Returns the start date of the newest certificate, which is a time that has certainly passed on
 /// the CA's clock.
 fn ca_time_ms(snapshot: &Snapshot) -> u64 {
-    let all = snapshot
+    let certificates = snapshot
         .names
         .values()
         .filter_map(|record| record.value.certificate.as_ref());
-    all.map(|issued| issued.not_before_ms).max().unwrap_or(0)
+    certificates
+        .map(|issued| issued.not_before_ms)
+        .max()
+        .unwrap_or(0)
 }
 
+/// When a host name's next certificate order may be placed.
 pub(crate) struct NextOrder {
     pub at_ms: u64,
     /// Set if the certificate order is due, but must wait for a rate limit that applies to all host
@@ -196,9 +228,9 @@ pub(crate) fn next_order(
     let mut due_ms = record.map_or(0, |record| {
         record.due_ms(observations.ages.age_ms(name), now_ms)
     });
-    let early = record.and_then(|record| observations.early_retry(name, record));
-    if let Some(early) = early {
-        due_ms = due_ms.min(early.at_ms);
+    let early_retry = record.and_then(|record| observations.early_retry(name, record));
+    if let Some(retry) = early_retry {
+        due_ms = due_ms.min(retry.at_ms);
     }
     if due_ms > now_ms {
         return NextOrder {
@@ -207,9 +239,10 @@ pub(crate) fn next_order(
         };
     }
 
+    // The order is due, but the CA's rate limits may still delay it.
     let kind = record
         .map_or(OrderKind::First, NameRecord::order_kind)
-        .with_early_retry(early);
+        .with_early_retry(early_retry);
     let name_delay = if kind == OrderKind::Renewal {
         None
     } else {

@@ -1,4 +1,5 @@
-//! Asks an authentication server about each request.
+//! Asks an authentication server whether a request may pass, before the request is forwarded to an
+//! instance (an upstream server).
 //!
 //! Invariants: only a 2xx response lets a request pass. A header that the server may set never
 //! reaches an instance with a value from the client.
@@ -27,8 +28,10 @@ use tribune_routes::model::{self, AuthServer, resolved_path};
 use super::headers::{X_REAL_IP, are_alike, remove_if, set};
 use crate::backends::{Backends, Slot};
 
+/// The step of a route that asks an authentication server about each request.
 pub(crate) struct ForwardAuth {
     settings: model::ForwardAuth,
+    /// The handle to the backend through which the authentication server is reached.
     server: Arc<Slot>,
     endpoint: Endpoint,
     /// When a failure of the server may next be logged, in seconds since the process started.
@@ -62,8 +65,12 @@ impl ForwardAuth {
     ) -> Result<ForwardAuth, InvalidUrl> {
         let (url, endpoint) = parse(&auth.server)?;
         let server = match &auth.server {
-            AuthServer::Service { backend, .. } => backends.slot(backend, false),
+            AuthServer::Service { backend, .. } => {
+                let is_tcp = false;
+                backends.slot(backend, is_tcp)
+            }
             AuthServer::Url(_) => {
+                // `host` includes the port if the URL has one. Otherwise, add the scheme's port.
                 let address = match url.port() {
                     Some(port) if !url.has_port() => format!("{}:{port}", url.host),
                     _ => url.host.to_owned(),
@@ -112,12 +119,10 @@ impl ForwardAuth {
         }
 
         remove_if(&mut head.headers, |name| self.is_copied(name));
-        for (name, value) in response
-            .headers()
-            .iter()
-            .filter(|(name, _)| self.is_copied(name.as_str()))
-        {
-            HeaderChange::Append(name.clone(), value.clone()).apply(&mut head.headers);
+        for (name, value) in response.headers() {
+            if self.is_copied(name.as_str()) {
+                HeaderChange::Append(name.clone(), value.clone()).apply(&mut head.headers);
+            }
         }
         Ok(ControlFlow::Continue(()))
     }
@@ -184,26 +189,27 @@ impl ForwardAuth {
             return true;
         }
         let matches_pattern = response_headers_pattern.as_ref().is_some_and(|pattern| {
-            let usual = capitalized(name);
+            let conventional = capitalized(name);
             pattern.is_match(name)
-                || pattern.is_match(&usual)
-                || pattern.is_match(usual.to_lowercase())
+                || pattern.is_match(&conventional)
+                || pattern.is_match(conventional.to_lowercase())
         });
         matches_pattern && !BALANCER_HEADERS.contains(&name)
     }
 
-    fn unavailable(&self, reason: &str) -> Refusal {
+    /// Returns true at most once per `WARNING_INTERVAL_S`, and then starts the next interval.
+    fn claim_warning(&self) -> bool {
         let now_s = now().as_secs();
-        let postponed = self
-            .next_warning_s
-            .fetch_update(Relaxed, Relaxed, |next_s| {
-                if now_s >= next_s {
-                    Some(now_s + WARNING_INTERVAL_S)
-                } else {
-                    None
-                }
-            });
-        if postponed.is_ok() {
+        let postpone_if_due = |next_s: u64| (now_s >= next_s).then_some(now_s + WARNING_INTERVAL_S);
+        self.next_warning_s
+            .fetch_update(Relaxed, Relaxed, postpone_if_due)
+            .is_ok()
+    }
+
+    /// Returns the refusal for a request that the server did not answer. Logs `reason`, unless
+    /// another failure was logged recently.
+    fn unavailable(&self, reason: &str) -> Refusal {
+        if self.claim_warning() {
             tracing::warn!(
                 server = %self.settings.server, reason,
                 "an authentication server is failing, so its routes refuse all requests"
@@ -271,7 +277,7 @@ fn try_parse(server: &AuthServer) -> Option<(Url<'_>, Endpoint)> {
 /// Returns the conventional spelling of a header name, such as `X-User` for `x_user`.
 fn capitalized(name: &str) -> String {
     let words = name
-        .split(|sign: char| !sign.is_ascii_alphanumeric())
+        .split(|character: char| !character.is_ascii_alphanumeric())
         .map(|word| {
             let (first, rest) = word.split_at_checked(1).unwrap_or_default();
             first.to_ascii_uppercase() + rest

@@ -13,12 +13,13 @@ use tribune_pki::ClientVerifier;
 
 use super::subject;
 
-const SUBJECT: &str = "x-client-subject";
+const SUBJECT_HEADER: &str = "x-client-subject";
 
 /// The certificate chain that a client has presented in its handshake.
 pub(super) struct ClientCertificate {
     chain: Vec<CertificateDer<'static>>,
     subject: HeaderValue,
+    /// When the certificate expires, in seconds since 1970.
     not_after_s: i64,
     verdict: RefCell<Verdict>,
 }
@@ -26,6 +27,7 @@ pub(super) struct ClientCertificate {
 /// The cached result of verifying a client's certificate chain. The result holds until the CAs are
 /// replaced.
 struct Verdict {
+    /// The certificate authorities against which the chain was verified.
     cas: Arc<ClientVerifier>,
     is_accepted: bool,
 }
@@ -50,7 +52,8 @@ impl ClientCertificate {
     /// removed its CA.
     pub fn subject(&self, cas: &Arc<ClientVerifier>, now_s: i64) -> Option<&HeaderValue> {
         let mut verdict = self.verdict.borrow_mut();
-        if !Arc::ptr_eq(&verdict.cas, cas) {
+        let have_cas_changed = !Arc::ptr_eq(&verdict.cas, cas);
+        if have_cas_changed {
             let (leaf, intermediates) = self.chain.split_first()?;
             *verdict = Verdict {
                 cas: cas.clone(),
@@ -67,7 +70,7 @@ impl ClientCertificate {
 /// Removes every spelling of `X-Client-Subject` that the client has sent, and sets the header to
 /// the verified subject if there is one.
 pub(super) fn set_subject(headers: &mut HeaderMap, subject: Option<&HeaderValue>) {
-    let is_subject = |name: &&HeaderName| is_spelling_of(name.as_str(), SUBJECT);
+    let is_subject = |name: &&HeaderName| is_spelling_of(name.as_str(), SUBJECT_HEADER);
     if headers.keys().any(|name| is_subject(&name)) {
         let forged: Vec<_> = headers.keys().filter(is_subject).cloned().collect();
         for name in forged {
@@ -75,6 +78,6 @@ pub(super) fn set_subject(headers: &mut HeaderMap, subject: Option<&HeaderValue>
         }
     }
     if let Some(subject) = subject {
-        headers.insert(HeaderName::from_static(SUBJECT), subject.clone());
+        headers.insert(HeaderName::from_static(SUBJECT_HEADER), subject.clone());
     }
 }

@@ -21,6 +21,7 @@ pub struct ClientInfo<'a> {
     /// True if the client is a trusted proxy, whose forwarding headers are believed.
     pub is_trusted: bool,
     pub has_tls: bool,
+    /// The connection's cache of formatted header values.
     pub last: &'a LastForwarded,
 }
 
@@ -59,19 +60,20 @@ pub fn add_client(headers: &mut HeaderMap, client: &ClientInfo<'_>) {
                 scheme: Some(scheme.to_owned()),
                 host,
             };
-            return add_to_earlier(headers, this_hop);
+            return append_hop(headers, this_hop);
         }
     }
 
+    // No earlier hop is known, so the headers name only this client.
     let host_text = host.as_ref().and_then(|host| host.to_str().ok());
-    let mut last = client.last.borrow_mut();
-    if last
+    let mut cache = client.last.borrow_mut();
+    let is_for_other_host = cache
         .as_ref()
-        .is_some_and(|cached| cached.host != host_text.unwrap_or_default())
-    {
-        *last = None;
+        .is_some_and(|cached| cached.host != host_text.unwrap_or_default());
+    if is_for_other_host {
+        *cache = None;
     }
-    let cached = last.get_or_insert_with(|| CachedHeaders::new(client.address, scheme, host_text));
+    let cached = cache.get_or_insert_with(|| CachedHeaders::new(client.address, scheme, host_text));
     if let Some(value) = &cached.forwarded {
         headers.insert(FORWARDED, value.clone());
     }
@@ -88,7 +90,7 @@ impl CachedHeaders {
     fn new(client: IpAddr, scheme: &str, host: Option<&str>) -> CachedHeaders {
         let address = client.to_string();
         let mut forwarded = String::new();
-        write(&mut forwarded, &address, Some(scheme), host);
+        write_hop(&mut forwarded, &address, Some(scheme), host);
         CachedHeaders {
             host: host.unwrap_or_default().to_owned(),
             forwarded: forwarded.try_into().ok(),
@@ -117,71 +119,83 @@ fn has_unusual_spelling(name: &HeaderName) -> bool {
 }
 
 /// Appends this hop to the forwarding headers that a trusted proxy has sent.
-fn add_to_earlier(headers: &mut HeaderMap, this_hop: Hop) {
+fn append_hop(headers: &mut HeaderMap, this_hop: Hop) {
     let mut forwarded = joined(headers, &FORWARDED);
-    let mut addresses = joined(headers, &X_FORWARDED_FOR);
-    let schemes = joined(headers, &X_FORWARDED_PROTO);
-    let hosts = joined(headers, &X_FORWARDED_HOST);
+    let mut forwarded_for = joined(headers, &X_FORWARDED_FOR);
     // An invalid `Forwarded` header is treated as absent.
-    let listed = parse(&forwarded).unwrap_or_default();
-    let hop_scheme = this_hop.scheme.clone();
-    let hop_host = this_hop.host.clone();
+    let forwarded_hops = parse(&forwarded).unwrap_or_default();
+    let own_scheme = this_hop.scheme.clone();
+    let own_host = this_hop.host.clone();
 
-    let mut clients = if addresses.is_empty() {
-        listed.clone()
+    // `chain` lists all hops, from the original client to this one.
+    let mut chain = if forwarded_for.is_empty() {
+        forwarded_hops.clone()
     } else {
-        addresses
+        forwarded_for
             .split(',')
             .map(|name| Hop::new(address_of(name)))
             .collect()
     };
-    clients.push(this_hop);
+    chain.push(this_hop);
     // `X-Forwarded-Proto` and `X-Forwarded-Host` describe the request as the original client sent
     // it, so they belong to the first hop in the list.
-    if let Some(first) = clients.first_mut() {
-        first.scheme = first_of(&schemes).or(first.scheme.take());
-        first.host = first_of(&hosts).or(first.host.take());
+    if let Some(first) = chain.first_mut() {
+        first.scheme = first_of(&joined(headers, &X_FORWARDED_PROTO)).or(first.scheme.take());
+        first.host = first_of(&joined(headers, &X_FORWARDED_HOST)).or(first.host.take());
     }
 
-    // If the received `Forwarded` header lists the same earlier hops as `clients`, append this hop
-    // to it. Otherwise, rebuild the header from `clients`.
-    let is_consistent = listed.len() + 1 == clients.len()
-        && listed
-            .iter()
-            .zip(&clients)
-            .all(|(listed, client)| client.agrees_with(listed));
-    let hops_in_forwarded = if is_consistent { listed.len() } else { 0 };
-    if !is_consistent {
+    // If the received `Forwarded` header lists the same earlier hops as `chain`, append this hop to
+    // it. Otherwise, rebuild the header from `chain`.
+    let is_consistent = lacks_only_last_hop(&forwarded_hops, &chain);
+    let hops_written = if is_consistent {
+        forwarded_hops.len()
+    } else {
         forwarded.clear();
-    }
-    for Hop { name, scheme, host } in clients.iter().skip(hops_in_forwarded) {
-        write(&mut forwarded, name, scheme.as_deref(), host.as_deref());
-    }
-
-    let hops_in_addresses = if addresses.is_empty() {
         0
-    } else {
-        clients.len() - 1
     };
-    for client in clients.iter().skip(hops_in_addresses) {
-        if !addresses.is_empty() {
-            addresses += ", ";
-        }
-        addresses += &client.name;
+    for Hop { name, scheme, host } in chain.iter().skip(hops_written) {
+        write_hop(&mut forwarded, name, scheme.as_deref(), host.as_deref());
     }
+    complete_forwarded_for(&mut forwarded_for, &chain);
 
-    let chain = if is_consistent && !listed.is_empty() {
-        listed
+    // A consistent `Forwarded` header may say more about the original client than `chain` does.
+    let most_detailed = if is_consistent && !forwarded_hops.is_empty() {
+        forwarded_hops
     } else {
-        clients
+        chain
     };
-    let Hop { scheme, host, .. } = chain.into_iter().next().unwrap_or_default();
+    let first_hop = most_detailed.into_iter().next().unwrap_or_default();
     headers.remove(FORWARDED);
     add_if_missing(headers, FORWARDED, Some(forwarded));
     headers.remove(X_FORWARDED_FOR);
-    add_if_missing(headers, X_FORWARDED_FOR, Some(addresses));
-    add_if_missing(headers, X_FORWARDED_PROTO, scheme.or(hop_scheme));
-    add_if_missing(headers, X_FORWARDED_HOST, host.or(hop_host));
+    add_if_missing(headers, X_FORWARDED_FOR, Some(forwarded_for));
+    add_if_missing(headers, X_FORWARDED_PROTO, first_hop.scheme.or(own_scheme));
+    add_if_missing(headers, X_FORWARDED_HOST, first_hop.host.or(own_host));
+}
+
+/// Returns true if `received` describes the same hops as `chain`, except for the last one.
+fn lacks_only_last_hop(received: &[Hop], chain: &[Hop]) -> bool {
+    received.len() + 1 == chain.len()
+        && chain
+            .iter()
+            .zip(received)
+            .all(|(hop, received_hop)| hop.agrees_with(received_hop))
+}
+
+/// Appends the hops of `chain` that a value of `X-Forwarded-For` lacks: all of them if it is empty,
+/// and otherwise only the last one.
+fn complete_forwarded_for(forwarded_for: &mut String, chain: &[Hop]) {
+    let hops_written = if forwarded_for.is_empty() {
+        0
+    } else {
+        chain.len() - 1
+    };
+    for hop in chain.iter().skip(hops_written) {
+        if !forwarded_for.is_empty() {
+            *forwarded_for += ", ";
+        }
+        *forwarded_for += &hop.name;
+    }
 }
 
 fn add_if_missing(headers: &mut HeaderMap, name: HeaderName, value: Option<String>) {
@@ -210,7 +224,7 @@ impl Hop {
 }
 
 /// Appends one hop to the value of a `Forwarded` header.
-fn write(text: &mut String, name: &str, scheme: Option<&str>, host: Option<&str>) {
+fn write_hop(text: &mut String, name: &str, scheme: Option<&str>, host: Option<&str>) {
     *text += if text.is_empty() { "for=" } else { ", for=" };
     if name.contains(':') && name.parse::<IpAddr>().is_ok() {
         // An IPv6 address needs brackets and quotes.
@@ -250,6 +264,7 @@ fn parse(text: &str) -> Option<Vec<Hop>> {
         .collect()
 }
 
+/// Parses one hop of a `Forwarded` header, such as `for=192.0.2.1;proto=https`.
 fn parse_element(element: &str) -> Option<Hop> {
     let mut hop = Hop::default();
     for pair in split(element, ';').filter(|pair| !pair.trim().is_empty()) {
@@ -270,7 +285,8 @@ fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
     let mut is_quoted = false;
     let mut is_escaped = false;
     text.split(move |next: char| {
-        let was_escaped = std::mem::take(&mut is_escaped);
+        let was_escaped = is_escaped;
+        is_escaped = false;
         match next {
             '\\' => is_escaped = is_quoted && !was_escaped,
             '"' if !was_escaped => is_quoted = !is_quoted,
@@ -280,6 +296,7 @@ fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
     })
 }
 
+/// Removes the quotes and backslash escapes from a value. Returns `None` if they are malformed.
 fn unquoted(text: &str) -> Option<String> {
     let Some(quoted) = text.strip_prefix('"') else {
         if text.contains('"') {
@@ -312,6 +329,7 @@ fn address_of(name: &str) -> String {
     with_port.unwrap_or_else(|| in_brackets.unwrap_or(name).to_owned())
 }
 
+/// Returns the first item of a comma-separated list, unless it is empty.
 fn first_of(list: &str) -> Option<String> {
     list.split(',')
         .next()
@@ -350,17 +368,18 @@ pub fn origin(headers: &HeaderMap, address: IpAddr, is_trusted: impl Fn(IpAddr) 
         return address;
     }
     let addresses = joined(headers, &X_FORWARDED_FOR);
-    let mut last = address;
-    for next in addresses
-        .rsplit(',')
-        .map_while(|address| address_of(address).parse().ok())
-    {
-        last = next;
-        if !is_trusted(next) {
+    // Walk back from the nearest proxy, for as long as the hops are trusted and have addresses.
+    let mut client = address;
+    for name in addresses.rsplit(',') {
+        let Ok(earlier) = address_of(name).parse::<IpAddr>() else {
+            break;
+        };
+        client = earlier;
+        if !is_trusted(client) {
             break;
         }
     }
-    last
+    client
 }
 
 /// The values of a header in one list, with `?` for each byte that is not ASCII. A value with such
@@ -508,7 +527,7 @@ mod tests {
     #[test]
     fn a_host_cannot_add_a_client() {
         let mut text = String::new();
-        write(
+        write_hop(
             &mut text,
             "10.0.0.9",
             Some("http"),
@@ -532,8 +551,8 @@ mod tests {
             let read = parse(&odd);
             let mut text = String::new();
             let name = ["1.2.3.4", "2::1", "unknown"][next(3)];
-            write(&mut text, name, Some("https"), None);
-            write(&mut text, &odd, None, Some(&odd));
+            write_hop(&mut text, name, Some("https"), None);
+            write_hop(&mut text, &odd, None, Some(&odd));
             let nodes = parse(&text).unwrap_or_else(|| panic!("{text}"));
             assert_eq!((nodes.len(), &*nodes[0].name), (2, name), "{text} {read:?}");
         }

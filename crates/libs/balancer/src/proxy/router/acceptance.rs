@@ -10,6 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::Exchange;
 use crate::proxy::tls::InstanceStream;
 
+/// A connection to an instance (an upstream server) that reports the result of its first read.
 pub struct WatchedInstance<'a> {
     pub stream: InstanceStream,
     /// The connection's observer. The first read from `stream` shows whether the instance has
@@ -23,11 +24,11 @@ impl AsyncRead for WatchedInstance<'_> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let read = ready!(Pin::new(&mut self.stream).poll_read(context, buffer));
+        let result = ready!(Pin::new(&mut self.stream).poll_read(context, buffer));
         if let Some(exchange) = self.exchange.take() {
-            exchange.note_acceptance(read.is_ok());
+            exchange.note_acceptance(result.is_ok());
         }
-        Poll::Ready(read)
+        Poll::Ready(result)
     }
 }
 

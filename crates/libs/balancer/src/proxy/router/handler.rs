@@ -1,4 +1,8 @@
-//! The traits that decide about a request or a TCP connection, and the decisions that they make.
+//! The traits through which a user of this crate routes HTTP requests and TCP connections.
+//!
+//! Each client connection has one handler. For each request, it returns a `Decision`: respond
+//! directly, or forward to a *backend*, which is a set of *instances* (upstream servers). An
+//! `Exchange` is an observer that the proxy informs of the progress of one request or connection.
 
 use std::future::pending;
 use std::net::IpAddr;
@@ -19,6 +23,7 @@ use crate::proxy::services::Service;
 
 /// Decides about each HTTP request of one client connection.
 pub trait Handler {
+    /// Returns the kind of proxy to act as on this connection.
     fn mode(&self) -> ProxyMode {
         ProxyMode::Reverse
     }
@@ -136,6 +141,7 @@ pub struct ClientAddress<'a> {
 }
 
 impl Forward {
+    /// Forwards to an instance of `backend`, with default options.
     pub fn to(backend: Arc<Backend>) -> Forward {
         Forward::new(Destination::Backend(backend))
     }

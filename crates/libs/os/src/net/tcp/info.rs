@@ -7,7 +7,8 @@ use std::time::Duration;
 use super::PeerState;
 
 /// Reads the state of a TCP connection from the kernel. It needs no fields, because Linux itself
-/// tracks the connection's progress.
+/// tracks the connection's progress. The unused parameters of its methods exist for the
+/// implementation on other systems.
 #[derive(Clone)]
 pub struct Gauge;
 
@@ -30,12 +31,12 @@ impl Gauge {
         // SAFETY: the struct has only numbers, and the system writes at most `length` bytes of it.
         let info = unsafe {
             let mut info: libc::tcp_info = std::mem::zeroed();
-            let place = (&raw mut info).cast();
+            let destination = (&raw mut info).cast();
             libc::getsockopt(
                 fd,
                 libc::IPPROTO_TCP,
                 libc::TCP_INFO,
-                place,
+                destination,
                 &raw mut length,
             );
             info

@@ -5,6 +5,7 @@
 //! one, so the source is set explicitly. On Linux, one system call receives or sends many packets.
 //! Source: Linux manual pages ip(7) and ipv6(7), `IP_PKTINFO` and `IPV6_PKTINFO`.
 
+// The build script sets `linux_forms` if system calls that only Linux has may be used.
 #[cfg(linux_forms)]
 mod batched;
 #[cfg(any(test, not(linux_forms)))]
@@ -38,6 +39,7 @@ pub struct AnsweringSocket {
 pub struct Path {
     /// The client that sent the question.
     pub client: SocketAddr,
+    /// The local address to answer from, or `None` to let the system choose.
     source: Option<Source>,
 }
 
@@ -90,11 +92,13 @@ impl AnsweringSocket {
             }
         };
         Ok(buffers.iter().zip(packets).filter_map(|(buffer, packet)| {
-            packet.and_then(|(length, path)| Some((buffer.get(..length)?, path)))
+            let (length, path) = packet?;
+            Some((buffer.get(..length)?, path))
         }))
     }
 
-    /// Receives the packets that are waiting.
+    /// Receives the packets that are waiting. Returns the length and the addresses of each, or
+    /// `None` for a packet whose addresses are unreadable.
     ///
     /// Fewer packets than buffers means that the socket is empty. tokio is then told that the
     /// socket is not readable, which saves the system call that would confirm it. tokio ignores
@@ -123,16 +127,15 @@ impl AnsweringSocket {
     /// Sends each answer to its client, from the local address at which the question arrived. An
     /// answer that the system refuses to send is dropped, since any UDP packet may be lost.
     pub async fn send(&self, answers: &[(Vec<u8>, Path)]) {
-        for mut rest in answers.chunk_by(|(_, one), (_, next)| one.source == next.source) {
-            while !rest.is_empty() {
-                let send = || form::send(self.socket.as_raw_fd(), rest);
+        // One system call can send several answers only if they have the same source address.
+        let batches = answers.chunk_by(|(_, one), (_, next)| one.source == next.source);
+        for mut unsent in batches {
+            while !unsent.is_empty() {
+                let send = || form::send(self.socket.as_raw_fd(), unsent);
+                let sent_count = self.socket.async_io(Interest::WRITABLE, send).await;
                 // After an error, skip the one answer that failed.
-                let done = self
-                    .socket
-                    .async_io(Interest::WRITABLE, send)
-                    .await
-                    .unwrap_or(1);
-                rest = rest.get(done..).unwrap_or_default();
+                let done_count = sent_count.unwrap_or(1);
+                unsent = unsent.get(done_count..).unwrap_or_default();
             }
         }
     }
@@ -148,6 +151,7 @@ impl Source {
     fn for_answers(self) -> Option<Source> {
         match self {
             Source::V4(in_pktinfo { ipi_spec_dst, .. }) => {
+                // When sending, `ipi_spec_dst` is the source address, and `ipi_addr` is unused.
                 let ipi_addr = in_addr { s_addr: 0 };
                 Some(Source::V4(in_pktinfo {
                     ipi_ifindex: 0,
@@ -171,6 +175,7 @@ impl Source {
     }
 }
 
+/// Sends one packet along `path`, without blocking.
 fn send_one(socket: RawFd, bytes: &[u8], path: &Path) -> io::Result<()> {
     let control = path.source.as_ref().map(|source| match source {
         Source::V4(info) => ControlMessage::Ipv4PacketInfo(info),
