@@ -28,7 +28,7 @@ pub(crate) fn find(words: &[String]) -> Option<&'static str> {
 pub(crate) fn refusal(program: &str, name: &str) -> String {
     match name {
         "exec" => NO_EXEC.to_owned(),
-        // Source: transcripts/cli/operator.txt.
+        // Source: Consul's responses, as recorded in transcripts/cli/operator.txt.
         "operator utilization" => messages::UTILIZATION_ENTERPRISE.to_owned(),
         _ => format!(
             "{name:?} is a Consul command that Tribune does not have yet; see {program} --help \

@@ -166,12 +166,12 @@ impl Sources<'_> {
             Some(format) => self.read_file(path, format),
             None if in_directory => self.findings.warn(format!(
                 "skipping file {}, extension must be .hcl or .json, or config format must \
-                     be set",
+                 be set",
                 path.display()
             )),
             None => self.findings.source(format!(
                 "file {} has unknown extension; must be .hcl or .json, or config format must \
-                     be set",
+                 be set",
                 path.display()
             )),
         }

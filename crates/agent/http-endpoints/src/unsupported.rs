@@ -7,7 +7,7 @@ use tribune_api::messages;
 use tribune_http_api::{Api, Call, HttpError};
 use tribune_http_server::Reply;
 
-/// Source: transcripts/status/paths.txt.
+/// Source: Consul's responses, as recorded in transcripts/status/paths.txt.
 pub async fn utilization(_api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
     Err(HttpError::new(
         StatusCode::NOT_FOUND,

@@ -24,7 +24,7 @@ says what is wrong with them. Exits 0 if nothing is.
     ..Command::LOCAL
 };
 
-/// Source: transcripts/config/validate.txt.
+/// Source: Consul's responses, as recorded in transcripts/config/validate.txt.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let format = flags.text_or("config-format", "");
     if !matches!(format, "" | "hcl" | "json") {

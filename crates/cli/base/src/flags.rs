@@ -239,7 +239,7 @@ fn validate(flag: &Flag, value: &str) -> Result<(), FlagError> {
             Ok(_) => Ok(()),
             Err(error) => Err(invalid_value(flag, value, error.to_string())),
         },
-        // Source: transcripts/cli/operator.txt.
+        // Source: Consul's responses, as recorded in transcripts/cli/operator.txt.
         Kind::Count if value.starts_with('+') || value.parse::<u64>().is_err() => {
             Err(invalid_value(flag, value, messages::not_a_u64(value)))
         }

@@ -35,7 +35,7 @@ service then counts as critical, and clients no longer find it. Without
     ..Command::FOR_AGENT
 };
 
-/// Source: transcripts/cli/services.txt.
+/// Source: Consul's responses, as recorded in transcripts/cli/services.txt.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let enable = flags.bool("enable");
     let disable = flags.bool("disable");

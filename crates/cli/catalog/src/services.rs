@@ -44,7 +44,7 @@ impl Definition {
 /// Returns the services that the command line defines, either by flags or by naming files.
 /// `command` and `alternative` are only used in error messages.
 ///
-/// Source: transcripts/cli/services.txt.
+/// Source: Consul's responses, as recorded in transcripts/cli/services.txt.
 fn given_services(
     flags: &Parsed,
     from_flags: Option<Definition>,
@@ -116,7 +116,7 @@ define the services, or give the id of a single service with -id.
     ..Command::FOR_AGENT
 };
 
-/// Source: transcripts/cli/services.txt.
+/// Source: Consul's responses, as recorded in transcripts/cli/services.txt.
 fn deregister(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let id = flags.given("id");
     // With `-id`, the service's name is not known, so the messages show the id instead.

@@ -33,7 +33,7 @@ store them.
     ..Command::FOR_SERVERS
 };
 
-/// Source: transcripts/cli/event.txt.
+/// Source: Consul's responses, as recorded in transcripts/cli/event.txt.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let name = flags.text_or("name", "");
     if name.is_empty() {

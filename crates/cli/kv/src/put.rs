@@ -45,7 +45,7 @@ standard input (-). Without data the value is empty.
     ..Command::FOR_SERVERS
 };
 
-/// Source: transcripts/cli/kv.txt.
+/// Source: Consul's responses, as recorded in transcripts/cli/kv.txt.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (key, data) = key_and_data(flags)?;
     let mut bytes = load(console, data).map_err(|text| Failure::text(format!("Error! {text}")))?;

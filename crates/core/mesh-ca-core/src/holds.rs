@@ -30,7 +30,7 @@ const LAST_STEP_MS: u64 = 3000;
 
 /// The shortest hold that allows signing, in halves of a certificate's lifetime.
 const SIGNING_HOLD_HALF_LIVES: u64 = 3;
-/// One step of a countdown subtracts at most the hold divided by this.
+/// Each step of a countdown, except the last, subtracts at most the hold divided by this.
 const STEP_DIVISOR: u64 = 3;
 /// A replaced root stays trusted for twice the lifetime of a certificate, as it does in Consul.
 const FULL_HOLD_LIVES: u64 = 2;

@@ -341,9 +341,9 @@ impl ProxyUpdater {
             Ok(Reading::Instances {
                 rank, has_leader, ..
             }) => {
-                let keeps_priority = is_local || *has_leader;
+                let is_confirmed = is_local || *has_leader;
                 self.failover
-                    .note_reading(source, *rank, keeps_priority, now_s)
+                    .note_reading(source, *rank, is_confirmed, now_s)
             }
             Err(error) if !is_local && !error.is_denial => {
                 self.failover.note_failure(source, now_s)

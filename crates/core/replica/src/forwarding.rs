@@ -16,6 +16,7 @@ use tribune_state::Outcome;
 use tribune_state::codec::encoded_bytes;
 use tribune_state::stamp::Origin;
 
+use crate::consensus::NO_LEADER;
 use crate::leader::proposals::PENDING_BYTES_MAX;
 use crate::message::{LeaderAnswer, LeaderRequest, LeaderResponse};
 use crate::request_types::{ClusterError, LeaderWork, Priority, RequestId, SignalOutcome};
@@ -40,9 +41,6 @@ pub(crate) const READY_AFTER: Duration = Duration::from_millis(500);
 
 /// Identifies a request by the process id and the sequence number of its [`Origin`].
 type RequestKey = (u64, u64);
-
-/// The Raft id that stands for "no leader is known".
-const NO_LEADER: u64 = 0;
 
 /// The requests of this server's clients that need the leader.
 #[derive(Debug, Default)]

@@ -34,7 +34,7 @@ pub const NAMESPACES_ENTERPRISE: &str =
     "Invalid query parameter: \"ns\" - Namespaces are a Consul Enterprise feature";
 pub const PARTITIONS_ENTERPRISE: &str =
     "Invalid query parameter: \"partition\" - Partitions are a Consul Enterprise feature";
-/// Source: transcripts/peering/basic.txt.
+/// Source: Consul's responses, as recorded in transcripts/peering/basic.txt.
 pub const PARTITIONS_OTHER_EDITION: &str = "Partitions are a Consul Enterprise feature";
 pub const NAMESPACES_OTHER_EDITION: &str = "Namespaces are a Consul Enterprise feature";
 pub const CACHED_AND_CONSISTENT: &str =
@@ -59,7 +59,7 @@ pub fn no_peer(name: &str, value: &str) -> String {
     format!("{name} {value:?} was not found in the Raft configuration")
 }
 
-/// Source: transcripts/status/paths.txt.
+/// Source: Consul's responses, as recorded in transcripts/status/paths.txt.
 pub fn no_address_of_server(id: &str) -> String {
     format!("Could not find address for server id {id}")
 }
@@ -239,39 +239,39 @@ pub const SERVICE_DRAIN_CHECK: &str = "_service_drain:";
 pub const NODE_MAINTENANCE_NAME: &str = "Node Maintenance Mode";
 pub const SERVICE_MAINTENANCE_NAME: &str = "Service Maintenance Mode";
 
-/// Source: transcripts/agent/check.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/check.txt.
 pub fn invalid_check_status(status: &str) -> String {
     format!("Invalid check status: '{status}'")
 }
 
-/// Source: transcripts/agent/service.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/service.txt.
 pub fn invalid_check(why: &str) -> String {
     format!("Invalid check: {why}")
 }
 
-/// Source: transcripts/agent/registration.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/registration.txt.
 pub fn validation_failed(mistakes: &[String]) -> String {
     format!("Validation failed: {}", errors(mistakes))
 }
 
-/// Source: transcripts/agent/registration.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/registration.txt.
 pub fn invalid_service_meta(complaint: &str) -> String {
     format!("Invalid Service Meta: {complaint}")
 }
 
-/// Source: transcripts/agent/registration.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/registration.txt.
 pub fn gateway_needs_port(kind: &str) -> String {
     format!("Port must be non-zero for a {kind}")
 }
 
-/// Source: transcripts/agent/registration.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/registration.txt.
 pub fn port_name_not_unique(name: &str) -> String {
     format!("Ports.Name \"{name}\" has to be unique")
 }
 
 /// The error for a proxy that lists the same upstream twice.
 ///
-/// Source: transcripts/agent/registration.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/registration.txt.
 pub fn upstream_twice(kind: &str, name: &str, peer: &str, datacenter: &str) -> String {
     format!(
         "upstreams cannot contain duplicates of [type=\"{kind}\", name=\"{name}\", \
@@ -279,7 +279,7 @@ pub fn upstream_twice(kind: &str, name: &str, peer: &str, datacenter: &str) -> S
     )
 }
 
-/// Source: transcripts/agent/registration.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/registration.txt.
 pub fn upstream_bind_twice(place: &str) -> String {
     format!(
         "upstreams cannot contain duplicates by local bind address and port or unix path; \
@@ -292,17 +292,17 @@ pub fn service_check_name(service: &str) -> String {
     format!("Service '{service}' check")
 }
 
-/// Source: transcripts/agent/registration.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/registration.txt.
 pub fn sidecar_check_alias(id: &str) -> String {
     format!("Connect Sidecar Aliasing {id}")
 }
 
-/// Source: transcripts/agent/types.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/types.txt.
 pub fn ttl_output_cut(kept: &str, kept_bytes: usize, bytes: usize) -> String {
     format!("{kept} ... (captured {kept_bytes} of {bytes} bytes)")
 }
 
-/// Source: transcripts/agent/runs.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/runs.txt.
 pub fn ttl_expired(last_output: &str) -> String {
     if last_output.is_empty() {
         return TTL_EXPIRED.to_owned();
@@ -310,7 +310,7 @@ pub fn ttl_expired(last_output: &str) -> String {
     format!("{TTL_EXPIRED} (last output before timeout follows): {last_output}")
 }
 
-/// Source: transcripts/agent/runs.txt, agent/alias.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/runs.txt, agent/alias.txt.
 pub fn alias_service_unknown(id: &str, node: &str) -> String {
     format!("Service {id} could not be found on node {node}")
 }
@@ -328,31 +328,31 @@ pub fn alias_not_read(node: &str, why: &str) -> String {
     format!("Node {node} could not be read from the catalog: {why}")
 }
 
-/// Source: transcripts/agent/service.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/service.txt.
 pub fn unknown_service_id(id: &str) -> String {
     format!(
         "Unknown service ID \"{id}\". Ensure that the service ID is passed, not the service name."
     )
 }
 
-/// Source: transcripts/agent/service.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/service.txt.
 pub fn unknown_local_service(id: &str) -> String {
     format!("unknown service ID: {id}")
 }
 
-/// Source: transcripts/agent/check.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/check.txt.
 pub fn unknown_check_id(id: &str) -> String {
     format!("Unknown check ID \"{id}\". Ensure that the check ID is passed, not the check name.")
 }
 
 /// The error for a request that sets the status of a check which is not a TTL check.
 ///
-/// Source: transcripts/agent/types.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/types.txt.
 pub fn check_has_no_ttl(id: &str) -> String {
     format!("CheckID \"{id}\" does not have associated TTL")
 }
 
-/// Source: transcripts/agent/check.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/check.txt.
 pub fn check_service_unknown(id: &str) -> String {
     format!("ServiceID \"{id}\" does not exist")
 }
@@ -364,7 +364,7 @@ pub fn session_not_found(id: &str) -> String {
     format!("Session id '{id}' not found")
 }
 
-/// Source: transcripts/kv/limits.txt.
+/// Source: Consul's responses, as recorded in transcripts/kv/limits.txt.
 pub fn kv_value_too_large(bytes: usize, bytes_max: usize) -> String {
     format!(
         "Request body({bytes} bytes) too large, max size: {bytes_max} bytes. See \
@@ -374,7 +374,7 @@ pub fn kv_value_too_large(bytes: usize, bytes_max: usize) -> String {
 
 /// The error for a KV value in a transaction that exceeds the size limit.
 ///
-/// Source: transcripts/kv/limits.txt.
+/// Source: Consul's responses, as recorded in transcripts/kv/limits.txt.
 pub fn txn_value_too_large(key: &str, bytes: usize, bytes_max: usize) -> String {
     format!("Value for key \"{key}\" is too large ({bytes} > {bytes_max} bytes)")
 }
@@ -388,7 +388,7 @@ pub fn txn_too_large(bytes: usize, bytes_max: usize) -> String {
     )
 }
 
-/// Source: transcripts/random/catalog2.txt.
+/// Source: Consul's responses, as recorded in transcripts/random/catalog2.txt.
 pub fn invalid_meta_of_service(node: &str, id: &str, complaint: &str) -> String {
     format!(
         "failed inserting service: Invalid Service Meta for node {node} and serviceID {id}: \
@@ -396,12 +396,12 @@ pub fn invalid_meta_of_service(node: &str, id: &str, complaint: &str) -> String 
     )
 }
 
-/// Source: transcripts/txn/more.txt.
+/// Source: Consul's responses, as recorded in transcripts/txn/more.txt.
 pub fn txn_too_many_ops(ops: usize, ops_max: usize) -> String {
     format!("Transaction contains too many operations ({ops} > {ops_max})")
 }
 
-/// Source: transcripts/event/more.txt.
+/// Source: Consul's responses, as recorded in transcripts/event/more.txt.
 pub fn event_too_large(bytes: usize, bytes_max: usize) -> String {
     format!(
         "Event payload too large, received {bytes} bytes, max size: {bytes_max} bytes. \
@@ -409,7 +409,7 @@ pub fn event_too_large(bytes: usize, bytes_max: usize) -> String {
     )
 }
 
-/// Source: transcripts/kv/errors.txt.
+/// Source: Consul's responses, as recorded in transcripts/kv/errors.txt.
 pub fn method_not_allowed(method: &str) -> String {
     format!("method {method} not allowed")
 }
@@ -437,7 +437,7 @@ pub fn invalid_cache_control(directive: &str, value: &str) -> String {
     format!("Invalid Cache-Control {directive}: {value:?} is not a number of seconds")
 }
 
-/// Source: transcripts/internal/ui.txt.
+/// Source: Consul's responses, as recorded in transcripts/internal/ui.txt.
 pub fn unsupported_service_kind(kind: &str) -> String {
     format!("Unsupported service kind {kind:?}")
 }

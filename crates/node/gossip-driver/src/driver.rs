@@ -63,7 +63,8 @@ pub(super) struct Published {
     pub events: broadcast::Sender<UserEvent>,
     /// The address of another live node that uses this agent's name, if there is one.
     pub name_holder: watch::Sender<Option<SocketAddr>>,
-    /// True once this agent has received the full list of members from another one.
+    /// True once this agent has received the full list of members from another one, or knows that
+    /// there is no other agent to join.
     pub knows_pool: watch::Sender<bool>,
 }
 

@@ -23,6 +23,7 @@ use tribune_cluster::{
     Cluster as _, ClusterError, ClusterLimits, ClusterStatus, Contact, MemoryUse, Pending, Read,
     Signal, SignalOutcome, Status, Upkeep, Write,
 };
+use tribune_replica::NO_LEADER;
 use tribune_replica::clusters::ClusterTag;
 use tribune_replica::consul_members::{ConsulQuorum, ServingPolicy, needs_current_data};
 use tribune_replica::disk_health::DiskHealth;
@@ -63,9 +64,6 @@ const LEADER_SILENT: &str =
 /// How long `why_no_leader` waits for the leader. This must stay below the one second that a client
 /// agent waits for the explanation.
 const LEADER_PROBE_MAX: Duration = Duration::from_millis(500);
-
-/// The value of `Role::leader` while no leader accepts requests.
-const NO_LEADER: u64 = 0;
 
 /// A running server.
 #[derive(Clone, SendSync)]

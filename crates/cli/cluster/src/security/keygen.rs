@@ -17,7 +17,7 @@ share.
     ..Command::LOCAL
 };
 
-/// Source: transcripts/cli/event.txt.
+/// Source: Consul's responses, as recorded in transcripts/cli/event.txt.
 fn run(console: &mut Console, _: &Parsed) -> Result<(), Failure> {
     console.line(&new_key());
     Ok(())

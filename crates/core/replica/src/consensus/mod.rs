@@ -54,7 +54,7 @@ const OFFER_TICKS: u32 = 2 * ELECTION_TICKS;
 const STALLED_TICKS: u32 = 4 * ELECTION_TICKS;
 
 /// The id that the `raft` crate uses for the leader while none is known.
-const NO_LEADER: u64 = 0;
+pub const NO_LEADER: u64 = 0;
 
 /// The state from which consensus starts.
 pub(crate) struct ConsensusStart {

@@ -17,13 +17,11 @@ use super::state::ReplicaState;
 use crate::bootstrap;
 use crate::bootstrap::{ClusterDiscovery, NewCluster, Obstacle, WantedCluster};
 use crate::clusters::{ClusterId, ClusterTag};
+use crate::consensus::NO_LEADER;
 use crate::consensus::members::Members;
 use crate::fatal::Fatal;
 use crate::foreign_servers::Refusal;
 use crate::leader::node_reconciliation::PoolStatus;
-
-/// The id that Raft reports as the leader's while it knows no leader.
-const NO_LEADER: u64 = 0;
 
 /// True if this server knows neither the Raft members of a cluster nor a leader.
 fn has_no_cluster(replica: &ReplicaState, members: &Members) -> bool {

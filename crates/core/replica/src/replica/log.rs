@@ -20,6 +20,7 @@ use crate::apply::Apply;
 use crate::apply::compaction::Compaction;
 use crate::apply::lock_delays::LockDelays;
 use crate::config::ReplicaConfig;
+use crate::consensus::NO_LEADER;
 use crate::consensus::entry::{KIND_COMMAND, KIND_MEMBERS};
 use crate::consensus::members::Members;
 use crate::consensus::tail::SnapshotSource;
@@ -29,9 +30,6 @@ use crate::entropy::fork_entropy;
 use crate::fatal::Fatal;
 use crate::input::RestoredState;
 use crate::message::MessageBody;
-
-/// The leader's Raft id while no leader is known.
-const NO_LEADER: u64 = 0;
 
 pub(crate) struct ReplicatedLog {
     pub consensus: Consensus,

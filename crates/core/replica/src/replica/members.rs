@@ -15,6 +15,7 @@ use tribune_state::{Caller, Command, View};
 
 use super::state::ReplicaState;
 use super::{autopilot, cluster, leader_work, no_leader};
+use crate::consensus::NO_LEADER;
 use crate::consensus::members::{MemberChange, Members};
 use crate::disk_health::DiskHealth;
 use crate::effect::{Effect, Notice};
@@ -92,7 +93,7 @@ pub(super) fn receive(
     };
     let id = hello.server.raft_id;
     let leader = replica.log.consensus.leader();
-    let has_leader = leader != UNKNOWN_SERVER;
+    let has_leader = leader != NO_LEADER;
     // The message is direct if it comes from the server that it describes.
     let is_direct = from == id;
     let now = replica.clock.now();
@@ -247,7 +248,7 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     let own_id = replica.config.id;
     resolve_duplicate_processes(replica, now, effects);
 
-    let has_leader = replica.log.consensus.leader() != UNKNOWN_SERVER;
+    let has_leader = replica.log.consensus.leader() != NO_LEADER;
     let wanted_cluster = cluster::wanted(replica, &members);
     if let Some(hello) = replica
         .membership

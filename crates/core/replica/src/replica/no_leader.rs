@@ -9,13 +9,12 @@ use super::autopilot;
 use super::state::ReplicaState;
 use crate::bootstrap::Obstacle;
 use crate::clusters::ClusterTag;
+use crate::consensus::NO_LEADER;
 use crate::consensus::members::Members;
 use crate::disk_health::DiskHealth;
 use crate::effect::{Effect, Notice};
 use crate::no_leader::{MissingVoters, NoLeaderCause};
 
-/// The id that Raft reports as the leader's while it knows no leader.
-const NO_LEADER: u64 = 0;
 /// The value of `bootstrap_expect` on a server that does not set it.
 const NO_EXPECTATION: u32 = 0;
 

@@ -12,14 +12,12 @@ use super::early_requests::EarlyRequests;
 use super::log::ReplicatedLog;
 use super::state::ReplicaState;
 use super::{leader_work, members};
+use crate::consensus::NO_LEADER;
 use crate::disk_health::DiskHealth;
 use crate::effect::{Effect, Role};
 use crate::forwarding::OwnRequest;
 use crate::leader::LeaderContext;
 use crate::leader::disk_space::DiskSpace;
-
-/// The value of `Role::leader` while no leader accepts requests.
-const NO_LEADER: u64 = 0;
 
 /// Recomputes this server's `Role` (who leads, and how current the state is). If it has changed,
 /// passes it on to the threads that serve requests.

@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use tribune_state::{NodeName, View};
 
+use crate::consensus::NO_LEADER;
 use crate::consensus::message::{MessageKind, RaftMessage};
 use crate::message::{MessageBody, ServerMessage};
 use crate::request_types::{Election, ElectionCause, HandOver};
-
-/// The Raft id that stands for no leader.
-const NO_LEADER: u64 = 0;
 
 /// A leader's request that this server take over from it.
 #[derive(Debug)]

@@ -35,6 +35,7 @@ use tribune_base::task::boxed;
 use tribune_cluster::shared_answer::Rows;
 use tribune_cluster::{ClusterError, Consistency, Contact, PendingResult};
 use tribune_metrics::{Counter, Registry};
+use tribune_replica::NO_LEADER;
 use tribune_replica::requests::Priority;
 use tribune_rpc::agent_message::{AgentRead, AgentWork, Reply};
 use tribune_rpc::{OpenConnection, Stream, agent_message, frame};
@@ -577,8 +578,6 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The Raft id that a server reports as the leader's if it knows no leader.
-const NO_LEADER: u64 = 0;
 /// The value of a read's `after` index that makes the server answer without waiting for a change.
 const ANSWER_AT_ONCE: u64 = 0;
 /// The request number of a message whose answer nobody waits for.

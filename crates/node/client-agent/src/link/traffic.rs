@@ -16,6 +16,7 @@ use tribune_agent_core::client_agent::{ConnectionId, RequestKind, SentRequest, S
 use tribune_base::clock::whole_ms;
 use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
 use tribune_cluster::{ClusterError, Contact, Status};
+use tribune_replica::NO_LEADER;
 use tribune_replica::requests::RateLimit;
 use tribune_rpc::agent_message::{AgentRequest, AgentWork, AnswerHead, Content, Reply};
 use tribune_rpc::{agent_message, frame};
@@ -27,8 +28,6 @@ use super::parts::Parts;
 /// Long answers arrive in parts. This limits the total size of the partly received answers on one
 /// connection.
 const PARTS_BYTES_MAX: usize = 4 * ANSWER_BYTES_MAX;
-/// The Raft id that stands for an unknown leader.
-const NO_LEADER: u64 = 0;
 
 /// The mutable state of the link to the servers: its requests, its connections, and what a server
 /// last reported about the leader and the cluster.

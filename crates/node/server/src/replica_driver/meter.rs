@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use tribune_metrics::count_as_f64;
+use tribune_replica::NO_LEADER;
 use tribune_replica::Role;
 use tribune_storage::Batch;
 
@@ -15,9 +16,6 @@ use crate::metrics::{RaftMetrics, ServerMetrics};
 
 /// The interval over which the saturation is measured.
 const WINDOW: Duration = Duration::from_secs(1);
-
-/// The value of `Role::leader` while no leader is known.
-const NO_LEADER: u64 = 0;
 
 /// A batch of entries that was sent to the log, and is not visible to readers yet.
 #[derive(Clone, Copy, Debug)]

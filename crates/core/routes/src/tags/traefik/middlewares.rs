@@ -53,8 +53,8 @@ fn tag_prefix(options: &Options<'_>) -> String {
     options.name("")
 }
 
-/// Refers to another middleware. With a provider, as in `name@file`, it is one from the operator's
-/// settings. Otherwise it is one that service tags define.
+/// Refers to another middleware. With a provider other than `consulcatalog`, as in `name@file`, it
+/// is one from the operator's settings. Otherwise it is one that service tags define.
 pub(super) fn reference(protocol: Protocol, name: &str) -> Part {
     Part::Middleware(match name_and_provider(name) {
         (name, None) => Reference::Catalog(protocol.qualified(&shortened(name))),
