@@ -132,6 +132,12 @@ pub enum DataDirError {
         /// The length that the file should have, in bytes.
         expected: u64,
     },
+    /// The registrations file is empty, although the agent never leaves it so.
+    #[error(
+        "{file:?} is damaged: it has 0 bytes. Restore it from a copy, or start once with \
+         -accept-missing={REGISTRATIONS_FILE} to continue without it"
+    )]
+    Empty { file: PathBuf },
     /// The directory, or a part of it, was removed while the agent was running.
     #[error(
         "{path:?} was removed or truncated while the agent ran: put it back before the next \
@@ -397,19 +403,20 @@ fn check_registrations(
         options.require_accepted(path, REGISTRATIONS_FILE, holds, "to continue without them")?;
         return Ok(());
     };
-    // The registrations file is never empty, and does not change after a clean stop.
-    let is_damaged = match identity.registrations_bytes {
-        Some(bytes_at_stop) => found != bytes_at_stop,
-        None => found == 0,
-    };
-    if is_damaged && !options.has_accepted(REGISTRATIONS_FILE) {
-        return Err(DataDirError::Truncated {
-            file: path.join(REGISTRATIONS_FILE),
-            found,
-            expected: identity.registrations_bytes.unwrap_or(1),
-        });
+    if options.has_accepted(REGISTRATIONS_FILE) {
+        return Ok(());
     }
-    Ok(())
+    // The registrations file is never empty, and does not change after a clean stop.
+    let file = path.join(REGISTRATIONS_FILE);
+    match identity.registrations_bytes {
+        Some(expected) if found != expected => Err(DataDirError::Truncated {
+            file,
+            found,
+            expected,
+        }),
+        None if found == 0 => Err(DataDirError::Empty { file }),
+        _ => Ok(()),
+    }
 }
 
 impl DataDirOptions {

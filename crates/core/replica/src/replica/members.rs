@@ -33,7 +33,7 @@ use crate::request_types::{LeaderWork, MemberStatus, RequestId, Write};
 const HELLO_EVERY: Duration = Duration::from_millis(200);
 /// The interval at which a server compares its registration with the catalog.
 const REGISTER_EVERY: Duration = Duration::from_secs(2);
-/// The Raft id that stands for a leader or a recipient that is not known.
+/// The Raft id that stands for a recipient that is not known.
 const UNKNOWN_SERVER: u64 = 0;
 /// The id of a request that this server makes for itself, and whose answer it does not need.
 const OWN_REQUEST: RequestId = RequestId(0);

@@ -133,7 +133,8 @@ fn a_truncated_file_of_registrations_is_refused_after_a_clean_stop() {
     // That start had no clean stop: the file may have any length except 0.
     open(&path, &[]).unwrap();
     std::fs::write(path.join(REGISTRATIONS_FILE), "").unwrap();
-    assert!(open(&path, &[]).unwrap_err().contains("it has 0 bytes"));
+    let refused = open(&path, &[]).unwrap_err();
+    assert!(refused.contains("it has 0 bytes. Restore"), "{refused}");
     std::fs::remove_dir_all(&path).unwrap();
 }
 

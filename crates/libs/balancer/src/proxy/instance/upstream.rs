@@ -16,7 +16,7 @@ use crate::proxy::http1::{Http1, Http1Error};
 use crate::proxy::http2::{Http2, Http2Body, Pool};
 use crate::proxy::upload::RequestBody;
 
-/// Limits the idle HTTP/1.1 connections that one thread keeps to each instance.
+/// Limits the idle HTTP/1.1 connections that one pool keeps to each instance.
 const IDLE_MAX: usize = 1024;
 
 /// The connections to all instances.
