@@ -98,7 +98,8 @@ fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn preview(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut requests = Requests::new(console, flags)?;
-    let (name_flag, file_flag) = ("name", "file");
+    let name_flag = "name";
+    let file_flag = "file";
     let templates = super::grants::templates(&mut requests, name_flag, file_flag)?;
     let [template] = templates.as_slice() else {
         return Err(Failure::text(

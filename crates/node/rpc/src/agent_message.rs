@@ -4,8 +4,8 @@
 //! order. Each is a frame that begins with the version of its format. Enum variants are appended,
 //! never reordered.
 //!
-//! That is why some requests exist twice. `SignalOf`, `ExportOf` and `WriteOf` are the
-//! forms that also say on whose behalf the request is made.
+//! That is why some requests exist twice. `SignalOf` and `ExportOf` add the caller's token, and
+//! `WriteOf` adds the id of the original write.
 
 use std::net::SocketAddr;
 

@@ -523,7 +523,7 @@ fn timing(config: &JoinConfig) -> Timing {
 }
 
 /// Whether a join failed because the other agent is in another datacenter. The other agent's
-/// refusal arrives only as text, which names the tag that differs.
+/// refusal arrives over the network as text, which names the tag that differs.
 fn is_datacenter_mismatch(reason: &str) -> bool {
     reason.contains(" dc=")
 }

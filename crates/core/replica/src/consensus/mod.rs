@@ -344,7 +344,8 @@ impl Consensus {
     /// Fails if the `raft` crate refuses the configuration or the election.
     pub fn start_cluster(&mut self) -> Result<(), Fatal> {
         let members = Members::of_voters(&[self.node.raft.id]);
-        let (applied_index, applied_term) = (0, 0);
+        let applied_index = 0;
+        let applied_term = 0;
         self.rebuild(members, applied_index, applied_term)?;
         self.begin()
     }
