@@ -159,7 +159,7 @@ pub const COMMANDS: &[Command] = &[
     tribune_cli_kv::limits::PURGE,
     tribune_cli_kv::push::PUSH_COMMAND,
     tribune_cli_kv::put::COMMAND,
-    tribune_cli_kv::steps::COMMAND,
+    tribune_cli_kv::push::steps::COMMAND,
     tribune_cli_kv::undo::COMMAND,
     lb::COMMAND,
     lb::routes::COMMAND,

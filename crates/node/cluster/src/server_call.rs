@@ -15,7 +15,7 @@ use tribune_api::operator::trends::{ClusterTrend, ServiceTrend};
 use tribune_diagnosis::Audience;
 use tribune_federation::FederationStatus;
 use tribune_gossip::KeyAction;
-use tribune_mesh_ca_core::datacenters::RootReport;
+use tribune_mesh_ca_rotation::datacenters::RootReport;
 use tribune_mesh_rules::write::EntryWrite;
 use tribune_pki::built_in::CertificateRequest;
 use tribune_pki::signatures::{Note, ServerKeys};

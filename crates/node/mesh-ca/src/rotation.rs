@@ -1,8 +1,8 @@
-//! Gives `tribune-mesh-ca-core` the facts about certificates that it needs to rotate roots.
+//! Gives `tribune-mesh-ca-rotation` the facts about certificates that it needs to rotate roots.
 
 use std::sync::Arc;
 
-use tribune_mesh_ca_core::{CertificateFacts, CertificateReader};
+use tribune_mesh_ca_rotation::{CertificateFacts, CertificateReader};
 use tribune_pki::CertificateInfo;
 use tribune_state::View;
 use tribune_state::connect::CaRoot;

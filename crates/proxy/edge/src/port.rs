@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tribune_balancer::proxy::Rules;
 use tribune_routes::settings::Listener;
 
+use crate::accept::PortAdmission;
 use crate::shared::Shared;
-use crate::tls::PortAdmission;
 
 pub(crate) struct Port {
     pub shared: Arc<Shared>,

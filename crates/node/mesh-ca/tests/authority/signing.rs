@@ -8,7 +8,7 @@ use rcgen::{
 use tribune_mesh_ca::rotation::X509Reader;
 use tribune_mesh_ca::signing::{authority, promoted_root, sign, signing_request, trust_domain};
 use tribune_mesh_ca::{CaError, CaSettings};
-use tribune_mesh_ca_core::CertificateReader as _;
+use tribune_mesh_ca_rotation::CertificateReader as _;
 use tribune_pki::built_in::{self, Lifetimes};
 use tribune_pki::{LeafSpec, LeafUse, RootSpec};
 use tribune_state::connect::CaRoot;

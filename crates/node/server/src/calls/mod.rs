@@ -25,7 +25,7 @@ use tribune_cluster::server_call::{CallOutcome, KeyringRequest, MeshOutcome, Ser
 use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Write};
 use tribune_gossip::{ConsulEvent, EVENT_BYTES_MAX, KeyAction};
 use tribune_gossip_driver::keys;
-use tribune_mesh_ca_core::datacenters::WanDatacenters;
+use tribune_mesh_ca_rotation::datacenters::WanDatacenters;
 use tribune_metrics::Trends;
 use tribune_pki::built_in::CertificateRequest;
 use tribune_pki::signatures::{Note, ServerKeys};

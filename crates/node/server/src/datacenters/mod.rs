@@ -10,7 +10,7 @@ use tribune_client_agent::federation::Federation;
 use tribune_cluster::Cluster;
 use tribune_gossip::MemberStatus;
 use tribune_gossip_driver::PoolHandle;
-use tribune_mesh_ca_core::datacenters::WanDatacenters;
+use tribune_mesh_ca_rotation::datacenters::WanDatacenters;
 use tribune_rpc::PortAccess;
 use tribune_state::View;
 

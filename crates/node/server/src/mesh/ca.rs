@@ -17,9 +17,9 @@ use tribune_base::entropy::random_u64;
 use tribune_cluster::server_call::{LeafRequest, MeshOutcome};
 use tribune_mesh_ca::rotation::X509Reader;
 use tribune_mesh_ca::{CaSettings, rotation, signing};
-use tribune_mesh_ca_core::CaContext;
-use tribune_mesh_ca_core::chains::{self, INTERMEDIATE_NAME_START, LaggingDatacenters};
-use tribune_mesh_ca_core::datacenters::PrimaryReport;
+use tribune_mesh_ca_rotation::CaContext;
+use tribune_mesh_ca_rotation::chains::{self, INTERMEDIATE_NAME_START, LaggingDatacenters};
+use tribune_mesh_ca_rotation::datacenters::PrimaryReport;
 use tribune_mesh_model::entry::{IngressGateway, StoredEntries as _};
 use tribune_mesh_model::identity::ServiceIdentity;
 use tribune_mesh_model::settings::RawConfig;
@@ -79,7 +79,7 @@ pub(super) fn settings(server: &dyn MeshHost, view: &View) -> CaSettings {
         .unwrap_or_else(|_| CaSettings::of_files(file_lifetimes))
 }
 
-/// Bundles the state and the settings of the CA for the decisions of `tribune-mesh-ca-core`.
+/// Bundles the state and the settings of the CA for the decisions of `tribune-mesh-ca-rotation`.
 pub(super) fn context<'a>(server: &dyn MeshHost, view: &'a View) -> CaContext<'a> {
     CaContext {
         view,

@@ -25,8 +25,8 @@ use tribune_cluster::server_call::{CallOutcome, MeshCall, MeshOutcome, ServerCal
 use tribune_cluster::{Cluster, ClusterError, Consistency, PendingResult, Read, Write};
 use tribune_federation::route::absent_deletion;
 use tribune_mesh_ca::CaError;
-use tribune_mesh_ca_core::chains::LaggingDatacenters;
-use tribune_mesh_ca_core::datacenters::{RootReport, WanDatacenters};
+use tribune_mesh_ca_rotation::chains::LaggingDatacenters;
+use tribune_mesh_ca_rotation::datacenters::{RootReport, WanDatacenters};
 use tribune_mesh_rules::gateway;
 use tribune_mesh_rules::write::{self, EntryWrite, WriteError};
 use tribune_state::acl::{Denial, Resource};

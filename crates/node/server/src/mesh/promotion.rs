@@ -9,8 +9,8 @@ use serde_json::Value;
 use tribune_cluster::ClusterError;
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
 use tribune_mesh_ca::{CaSettings, rotation, signing};
-use tribune_mesh_ca_core::change_ledger;
-use tribune_mesh_ca_core::promotion::{self, Handover};
+use tribune_mesh_ca_rotation::change_ledger;
+use tribune_mesh_ca_rotation::promotion::{self, Handover};
 use tribune_mesh_model::settings::RawConfig;
 use tribune_state::connect::{
     CaChange, ConnectCommand, LedgerChange, MeshCa, SharedSettings, Trust,

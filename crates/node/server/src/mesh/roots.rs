@@ -15,7 +15,7 @@ use tribune_base::task::{Task, boxed};
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
 use tribune_cluster::{ClusterError, Read, Wait};
 use tribune_mesh_ca::{rotation, signing};
-use tribune_mesh_ca_core::chains;
+use tribune_mesh_ca_rotation::chains;
 use tribune_state::connect::{MeshCa, Trust};
 use tribune_state::copies::CopyScope;
 use tribune_state::level::LEVEL_MESH;

@@ -1,5 +1,5 @@
 //! The leader's task that replaces the root of the built-in CA halfway through its lifetime, and
-//! retires an old root once no certificate depends on it. `tribune-mesh-ca-core` makes both
+//! retires an old root once no certificate depends on it. `tribune-mesh-ca-rotation` makes both
 //! decisions.
 
 use tokio::time::sleep;
@@ -7,10 +7,10 @@ use tribune_base::clock::Clock;
 use tribune_base::task::{Task, boxed};
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{Cluster as _, ClusterError, ClusterStatus as _};
-use tribune_mesh_ca_core::datacenters::Enrollment;
-use tribune_mesh_ca_core::holds::Countdown;
-use tribune_mesh_ca_core::renewal::{self, RootRenewal};
-use tribune_mesh_ca_core::retirement;
+use tribune_mesh_ca_rotation::datacenters::Enrollment;
+use tribune_mesh_ca_rotation::holds::Countdown;
+use tribune_mesh_ca_rotation::renewal::{self, RootRenewal};
+use tribune_mesh_ca_rotation::retirement;
 use tribune_state::{Caller, View};
 
 use super::{MeshHost as _, ca, ledger};

@@ -26,7 +26,7 @@ pub(crate) struct Handshake {
 
 impl Handshake {
     /// Records a handshake. `client_cas` is `None` if the client was not asked for a certificate.
-    pub(super) fn of(
+    pub(crate) fn of(
         tls: &ServerConnection,
         client_cas: Option<&Arc<ClientVerifier>>,
     ) -> Handshake {
@@ -67,7 +67,7 @@ impl Handshake {
     }
 
     /// Returns the subject of the client's certificate, if that certificate is still accepted.
-    pub(super) fn subject(&self, routing: &Routing) -> Option<&HeaderValue> {
+    pub(crate) fn subject(&self, routing: &Routing) -> Option<&HeaderValue> {
         let certificate = self.certificate.as_ref()?;
         let (client_cas, _configs) = routing.tls.as_ref()?.with_client_auth.as_ref()?;
         certificate.subject(client_cas, now_s())
@@ -105,7 +105,7 @@ pub(crate) fn check_client(
     }
 }
 
-pub(super) fn needs_certificate(routing: &Routing, route: &Route) -> bool {
+pub(crate) fn needs_certificate(routing: &Routing, route: &Route) -> bool {
     route.tls.needs_client_certificate || routing.config.settings.tls.requires_client_certificate
 }
 

@@ -17,7 +17,7 @@ use tribune_pki::ClientVerifier;
 use tribune_routes::settings::{CertificateFiles, TlsSettings};
 
 /// The ALPN protocol that a CA offers for a TLS-ALPN-01 challenge. Source: RFC 8737, section 6.2.
-pub(super) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
+pub(crate) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
 
 /// TLS settings and certificate files that have been loaded, but not activated yet.
 pub(crate) struct PreparedTls {
@@ -35,14 +35,14 @@ struct Template {
 /// The TLS configurations that are in effect.
 pub(crate) struct ServerTls {
     /// The configurations for handshakes that do not ask for a client certificate.
-    pub(super) without_client_auth: Configs,
+    pub(crate) without_client_auth: Configs,
     /// The client CAs, and the configurations for handshakes that ask for a client certificate.
     /// This is `None` unless `client_ca_file` is set.
-    pub(super) with_client_auth: Option<(Arc<ClientVerifier>, Configs)>,
+    pub(crate) with_client_auth: Option<(Arc<ClientVerifier>, Configs)>,
 }
 
 #[derive(Clone)]
-pub(super) struct Configs {
+pub(crate) struct Configs {
     pub http: Arc<ServerConfig>,
     /// The configuration for TCP routes. It negotiates no ALPN protocol, because only the instance
     /// knows which protocol it speaks.
@@ -175,7 +175,7 @@ impl Template {
 
 /// Builds the configuration for a handshake that answers a TLS-ALPN-01 challenge. Such a handshake
 /// creates no resumable session.
-pub(super) fn challenge_config(key: Arc<CertifiedKey>) -> Result<ServerConfig, rustls::Error> {
+pub(crate) fn challenge_config(key: Arc<CertifiedKey>) -> Result<ServerConfig, rustls::Error> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()

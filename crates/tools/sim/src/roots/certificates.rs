@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tribune_mesh_ca_core::{CertificateFacts, CertificateReader};
+use tribune_mesh_ca_rotation::{CertificateFacts, CertificateReader};
 use tribune_state::connect::{BACKDATING_S, CaRoot, PublicCaRoot};
 use tribune_state::{Index, Secret};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribune_mesh_ca_core::holds::Countdown;
+use tribune_mesh_ca_rotation::holds::Countdown;
 use tribune_sorted::SortedMap;
 use tribune_state::connect::{
     CaChange, CaRoot, ConnectCommand, MeshCa, SettingValue, SharedSettings,

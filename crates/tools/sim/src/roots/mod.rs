@@ -1,4 +1,4 @@
-//! Simulates the CAs of three datacenters with the crate `mesh-ca-core`. An operator rotates roots,
+//! Simulates the CAs of three datacenters with the crate `mesh-ca-rotation`. An operator rotates roots,
 //! changes the life of certificates, promotes and restores, while datacenters are cut off, stop, or
 //! have a wrong clock. Proxies always reach each other, so they must accept every valid leaf.
 //!

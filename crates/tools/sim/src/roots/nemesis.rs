@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tribune_mesh_ca_core::holds::Countdown;
+use tribune_mesh_ca_rotation::holds::Countdown;
 
 use super::World;
 use super::datacenter::Outage;

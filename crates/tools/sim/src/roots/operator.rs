@@ -1,8 +1,8 @@
 //! The operator, who rotates roots, changes settings, promotes datacenters and restores backups.
 
-use tribune_mesh_ca_core::chains;
-use tribune_mesh_ca_core::datacenters::{PrimaryReport, RootReport};
-use tribune_mesh_ca_core::promotion::Handover;
+use tribune_mesh_ca_rotation::chains;
+use tribune_mesh_ca_rotation::datacenters::{PrimaryReport, RootReport};
+use tribune_mesh_ca_rotation::promotion::Handover;
 use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::connect::{MeshCa, ROOTS_MAX};
 use tribune_state::{Command, Secret};

@@ -1,8 +1,8 @@
-//! Carries out the decisions of `mesh-ca-core`, as `node/server/src/mesh` does.
+//! Carries out the decisions of `mesh-ca-rotation`, as `node/server/src/mesh` does.
 
-use tribune_mesh_ca_core::datacenters::{self, Enrollment, PrimaryReport, Reports, RootReport};
-use tribune_mesh_ca_core::promotion::{self, Handover};
-use tribune_mesh_ca_core::{chains, change_ledger, holds, retirement};
+use tribune_mesh_ca_rotation::datacenters::{self, Enrollment, PrimaryReport, Reports, RootReport};
+use tribune_mesh_ca_rotation::promotion::{self, Handover};
+use tribune_mesh_ca_rotation::{chains, change_ledger, holds, retirement};
 use tribune_state::connect::{CaChange, ConnectCommand, LeafKind, LedgerChange, MeshCa, Trust};
 use tribune_state::{Command, Secret};
 

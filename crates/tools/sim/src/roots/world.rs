@@ -3,8 +3,8 @@
 use std::fmt::Arguments;
 use std::time::Duration;
 
-use tribune_mesh_ca_core::CaContext;
-use tribune_mesh_ca_core::datacenters::WanDatacenters;
+use tribune_mesh_ca_rotation::CaContext;
+use tribune_mesh_ca_rotation::datacenters::WanDatacenters;
 
 use super::certificates::Certificates;
 use super::datacenter::Datacenter;

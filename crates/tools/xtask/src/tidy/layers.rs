@@ -261,7 +261,7 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
             "thiserror",
         ],
     ),
-    ("core/mesh-ca-core", &["serde", "thiserror"]),
+    ("core/mesh-ca-rotation", &["serde", "thiserror"]),
     ("core/mesh-control-core", &["serde", "thiserror"]),
     ("core/diagnosis", &["serde", "serde_json"]),
     ("core/federation", &["serde", "thiserror"]),

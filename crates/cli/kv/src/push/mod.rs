@@ -5,6 +5,9 @@
 //! their name relative to the prefix. It sends the differences as `edits`, in one atomic write.
 //! With `-to` or `-percent` the push is *staged*: the servers roll it out to the nodes in steps.
 
+mod folder;
+pub mod steps;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -19,14 +22,14 @@ use tribune_file_sync::folder_prefix;
 use tribune_ordering::CollectOrdered as _;
 use tribune_sorted::{SortedMap, SortedSet};
 
-use super::applied::{self, TIMEOUT, WAIT};
-use super::difference::{self, Content, Difference, PREVIEW_MAX};
-use super::folder::{self, is_hidden};
-use super::requests::{
+use self::folder::{self, is_hidden};
+use crate::applied::{self, TIMEOUT, WAIT};
+use crate::difference::{self, Content, Difference, PREVIEW_MAX};
+use crate::requests::{
     DRY_RUN, PUSH, Params, REASON, Requests, YES, confirm, count, failure, params, print_left_out,
     quoted, with_params,
 };
-use super::{datacenters, formats, steps};
+use crate::{datacenters, formats};
 
 pub const PUSH_COMMAND: Command = Command {
     name: "kv push",

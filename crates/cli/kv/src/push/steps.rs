@@ -13,8 +13,8 @@ use tribune_cli_base::output::{FORMAT_FLAG, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, output};
 use tribune_sorted::SortedSet;
 
-use super::applied::{self, EXIT_INCOMPLETE, Goal, PAUSE_MAX};
-use super::requests::{PUSH, Params, Requests, count, failure};
+use crate::applied::{self, EXIT_INCOMPLETE, Goal, PAUSE_MAX};
+use crate::requests::{PUSH, Params, Requests, count, failure};
 
 pub const COMMAND: Command = Command {
     name: "kv steps",

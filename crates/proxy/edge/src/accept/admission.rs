@@ -23,15 +23,15 @@ use tribune_base::clock::now_s;
 use tribune_routes::model::{Connection, Origin, Transport};
 use tribune_routes::table::Entry;
 
-use super::expiry::lifetime_until_expiry;
-use super::handshake::{Handshake, needs_certificate};
 use super::opening::{ConnectionStart, Hello, StartError};
 use super::proxy_protocol::HeaderError;
-use super::server::{ACME_PROTOCOL, challenge_config};
 use super::tcp_session::TcpSession;
 use crate::port::Port;
 use crate::session::HttpSession;
 use crate::shared::Routing;
+use crate::tls::{
+    ACME_PROTOCOL, Handshake, challenge_config, lifetime_until_expiry, needs_certificate,
+};
 
 pub(crate) struct PortAdmission {
     port: Arc<Port>,

@@ -4,14 +4,14 @@
 
 use std::time::Duration;
 
-use tribune_mesh_ca_core::chains::{self, CROSS_SIGNATURES_MAX, LaggingDatacenters};
-use tribune_mesh_ca_core::datacenters::{
+use tribune_mesh_ca_rotation::chains::{self, CROSS_SIGNATURES_MAX, LaggingDatacenters};
+use tribune_mesh_ca_rotation::datacenters::{
     self, Enrollment, PrimaryReport, Reports, RootReport, WanDatacenters,
 };
-use tribune_mesh_ca_core::holds::{self, Countdown};
-use tribune_mesh_ca_core::promotion::{Handover, SettingsConflict};
-use tribune_mesh_ca_core::renewal::RootRenewal;
-use tribune_mesh_ca_core::{
+use tribune_mesh_ca_rotation::holds::{self, Countdown};
+use tribune_mesh_ca_rotation::promotion::{Handover, SettingsConflict};
+use tribune_mesh_ca_rotation::renewal::RootRenewal;
+use tribune_mesh_ca_rotation::{
     CaContext, CertificateFacts, CertificateReader, change_ledger, retirement,
 };
 use tribune_state::backup::{BackupCommand, RestoreScope};
