@@ -22,8 +22,9 @@ use tribune_balancer::{Instance, LoadBalancer};
 use tribune_client::tls::{Credentials, TlsError, TlsFiles};
 use tribune_routes::model::{BackendKey, HostHeader, InstanceProtocol, ProxyProtocol, Subset};
 
+use crate::accept::proxy_protocol;
 use crate::config::Config;
-use crate::tls::{lifetime_until_expiry, proxy_protocol};
+use crate::tls::lifetime_until_expiry;
 
 /// Creates backends, and remembers their families so that later backends can share them.
 pub(super) struct Families {
