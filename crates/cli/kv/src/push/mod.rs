@@ -22,7 +22,7 @@ use tribune_file_sync::folder_prefix;
 use tribune_ordering::CollectOrdered as _;
 use tribune_sorted::{SortedMap, SortedSet};
 
-use self::folder::{self, is_hidden};
+use self::folder::is_hidden;
 use crate::applied::{self, TIMEOUT, WAIT};
 use crate::difference::{self, Content, Difference, PREVIEW_MAX};
 use crate::requests::{
