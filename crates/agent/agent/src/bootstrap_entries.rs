@@ -43,7 +43,8 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
         if has_entries && !is_primary {
             tracing::warn!("config_entries.bootstrap has an effect only in the primary datacenter");
         }
-        // The future never ends, so that only a reload starts the next round.
+        // After writing the entries, this future waits forever. The loop therefore repeats only
+        // when the configuration is reloaded.
         let write_then_idle = async {
             write_missing(&server, &api, entries).await;
             std::future::pending().await

@@ -340,7 +340,8 @@ fn spawn_announcers(
         consul_agents::run_on_server(pool.clone(), server.clone(), config.clone());
     spawn_until(shutdown, tasks, offer_to_consul);
 
-    // Only a client agent remembers an earlier cluster, and the size of its present one.
+    // A client agent saves two more facts: the cluster that it belonged to before, and the number
+    // of servers in its current cluster. A server needs neither.
     let earlier_cluster = None;
     let cluster_size = 0;
     let describe = move |tag: &ClusterTag| (*tag, earlier_cluster, cluster_size);
@@ -372,7 +373,8 @@ fn port_access(config: &RuntimeConfig, parts: &AgentParts) -> Arc<PortAccess> {
     let keyring = match pool.keys() {
         Some(keys) => keys.keyring.subscribe(),
         None => {
-            // Without gossip, the configured key never changes, so no sender is needed.
+            // Without gossip, the configured key never changes, so the channel's sender can be
+            // dropped at once.
             let (_, keyring) = watch::channel(GossipKey::new(config.encrypt.expose()).into());
             keyring
         }

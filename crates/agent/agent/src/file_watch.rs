@@ -48,8 +48,8 @@ impl FileWatch {
         }
     }
 
-    /// Switches to the files that a reloaded configuration names. A certificate file that was not
-    /// watched before counts as a change.
+    /// Starts watching the files that a reloaded configuration names. If they include a certificate
+    /// file that was not watched before, `changed` reports that file as changed.
     pub fn follow(&mut self, args: &AgentArgs, config: &RuntimeConfig) {
         self.files = ConfigFiles::new(args, config);
     }

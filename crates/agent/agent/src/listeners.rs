@@ -184,8 +184,9 @@ impl Listeners {
         tls: Option<TlsSender>,
         config: &RuntimeConfig,
     ) -> Result<Listener, Failure> {
-        // The gRPC ports open last, when a previous agent process has already exited, so there
-        // is no point in waiting for them to become free.
+        // After a restart, the agent's old process may hold its ports for a moment, so binding is
+        // retried. The gRPC ports need no retries: they are opened last, and by then the old
+        // process has exited.
         let wait_max = if purpose == GRPC {
             Duration::ZERO
         } else {

@@ -32,13 +32,13 @@ use tribune_state::Caller;
 
 /// The pause before a sidecar subscribes to its configuration again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// How often to check for changes that cause no notification: a service's new token, or memory that
-/// has become free.
+/// How often to poll for two changes that send no notification. A service may have a new token, or
+/// a sidecar's configuration may fit into the memory budget after it was too large.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum time between two scans for sidecars, so that a burst of registrations causes one.
 const SCAN_PAUSE: Duration = Duration::from_millis(100);
-/// How often the `envoy` gossip tag is updated. An Envoy that reconnects between two updates does
-/// not change the tag.
+/// How often the agent updates the gossip tag `envoy`, which says that an Envoy proxy is connected
+/// to it. If Envoy disconnects and reconnects between two updates, the tag does not change.
 const ENVOY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a stopping agent waits for its sidecars to finish their requests.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
@@ -69,8 +69,10 @@ pub async fn restore_roster(api: Arc<Api>, local: Local) -> Task {
     boxed(roster::restore(api.caches.mesh.clone(), local, data_dir).await)
 }
 
-/// Sets a gossip tag while this agent serves an Envoy. Tribune does not count the requests that
-/// pass through Envoy, so the servers need the tag to avoid reporting that traffic as healthy.
+/// Sets the gossip tag `envoy` while an Envoy proxy is connected to this agent.
+///
+/// Tribune cannot count the requests that pass through Envoy. The tag tells the servers that their
+/// counts are incomplete, so that they do not mistake a lack of counted errors for healthy traffic.
 pub async fn announce_envoy(api: Arc<Api>) {
     let network = &api.config.network;
     if network.grpc.is_empty() && network.grpc_tls.is_empty() {
@@ -238,8 +240,8 @@ async fn pass_updates(
 /// listener.
 struct SidecarMemory {
     reservation: Reservation,
-    /// The memory for the proxy's current routes and listeners. It stays reserved when an update
-    /// replaces only the proxy's intentions.
+    /// The bytes reserved for the proxy's current routes and listeners. An update that contains
+    /// only intentions leaves these in place, so their memory must stay reserved.
     route_bytes: usize,
     /// The memory that the proxy's newest complete configuration needs. It is set when a
     /// configuration exceeds the mesh's memory budget, and is cleared when `recover` succeeds.
@@ -268,8 +270,9 @@ impl SidecarMemory {
                 return result;
             }
             plan.make_partial();
-            // The proxy reports `version` back to say that it has applied this configuration. Clear
-            // it, because the proxy will apply only a part.
+            // The configuration does not fit into memory, so the proxy gets only its intentions.
+            // Clear `version`, or the proxy would report that it has applied the whole
+            // configuration.
             plan.version = 0;
         }
         let intentions_fit = self

@@ -18,8 +18,9 @@ use tribune_server::Server;
 
 use crate::sd_notify;
 
-/// How long a client agent without `retry_join` waits for the agents that it knew before. The wait
-/// is short because they may be gone, and a script may join other agents once this one is ready.
+/// How long a restarted client agent without `retry_join` tries to rejoin its cluster before it
+/// reports that it is ready anyway. The wait is short, because the agents that it knew may be gone.
+/// A script may also be waiting for readiness in order to run `tribune join`.
 const REJOIN_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The server or client agent that must become ready before startup is complete.

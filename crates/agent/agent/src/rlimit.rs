@@ -40,7 +40,8 @@ fn probes_within(descriptors: Option<u64>) -> ProbesMax {
     let Some(descriptors) = descriptors else {
         return default;
     };
-    // Each of the three kinds of probes may use a sixteenth of the descriptors.
+    // Quick network checks, slow network checks and checks that run programs may each use a
+    // sixteenth of the file descriptors.
     let share = usize::try_from(descriptors / 16)
         .unwrap_or(usize::MAX)
         .max(PROBES_MIN);

@@ -163,8 +163,9 @@ async fn serve(
     let node_id = data.identity.node_id.to_string();
     let long_work = LongWork(threads.long_work.handle().clone());
 
-    // `keep_label` guards against an accidental change of the default gossip label. Skip it for an
-    // agent that has replaced a Consul agent, because its default label is always empty.
+    // `keep_label` refuses to start if a changed setting has altered the default of `gossip_label`,
+    // which would cut this agent off from the others. An agent that has replaced a Consul agent
+    // needs no check, because for it the default is always empty.
     if !tribune_takeover::has_taken_over(&config) {
         tribune_membership::pool_marks::keep_label(&config)?;
     }
@@ -204,8 +205,8 @@ async fn serve(
         let dir = data.dir.as_ref();
         let mut participant =
             Participant::start(&config, &data.identity, dir, registry, &parts).await?;
-        // The API and DNS ports open only now, after the Raft log has been replayed. Reads that
-        // arrive before there is a leader wait for a moment.
+        // The Raft log has been replayed at this point, so the code below can open the API and DNS
+        // ports. There may be no leader yet, in which case early reads wait briefly for one.
         let dns_threads = threads.dns.as_ref().unwrap_or(&threads.long_work).handle();
         if let Some(dir) = dir {
             let watch = data_dir::watch(dir.monitor(), config.role.server, agent.shutdown.clone());
@@ -405,7 +406,8 @@ impl Agent {
             spawn_until(shutdown, tasks, coordinate::report(handle.api()));
         }
 
-        // Keep files equal to keys, and report to the leader which versions are applied.
+        // Start the `sync` blocks, which write KV keys to local files. Tell the leader which
+        // versions of the keys they have written.
         let mut syncs = FileSyncs::new(handle.clone());
         syncs.replace(&config.syncs).await;
         let reports = handle.api().reports.clone();

@@ -15,8 +15,8 @@ use tribune_os::clock::unix_time;
 use tribune_server::{Server, keep_diagnosing, trends_of};
 use tribune_state::Caller;
 
-/// How often the leader is asked about the servers' health while one of them is unhealthy, which is
-/// the case after every start.
+/// How often to ask the leader for the servers' autopilot health while any server is unhealthy. The
+/// interval is short because a server that has just started always counts as unhealthy at first.
 const UNHEALTHY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Samples until the future is dropped. `data_dir` is `None` if the server stores nothing on disk.
@@ -33,7 +33,7 @@ pub async fn run(server: Server, registry: Registry, data_dir: Option<PathBuf>) 
 async fn sample_cluster(server: &Server, registry: &Registry, data_dir: Option<PathBuf>) {
     let mut intervals = registry.intervals();
     let mut disk_gauge = None;
-    // Writes and elections are counted from the previous sample.
+    // Each sample records how many writes and elections there have been since the previous sample.
     let mut previous_term = server.status().term;
     let mut previous_applied = 0;
     let mut previous_sample_at = Instant::now();
@@ -49,7 +49,8 @@ async fn sample_cluster(server: &Server, registry: &Registry, data_dir: Option<P
         }
         let status = server.status();
         let commits = registry.last_interval("raft.commitTime");
-        // The entries with which a server catches up after its start are not new writes.
+        // After a start, the server applies old log entries to catch up. These must not count as
+        // writes, so counting begins only after a first sample with a known leader.
         let has_baseline = previous_applied > 0;
         let mut writes = 0;
         let mut elections = 0;

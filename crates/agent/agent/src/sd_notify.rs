@@ -38,7 +38,8 @@ pub async fn extend_start() {
     extend(notify).await;
 }
 
-/// Asks for more startup time until the agent is ready. `send_state` is a parameter for the tests.
+/// Keeps asking systemd to extend the startup timeout, until the agent is ready. `send_state` sends
+/// one message to systemd, and tests replace it.
 async fn extend(send_state: impl Fn(&str)) {
     loop {
         sleep(EXTEND_INTERVAL).await;

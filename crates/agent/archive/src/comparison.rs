@@ -37,10 +37,11 @@ const PUBLIC_CA_SETTINGS: [&str; 8] = [
 #[derive(Debug, Default)]
 pub struct Comparison {
     hasher: RandomState,
-    /// The hash of the content of each compared item (a row, or a part of a row).
+    /// For each item (a row, or a part of a row), the hash of its content in the backup file and
+    /// the hash of its content in the cluster.
     hashes: BTreeMap<ItemName, BySide<u64>>,
-    /// The values to print next to a difference. Only intentions and non-secret CA settings have
-    /// their values printed.
+    /// The values to print if an item differs between the backup file and the cluster. Values are
+    /// printed only for intentions and for CA settings that are not secret.
     values: HashMap<ItemName, BySide<String>>,
     /// The optional categories of data, such as ACLs or the CA, that the backup file contains. A
     /// restore replaces such a category only if the file contains it.
@@ -113,8 +114,9 @@ impl Comparison {
             self.saved_parts.push(part);
         }
 
-        // An arm that returns records its row itself. The others only name the item, and the row's
-        // JSON is recorded under that name at the end.
+        // Some kinds of rows need special handling, so their match arms store them and return
+        // early. All other arms only compute a name, under which the row's JSON is stored after the
+        // `match`.
         let data_item = |kind, name: &str| ItemName::new(kind, name, BackupPart::Data);
         let name = match row {
             Row::Key(key) => {
@@ -345,7 +347,7 @@ fn optional_part(row: &Row) -> Option<BackupPart> {
 fn acl_name(row: &AclRow) -> ItemName {
     let name = match row.kind() {
         _ if row.name.is_empty() => row.id.clone(),
-        // Several logins may give their tokens the same name.
+        // Tokens created by logins can share a name, so the id is appended to tell them apart.
         AclKind::Token => format!("{} {}", row.name, row.id),
         _ => row.name.clone(),
     };

@@ -52,7 +52,8 @@ impl Contents {
         }
     }
 
-    /// Counts a record that the restore leaves out. Each label keeps the first reason given for it.
+    /// Counts a record that the restore skips. `label` names the kind of record in the restore's
+    /// report, such as "peering records". Only the first `reason` for each kind is kept.
     pub(crate) fn count_left_out(&mut self, label: &str, reason: &str) {
         let new_entry = || LeftOut {
             count: 0,

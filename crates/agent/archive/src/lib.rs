@@ -83,7 +83,8 @@ pub fn read(
             .read_to_end(&mut first_bytes)?;
         contents.report.is_from_consul = first_bytes != MAGIC;
         if contents.report.is_from_consul {
-            // Consul's format has no prefix, so the bytes just read belong to its rows.
+            // Unlike Tribune's format, Consul's does not start with magic bytes. So `first_bytes`
+            // is real data, and must be put back in front of the stream.
             consul::read::read(&mut first_bytes.chain(state), &mut contents, visit)
         } else {
             read_rows(state, &mut contents, visit)

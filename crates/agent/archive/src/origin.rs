@@ -7,7 +7,8 @@ use tribune_state::NodeName;
 use tribune_state::backup::Row;
 use tribune_state::catalog::SERVER_SERVICE;
 
-/// Collects the datacenters of the rows of one archive.
+/// Works out which datacenter a backup archive comes from, by collecting the datacenter of each
+/// node in it.
 #[derive(Debug, Default)]
 pub struct Origin {
     /// The nodes, grouped by the lowercased name of their datacenter.

@@ -183,7 +183,8 @@ impl AgentAccess {
         Ok(())
     }
 
-    /// Chooses each of the agent's tokens from `secrets`, with the node's own token as a fallback.
+    /// Chooses each of the agent's tokens from `secrets`. If the `agent` or `dns` token is not set,
+    /// it may fall back to `node_token`, which comes from the setting `auto_encrypt.token`.
     fn effective_tokens(&self, secrets: &SecretsBySource) -> AgentTokens {
         let SecretsBySource {
             from_config,

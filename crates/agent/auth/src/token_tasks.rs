@@ -48,7 +48,8 @@ pub async fn run(
         let config = configs.borrow().clone();
         allow_bootstrap(&config, &*cluster).await;
 
-        // A report says since when its usage counts run, which changes when they are reset.
+        // The report to the leader says when this agent began to count the uses of permissions.
+        // Update that time whenever the counts have been reset.
         let (resets, permissions_used) = access.resolver.usage.version();
         if resets != known_resets {
             known_resets = resets;
@@ -87,7 +88,8 @@ pub async fn run(
             let sent = cluster
                 .signal(Signal::ReportUsage(Box::new(report)), access.agent_token())
                 .await;
-            // A report that was denied is not retried early, because it would be denied again.
+            // If sending the report on used permissions fails, the next iteration tries again. A
+            // denial is treated like a success here, because a retry would only be denied again.
             if matches!(sent, Ok(_) | Err(ClusterError::Denied(_))) {
                 last_reported = Some(current);
                 next_report_at = Instant::now() + COUNTS_INTERVAL;
@@ -119,7 +121,8 @@ pub async fn allow_bootstrap(config: &RuntimeConfig, cluster: &dyn Cluster) {
     };
 
     let command = Command::Acl(AclCommand::AllowBootstrap(Index(index)));
-    // The outcome's flag says whether `index` is the cluster's reset index.
+    // Another ACL bootstrap is allowed only if the number in the file equals the cluster's
+    // bootstrap reset index. `Flag(true)` means that it did.
     match cluster.propose(command, Write::of_server()).await {
         Ok(Outcome::Flag(true)) => {
             tracing::warn!("anybody can now create a management token: run `tribune acl bootstrap`")

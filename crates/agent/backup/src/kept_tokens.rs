@@ -78,8 +78,8 @@ pub(crate) async fn keep(
             Ok(_) | Err(ClusterError::UnknownRequest) => {}
             Err(error) => return Err(error),
         }
-        // Read the ACL tables again. A token may have been created while we waited for the agents
-        // to say which tokens they use, and an agent may already be using it.
+        // The restore must keep every token that an agent uses. A new token may have been created
+        // and put to use while we waited for the agents' replies, so read the ACL tables again.
         current = read_tables(cluster, caller).await?;
         usage.copied = replicated_tokens(&current);
     }
@@ -97,8 +97,12 @@ pub(crate) async fn keep(
     Ok(Some(changes))
 }
 
-/// True if the restore affects a token that it would have kept, had an agent reported it. Tokens
-/// that replication will bring back from the primary datacenter afterwards do not count.
+/// True if the restore may lock out an agent that has not said which tokens it uses. That can
+/// happen if the restore removes a token, or reduces its permissions, only because no agent is
+/// known to use it.
+///
+/// Tokens that are replicated from the primary datacenter do not count, because replication brings
+/// them back.
 fn endangers_tokens(current: &AclTables, restored: &AclTables, usage: &TokenUse) -> bool {
     let mut endangered = at_risk(current, restored, usage);
     let replicated = usage
@@ -158,7 +162,8 @@ async fn read_tables(cluster: &dyn Cluster, caller: &Caller) -> Result<AclTables
 /// The agents that were asked which ACL tokens they use, but have not answered.
 enum Unreported {
     Agents(Vec<UnreportedAgent>),
-    /// The servers run a version of Tribune that does not track who has answered.
+    /// It is unknown which agents have said which tokens they use, because the servers run an older
+    /// version of Tribune that does not track this.
     Unknown,
 }
 

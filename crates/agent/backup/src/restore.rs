@@ -47,14 +47,14 @@ pub struct CheckedArchive {
     /// True if the archive contains rows that a server can read only if its version of Tribune
     /// supports ACLs.
     has_acl: bool,
-    /// True if the archive comes from a datacenter that takes part in replication between
-    /// datacenters, and contains the rows that track its progress.
+    /// True if the archive contains rows that record the progress of replication between
+    /// datacenters.
     has_lineage: bool,
     /// The version of the data format that all servers must support to read the archive's non-ACL
     /// rows. It is `None` if every version of Tribune can read them.
     level: Option<Level>,
-    /// The archive's ACL rows. They are written to the Raft log last, together with the existing
-    /// tokens that the restore keeps because they are still needed.
+    /// The archive's ACL rows, which are written to the Raft log last. The restore adds some of the
+    /// cluster's current tokens to them, so that it locks out no agent or operator.
     acl: AclTables,
     /// The encoded rows other than the ACL rows, in the order in which they are restored.
     rows: Box<dyn Read + Send>,
@@ -159,9 +159,9 @@ impl CheckedArchive {
     /// restore are above that value.
     ///
     /// # Errors
-    /// If the index would have to rise, and the backup comes from a datacenter that shares rows
-    /// with others. Those datacenters may have replicated writes that are newer than the backup. A
-    /// raised index would hide from them that the restore has undone these writes.
+    /// If the index would have to rise, and the backup comes from a datacenter that replicates rows
+    /// with others. Those datacenters compare indexes to find out which writes the restore has
+    /// undone. With a raised index, writes made after the backup would appear to be included in it.
     pub fn continue_above(&mut self, lowest: Index) -> Result<(), RestoreError> {
         let RestoreScope::All(index) = &mut self.scope else {
             return Ok(());
@@ -275,7 +275,8 @@ impl CheckedArchive {
     }
 }
 
-/// Returns one reader that yields the contents of all files, from the lowest rank to the highest.
+/// Joins the temporary files of rows into one reader, in the order of their keys. Each key is a
+/// `Row::rank`, so every row comes after the rows that it refers to.
 fn concatenate(
     files_by_rank: SortedMap<usize, BufWriter<SpooledTempFile>>,
     directory: &Path,

@@ -12,7 +12,8 @@ use tribune_membership::LanPool;
 
 /// The name of the gossip event that announces a restore. Unlike a user's event, it has no payload.
 pub const EVENT: &str = "tribune:restored";
-/// The delay before an agent syncs, which gives all servers time to apply the restore.
+/// After a restore, an agent waits at least this long before it registers its services and checks
+/// again. This gives all servers time to apply the restore.
 const DELAY: Duration = Duration::from_secs(2);
 /// After a restore, each agent waits for a random time before it registers its services and checks
 /// again, so that the servers are not flooded. The longest wait is this many milliseconds times the

@@ -82,9 +82,9 @@ pub(super) fn delete_old(
     Ok(())
 }
 
-/// Returns how long the cluster has run since the backup with this index. `clock` records the
-/// cluster's running time at past log entries. If it does not reach back to the backup, the result
-/// is `estimated_age`.
+/// Returns how long the cluster has been running since the backup with this `index` was taken. The
+/// result comes from `clock`, which records the running time at past log entries. If the backup is
+/// older than those records, returns `estimated_age`.
 fn running_age(clock: Option<&AgeClock>, index: u64, estimated_age: Duration) -> Duration {
     // The backup predates the next log entry, so it is at least as old as that entry.
     let next_entry = Index(index.saturating_add(1));

@@ -38,7 +38,7 @@ pub async fn run(server: Server, configs: Configs, registry: Registry, long_work
     );
 }
 
-/// Adds the gauges that describe the backup schedule, if the cluster has one.
+/// Adds the gauges about scheduled backups. Does nothing if the cluster has no backup schedule.
 fn add_gauges(server: &Server, gauges: &mut Vec<ComputedGauge>) {
     let Some(schedule) = server.view().backup_schedule() else {
         return;

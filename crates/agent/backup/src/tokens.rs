@@ -19,9 +19,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// If the servers keep refusing the agent's list of the tokens that it uses, the agent slows its
 /// retries from `CHECK_INTERVAL` to this interval.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// When the servers start to refuse the agent's list of the tokens that it uses, the agent retries
-/// every `CHECK_INTERVAL` for this long. The refusals may end at any moment, for example once the
-/// cluster has been recovered.
+/// If the agent cannot tell the leader which tokens it uses, it retries every `CHECK_INTERVAL` for
+/// this long, and then less often. The cluster may recover from an outage at any moment, and the
+/// leader should then get the list quickly.
 const RECOVERY_TIME: Duration = Duration::from_secs(3600);
 
 /// Keeps the leader informed of the ACL tokens that this agent uses, so that a restore does not
@@ -32,7 +32,8 @@ pub async fn report(
     cluster: Arc<dyn Cluster>,
     local: Local,
 ) {
-    // The tokens that the leader has accepted, and its Raft term. `None` forces a new report.
+    // The list of tokens in use that the leader last received from this agent, and the Raft term at
+    // that time. Setting this to `None` makes the loop send the list again.
     let mut reported = None;
     let mut accepted_at = Instant::now();
     loop {
@@ -60,7 +61,8 @@ pub async fn report(
             accepted_at = Instant::now();
         }
 
-        // A restore can end the pause early, by asking for a new report.
+        // Sleep until the next check. If a restore asks in the meantime which tokens this agent
+        // uses, wake up and send the list at once.
         let is_requested = timeout(pause, access.report_request.notified())
             .await
             .is_ok();
@@ -70,8 +72,9 @@ pub async fn report(
     }
 }
 
-/// Returns the pause after a failed report. Retries are quick at first, and slow down later. They
-/// slow down much sooner if the server is too old to know this kind of report.
+/// Returns how long to wait after the agent has failed to tell the leader which tokens it uses.
+/// Retries are quick at first, and slow down later. They slow down much sooner if the server is too
+/// old to understand the request.
 fn retry_pause(error: &ClusterError, failing_for: Duration) -> Duration {
     let is_old_server = *error == ClusterError::UnknownRequest;
     let quick_retry_time = if is_old_server {

@@ -188,7 +188,8 @@ impl AutoEncrypt {
         let received_pem = self.agent.request_certificate(&request).await? + &key;
         let damaged = || NoCertificate::Other("a server sent a damaged certificate".to_owned());
         let (_, info) = parse(received_pem.as_bytes()).ok_or_else(damaged)?;
-        // If the received certificate is not valid yet, an earlier one may be by now.
+        // The new certificate may not be valid yet by this machine's clock. In that case, `choose`
+        // falls back to a certificate that also arrived too early but has since become valid.
         let pem = early
             .choose(
                 received_pem,
@@ -271,8 +272,8 @@ impl AutoEncrypt {
     }
 }
 
-/// Waits until the certificate is due for renewal, which is whenever the clock is outside the first
-/// half of its lifetime.
+/// Waits until the certificate must be renewed, which is when half of its lifetime has passed. It
+/// must also be renewed if the system clock shows a time before the certificate becomes valid.
 async fn await_due(certificate: &CertificateInfo) {
     let renew_at_s = built_in::renew_at_s(certificate.not_before_s, certificate.not_after_s);
     let half_life_s = u64::try_from(certificate.not_after_s - renew_at_s).unwrap_or_default();

@@ -196,8 +196,8 @@ pub(super) fn of_auto_encrypt(own: &OwnCertificate) -> Option<UsedCertificate> {
     })
 }
 
-/// Identifies a logged warning. One of the day counts changes each day, which makes it a new
-/// warning that is logged again.
+/// Identifies a warning about a certificate's expiry, so that it is not logged twice. Either
+/// `days_left` or `days_overdue` changes every day, so the warning is repeated once a day.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Warning {
     serial: String,

@@ -150,8 +150,9 @@ impl AgentTls {
     }
 }
 
-/// Tests the configured certificates for `tribune validate`. Returns a warning for a fault that the
-/// agent may survive. An unreadable file is only a warning, as it may exist on another machine.
+/// Tests the configured certificates for `tribune validate`. Returns a warning for a problem that
+/// may not stop the agent from working. For example, an unreadable file is only a warning, because
+/// the configuration may be meant for another machine.
 ///
 /// # Errors
 /// If the agent would not start, or its peers would refuse it.

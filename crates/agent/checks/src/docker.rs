@@ -403,7 +403,8 @@ impl Parts {
         }
     }
 
-    /// Adds the next bytes from the engine. They may start or end inside a header or a part.
+    /// Adds the next bytes of Docker's output stream. The stream consists of chunks, each preceded
+    /// by a header with its length. `bytes` may start or end in the middle of a header or a chunk.
     fn push(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             if self.part_bytes_missing > 0 {

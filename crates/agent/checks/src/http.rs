@@ -149,7 +149,7 @@ const SECRETS: [HeaderName; 5] = [
     header::PROXY_AUTHORIZATION,
     header::PROXY_AUTHENTICATE,
 ];
-/// An obsolete companion of `Cookie`.
+/// The name of the obsolete `Cookie2` header, which is treated as a secret like `Cookie`.
 const COOKIE_2: &str = "cookie2";
 
 impl SentHeaders {

@@ -36,8 +36,8 @@ pub use self::url::without_password;
 /// A running probe. Its error is the output of the failed check.
 type ProbeFuture<'a> = BoxFuture<'a, Result<ProbeOutcome, String>>;
 
-/// Runs checks on this machine's sockets. The default trusts the system's roots and presents no
-/// client certificate. Clones share the resolver's cache.
+/// Runs health checks over real network connections. By default, it trusts the system's root
+/// certificates and presents no client certificate. Clones share one cache of DNS results.
 #[derive(Clone, Default)]
 pub struct SocketProber {
     resolver: resolve::Resolver,

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tribune_os::net::interfaces::index_of;
 
-/// Resolves names. Clones share the answers.
+/// Resolves host names, and caches the results briefly. Clones share the cache.
 #[derive(Clone)]
 pub(super) struct Resolver {
     lookups: Arc<Mutex<Lookups>>,

@@ -15,7 +15,8 @@ use tribune_client::wire::Stream;
 #[derive(Debug, Default)]
 pub(super) struct Trust {
     credentials: Credentials,
-    /// The agent's setting for the name that servers must have, or empty. A check can override it.
+    /// The name that a checked server's certificate must contain, from the agent's TLS settings. It
+    /// is empty if not configured. Each check can override it.
     server_name: String,
     /// A configuration for each combination of `skip_verify` and HTTP/2, built when it is first
     /// used.

@@ -69,8 +69,9 @@ fn password(url: &str) -> Option<&str> {
     let (user_info, _) = match authority.rsplit_once('@') {
         Some(parts) => parts,
         None => {
-            // The authority is either `host:port`, or `user:` and the start of an unescaped
-            // password.
+            // There is no `@` before the first `/`, `?` or `#`. Either the URL has no password, as
+            // in `host:80/path`, or the password contains one of those characters, as in
+            // `user:pa/ss@host`.
             let (_, port) = authority.split_once(':')?;
             let is_port = port.bytes().all(|byte| byte.is_ascii_digit());
             if is_port || authority.starts_with('[') {

@@ -61,10 +61,11 @@ fn shared_variables(provider: Provider) -> &'static [&'static str] {
     }
 }
 
-/// Asks the cloud for the addresses of agents to join. If that fails while one of the
-/// `shared_variables` is set, it may have selected another program's credentials, so this tries
-/// again without those variables. It does not try again after an outage, which is not caused by
-/// credentials.
+/// Asks the cloud for the addresses of agents to join.
+///
+/// Some environment variables, listed by `shared_variables`, may have been set for another program
+/// and select the wrong credentials. If the search fails while any of them is set, it is repeated
+/// without them. It is not repeated if the cloud itself has an outage.
 async fn search(
     join: &CloudJoin,
     environment: &Environment,
@@ -86,7 +87,8 @@ async fn search(
     }
     let first_location = log.location.clone();
     let Ok(found) = search_once(join, &reduced_environment, log).await else {
-        // Report the first search's error, with the place where that search looked.
+        // The retry failed too. Return the original error, and restore the region or project that
+        // the original attempt had recorded in `log`.
         log.location = first_location;
         return Err(error);
     };

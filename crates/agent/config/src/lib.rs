@@ -55,7 +55,7 @@ pub struct Loaded {
     /// agent logs them at the info level. [`validate`] moves them to `warnings`, because Consul's
     /// `validate` prints them among its warnings.
     pub remarks: Vec<String>,
-    /// Keys that were set and that the agent accepts without using them yet.
+    /// Keys that the configuration sets, but that have no effect in this release of Tribune.
     pub unused: Vec<String>,
     /// The merged settings, kept so that a reload can find out which keys have changed.
     pub settings: Settings,

@@ -206,8 +206,8 @@ fn ignored_fields(rule: &Rule, fields: &[&Member]) -> Vec<String> {
     warnings
 }
 
-/// Formats a rule as Consul prints it in errors. Only the forms for keys, nodes and sessions are
-/// confirmed by recordings.
+/// Formats a rule as Consul prints it in errors. Only the formats of key, node and session rules
+/// have been checked against the output of a real Consul.
 fn in_go_syntax(Rule { resource, name, .. }: &Rule, policy: &str, intentions: &str) -> String {
     let enterprise = ", EnterpriseRule:acl.EnterpriseRule{}";
     let of_service = format!(", Intentions:{intentions:?}{enterprise}");

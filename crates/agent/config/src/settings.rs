@@ -142,7 +142,8 @@ impl Settings {
             Some(dev_default) if self.dev => dev_default,
             _ => row.default,
         };
-        // A test of the table checks that every default is a value of its kind, or empty.
+        // Parsing cannot fail, because a test checks that the default of every key is empty or has
+        // the key's type.
         parse(row.kind, default).ok()?
     }
 
@@ -175,7 +176,8 @@ impl Settings {
                 "The '{}' field is deprecated. Use the '{new_key}' field instead.",
                 row.key
             ));
-            // A list is appended even if the new key is set too.
+            // If both the deprecated key and its replacement are set, the replacement wins. Lists
+            // are the exception: they are concatenated.
             if value.is_array() || !self.is_set(new_key) {
                 self.set_from(new_key, value, origin);
             }
@@ -183,8 +185,8 @@ impl Settings {
         warnings
     }
 
-    /// Restores the running values of the keys that a reload cannot change. Returns those of the
-    /// keys that the user has changed and that the agent uses.
+    /// During a reload, resets every key that needs a restart to its value in `running`. Returns
+    /// the keys whose change was undone, leaving out those that have no effect anyway.
     pub fn keep_what_needs_a_restart(&mut self, running: &Settings) -> Vec<&'static str> {
         let mut changed = Vec::new();
         for row in table::rows().filter(|row| !row.reloadable) {

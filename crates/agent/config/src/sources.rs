@@ -89,7 +89,7 @@ fn resolve_relative_paths(directory: &Path, settings: &mut Settings) {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Origin {
     CommandLine,
-    /// In a directory that the command line names.
+    /// The path was found by listing a directory that was given on the command line.
     Directory,
 }
 
@@ -250,11 +250,12 @@ impl Sources<'_> {
         }
     }
 
-    /// Drops the settings of the packaged sample file that conflict with those of `tribune setup`.
+    /// Makes the configuration that `tribune setup` wrote win over the sample `tribune.hcl`, which
+    /// is installed with the package.
     ///
-    /// The sample is read after the file that `setup` writes, and would turn each machine into a
-    /// single server. The sample's `data_dir` is kept unless the data directory of `setup` already
-    /// exists.
+    /// The sample is read later, and would turn each machine into a standalone server, so its
+    /// conflicting settings are dropped. Its `data_dir` is dropped only if the data directory
+    /// chosen by `setup` already exists.
     fn prefer_setup_over_sample(&mut self, file: &Path, file_settings: &mut Settings) {
         let is_sample = file.ends_with("tribune.hcl")
             && file_settings.get::<i64>("bootstrap_expect") == 1

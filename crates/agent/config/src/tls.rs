@@ -90,9 +90,9 @@ impl GrpcConfig {
         let mut tls = TlsListener::read(settings, "grpc", findings);
         let is_tls_requested =
             settings.is_set("ports.grpc_tls") || settings.is_set("addresses.grpc_tls");
-        // Unless the operator has configured the gRPC TLS port, it is open without anyone having
-        // asked for it. If HTTPS requires client certificates, this port must then require them
-        // too.
+        // The gRPC TLS port can be open by default, without the operator knowing about it. In that
+        // case, it must be as strict as HTTPS: if HTTPS requires client certificates, so does this
+        // port.
         if https.verify_incoming
             && !is_tls_requested
             && !settings.is_set("tls.grpc.verify_incoming")

@@ -39,7 +39,8 @@ pub struct Peer {
 pub struct Context {
     /// The API of the datacenter that the call is addressed to.
     pub api: Arc<Api>,
-    /// The API of this server's datacenter.
+    /// The API of this server's own datacenter. It differs from `api` if the call is addressed to
+    /// another datacenter.
     pub home: Arc<Api>,
     pub peer: Arc<Peer>,
     /// The token of the call, or the anonymous caller if the call carries no token.
@@ -123,7 +124,9 @@ impl Context {
             .await
     }
 
-    /// Builds a complete reply from the fields that [`Context::shared_fields`] encodes.
+    /// Builds the reply to a read, from `rows` and their query metadata. The output of `encode` is
+    /// cached under the key `variant` and reused for other calls, as [`Context::shared_fields`]
+    /// describes.
     ///
     /// # Errors
     /// Fails if `encode` fails.

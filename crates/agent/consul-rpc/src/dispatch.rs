@@ -36,8 +36,8 @@ const HOLD_TIME_MAX: Duration = Duration::from_millis(500);
 /// The pause before retrying a write that was refused because the cluster is in standby (a mode
 /// that refuses writes).
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// A blocking call may keep this many bytes of arguments without charging them to a memory budget.
-/// Typical arguments are smaller.
+/// While a blocking call waits, its arguments stay in memory. They count against a memory budget
+/// only if they are larger than this, which is rare.
 const WAITING_BYTES_FREE: usize = 2 << 10;
 /// The wait that makes a blocking call return at once. Zero would select the default wait.
 const SHORTEST_WAIT: GoDuration = GoDuration(1);
@@ -129,7 +129,8 @@ impl Request {
 /// Refuses an unknown token before the server spends time and memory on a call's large arguments.
 async fn check_token(context: &Context) -> Result<(), RpcError> {
     if context.permissions().await.is_err() {
-        // The token may have been created by a write that this server has not applied yet.
+        // The token may have been created by a write that this server has not applied yet, so check
+        // it again with a read that is not stale.
         context
             .api
             .cluster
@@ -139,9 +140,11 @@ async fn check_token(context: &Context) -> Result<(), RpcError> {
     Ok(())
 }
 
-/// Charges the large arguments of a blocking call to the memory budget that also covers the
-/// parameters of HTTP requests. A blocking call can wait for a long time, and its arguments would
-/// otherwise use up the budget that writes need.
+/// Moves the large arguments of a blocking call from one memory budget to another.
+///
+/// They arrive under the budget for request bodies, which writes also need. A blocking call could
+/// occupy that budget for minutes, so its arguments move to the budget for the URLs of HTTP
+/// requests.
 fn charge_to_waiting_budget(context: &Context, arguments: Bytes) -> Result<Bytes, RpcError> {
     if arguments.len() <= WAITING_BYTES_FREE {
         return Ok(arguments);
@@ -184,7 +187,8 @@ async fn decode_and_run(
     } else {
         (&context.home.budgets.bodies, BODY_BYTES_FREE)
     };
-    // The reservation is held until the reply is ready.
+    // If the decoded arguments are large, reserve their memory in the budget until the reply is
+    // ready.
     let _reservation = if items_bytes > bytes_free {
         Some(count_arguments(budget, context.peer.address, items_bytes)?)
     } else {
@@ -225,7 +229,8 @@ async fn run_blocking(
     tokio::select! {
         biased;
         result = run(method, context, arguments) => match result {
-            // Consul's servers may be in charge now, so answer with the stale read below.
+            // During a migration, Consul's servers may have taken over from this cluster. Do not
+            // return the error then, but fall through to the stale read below.
             Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
             result => return result,
         },
@@ -233,10 +238,12 @@ async fn run_blocking(
         true = async { serving.wait_for(|is_serving| !is_serving).await.is_ok() } => {}
     }
 
-    // This server has stopped serving Consul's agents while the call was waiting. An agent does not
-    // retry a call after a long wait, so a "no leader" error would reach its client. Instead,
-    // answer with an immediate stale read. The agent's next call is refused at the start, which
-    // makes the agent retry it on another server.
+    // This server has stopped serving Consul's agents while the call was waiting. Answer with an
+    // immediate stale read rather than a "no leader" error. After a long wait, a Consul agent would
+    // not retry, and would pass the error on to the application.
+    //
+    // The agent's next call is refused at once, and the agent does retry that one on another
+    // server.
     context.options.max_query_time = SHORTEST_WAIT;
     context.options.allow_stale = true;
     context.options.require_consistent = false;

@@ -197,8 +197,9 @@ impl RouteResponse {
     }
 }
 
-/// Returns a copy of the API without the settings that are meant for this server's own HTTP
-/// clients: the default and recovery tokens, and the restrictions of the HTTP port.
+/// Clones this server's `Api`, and removes the settings that are meant only for its own HTTP
+/// clients. These are the default and recovery tokens, and the access restrictions of the HTTP
+/// port.
 fn without_local_http_settings(home: &Api) -> Arc<Api> {
     let mut api = home.clone();
     let mut access_without_tokens = AgentAccess::default();

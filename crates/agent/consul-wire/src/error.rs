@@ -28,8 +28,9 @@ pub enum RpcError {
     Standby,
     #[error("leadership lost while committing log: the write may still have been applied")]
     LeadershipLost,
-    /// A write through an HTTP route found no leader. The route may have written something before
-    /// the leader was lost, so the agent must not retry the call.
+    /// The RPC method was handled internally by an HTTP handler, which reported that there is no
+    /// leader. The handler may have written something before the leader was lost, so the agent must
+    /// not retry the call.
     #[error("the cluster has no leader: the write may still have been applied")]
     Unconfirmed,
     #[error("the server is stopping: the write may still have been applied")]

@@ -55,7 +55,8 @@ struct LegacyPolicy {
 /// Builds the reply for a token with these permissions. The agent caches the reply for `ttl`.
 ///
 /// # Errors
-/// Fails if access control is off, or if the token has too many rules for exact names.
+/// Fails if access control is off, or if the token has more than `EXACT_RULES_MAX` rules that match
+/// an exact name rather than a prefix.
 pub fn reply(permissions: &Permissions, ttl: Duration) -> Result<Reply, RpcError> {
     let verdicts = Verdicts::new(permissions.rules().ok_or(Denial::Disabled)?)?;
     let id = format!("{:016x}", permissions.fingerprint());
@@ -86,7 +87,10 @@ pub fn reply(permissions: &Permissions, ttl: Duration) -> Result<Reply, RpcError
     })
 }
 
-/// Decides a token's access to a name in two ways: by all its rules, and by its prefix rules alone.
+/// Translates a token's rules to the legacy format, which has only prefix rules.
+///
+/// An exact rule for `web` must become a prefix rule, and `by_all_rules` gives its access. Extra
+/// rules must then undo it for longer names such as `weba`, and `by_prefixes` gives their access.
 struct Verdicts<'a> {
     policies: &'a [NamedRules],
     by_all_rules: Authorizer,

@@ -20,7 +20,8 @@ use crate::{Reply, RpcError};
 /// requests.
 pub const ARGUMENTS_BUSY: &str = "too many large requests at a time";
 
-/// Reserves `bytes` in the budget for arguments that have already arrived.
+/// Reserves `bytes` of the memory `budget` for a call's arguments, after they have been fully
+/// received.
 ///
 /// # Errors
 /// Fails if the budget is exhausted.
@@ -38,8 +39,8 @@ pub fn count_arguments(
     Ok(reservation)
 }
 
-/// Charges a long encoded reply that several calls share to the budget for answers, until the last
-/// of those calls drops it.
+/// Counts a large encoded reply against the server's memory budget for responses. Several calls may
+/// share the reply, and the memory stays reserved until the last of them drops it.
 ///
 /// # Errors
 /// Fails if the budget is exhausted.
@@ -73,7 +74,8 @@ pub fn count_reply(
     let transfer = Arc::new(Transfer::of(address));
     let mut reservation = budget.reservation(&transfer);
     if reply.is_of_write {
-        // This charges the bytes even if they exceed the budget.
+        // The reply to a write must never be refused, or the client would repeat the write. So
+        // reserve its memory even if that exceeds the budget.
         reservation.server_is_done(bytes);
     } else {
         grow(&mut reservation, bytes)?;

@@ -41,7 +41,8 @@ pub struct MessageReader<R> {
     /// The bytes that have been read from `input` but not yet handed to the caller. The buffer
     /// always starts at the beginning of a MessagePack value.
     buffer: Vec<u8>,
-    /// The memory budget for long values, which they share with the bodies of HTTP requests.
+    /// The memory budget for large MessagePack values. The bodies of HTTP requests use the same
+    /// budget.
     budget: Arc<MemoryBudget>,
     /// The address of the peer.
     address: SocketAddr,

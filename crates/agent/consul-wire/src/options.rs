@@ -42,7 +42,8 @@ impl CallOptions {
         if !is_packed_in_string {
             return msgpack::decode_nonzero(arguments);
         }
-        // `rest` now starts at the content of the string. Skip to its last value.
+        // The arguments are several MessagePack values, wrapped in one byte string whose header has
+        // just been read. The options are in the last value, so skip the others.
         loop {
             let (value, later_values) = split_value(rest)?;
             if later_values.is_empty() {

@@ -66,7 +66,8 @@ impl Reply {
         let (meta_pairs, meta_head_bytes) = map_head(&start)?;
         let (field_pairs, fields_head_bytes) = map_head(fields)?;
 
-        // Join the two maps: one head counts the pairs of both, and replaces their own heads.
+        // Merge the MessagePack maps `meta` and `fields` into one. Their two headers are replaced
+        // by a single header with the total number of pairs.
         let joint_head = [Marker::Map32.to_u8()]
             .into_iter()
             .chain((meta_pairs + field_pairs).to_be_bytes());

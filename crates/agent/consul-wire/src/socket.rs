@@ -94,10 +94,11 @@ impl futures_util::AsyncWrite for Socket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        // Discard the ping that the yamux crate sends as its first frame. The crate sends no
-        // further ping until that one is answered, so this turns pings off, which no setting can
-        // do. The pings only serve to size windows, which never grow here, and they would add a
-        // ping to most calls on a quiet connection.
+        // Turn yamux's pings off, which no setting can do, by discarding the first one. The yamux
+        // crate sends it as its first frame, and sends no more until it is answered.
+        //
+        // Pings serve only to tune window sizes, which are fixed here. On a quiet connection, most
+        // calls would otherwise be accompanied by a needless ping.
         let is_first_frame = std::mem::take(&mut self.is_first_frame);
         if is_first_frame && bytes.starts_with(&PING_START) {
             return Poll::Ready(Ok(bytes.len()));

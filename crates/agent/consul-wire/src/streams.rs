@@ -54,8 +54,11 @@ impl StreamLimits {
     }
 }
 
-/// The limits for the streams of one connection. A stream takes a permit from both `of_server` and
-/// `of_address`, or else one from the connection's own `spare`.
+/// Limits the yamux streams of one connection.
+///
+/// A stream normally takes one permit from the server-wide limit `of_server`, and one from
+/// `of_address`, the limit for the peer's IP address. If either is used up, the stream takes a
+/// permit from `spare`, the connection's own small reserve.
 pub struct ConnectionStreams {
     of_server: Arc<Semaphore>,
     of_address: Arc<Semaphore>,
@@ -88,7 +91,7 @@ impl ConnectionStreams {
     }
 }
 
-/// Counts one stream against the limits for as long as the permit is held.
+/// Permission to keep one yamux stream open. Dropping it makes room for another stream.
 pub struct StreamPermit {
     _of_address_or_spare: OwnedSemaphorePermit,
     _of_server: Option<OwnedSemaphorePermit>,

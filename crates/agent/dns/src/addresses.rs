@@ -77,8 +77,8 @@ impl<'a> Host<'a> {
         let tags: &[&str] = if !is_wan() {
             &[lan_tag]
         } else if has_right_family {
-            // `main_ip` may already be the WAN address, so the tagged addresses `lan_ipv4` and
-            // `lan_ipv6` must not replace it.
+            // The answer should use a WAN address, and `main_ip` may already be one. So only a
+            // tagged WAN address may replace it, and not `lan_ipv4` or `lan_ipv6`.
             &[wan_tag]
         } else {
             &[wan_tag, lan_tag]

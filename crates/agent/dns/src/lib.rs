@@ -86,7 +86,8 @@ pub enum Response {
 #[derive(Debug)]
 pub struct MissingData {
     needs: SortedSet<Need>,
-    /// True if the data would only add to an answer that is already useful without it.
+    /// True if the answer is useful even without the missing data, which would only add the
+    /// addresses of SRV targets.
     is_optional: bool,
     /// The address from the request's EDNS client subnet option, if it has one.
     subnet: Option<IpAddr>,
@@ -199,7 +200,8 @@ fn limits(request: &request::Request, transport: Transport, config: &RuntimeConf
         ),
     };
     let is_udp = transport == Transport::Udp;
-    // A client that offers more bytes than we send must learn that it can get the rest over TCP.
+    // If the client's EDNS size is above our own limit, always set the TC flag on a shortened
+    // answer. The client expects the whole answer, and the flag tells it to retry over TCP.
     let wants_truncation_flag = config.dns.enable_truncate || offered_bytes > bytes_max;
     Limits {
         bytes_max,

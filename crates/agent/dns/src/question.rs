@@ -158,13 +158,14 @@ fn forward(labels: &[&str], config: &RuntimeConfig) -> Option<Lookup> {
         |datacenter: &str, lookup: Lookup| Lookup::Elsewhere(datacenter.to_owned(), lookup.into());
     match labels {
         _ if ends_with_kind(labels) => of_kind(labels),
-        // A kind, followed by this datacenter.
+        // A name with the agent's own datacenter, such as `db.service.east` or
+        // `db.service.east.dc`.
         [rest @ .., datacenter, "dc"] | [rest @ .., datacenter]
             if ends_with_kind(rest) && is_local(datacenter) =>
         {
             of_kind(rest)
         }
-        // A kind, followed by another datacenter.
+        // A name with another datacenter, such as `db.service.west` or `db.service.west.dc`.
         [rest @ .., datacenter, "dc"] | [rest @ .., datacenter] if ends_with_kind(rest) => {
             Some(elsewhere(datacenter, of_kind(rest)?))
         }

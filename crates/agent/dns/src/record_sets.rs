@@ -57,11 +57,13 @@ struct EncodedAnswer {
     host: usize,
 }
 
-/// An answer record that was picked at random for one reply.
+/// One of a service's cached records, chosen for a reply. Each reply chooses its records at random,
+/// to spread the load over the instances.
 struct Drawn {
     /// The position of the record in `RecordSet::answers`.
     position: usize,
-    /// True if no earlier pick has the same host, so this one brings the host's additional records.
+    /// True if this is the first record in the reply that points to its host. The host's additional
+    /// records are added only for that first record, to avoid duplicates.
     is_first_of_host: bool,
 }
 
@@ -188,7 +190,8 @@ impl RecordSet {
         drawn
     }
 
-    /// Looks up the records for a drawn answer, with at most `additional_max` additional records.
+    /// Returns the encoded answer record that `drawn` refers to, along with at most
+    /// `additional_max` additional records for its host.
     #[inline]
     fn part(&self, drawn: &Drawn, additional_max: usize) -> Option<ReplyPart<'_>> {
         let answer = self.answers.get(drawn.position)?;
@@ -204,9 +207,9 @@ impl RecordSet {
         })
     }
 
-    /// Returns how many additional records each host may have in a reply. If the whole message
-    /// would exceed `bytes_with_texts_max`, the TXT records are left out, and only the address
-    /// remains.
+    /// Returns how many additional records a reply may include for each SRV target. Normally these
+    /// are the target's address record and all its TXT records. If the message would then exceed
+    /// `bytes_with_texts_max`, only the address record is included.
     #[inline]
     fn additional_max(&self, frame_bytes: usize, limits: Limits, drawn: &[Drawn]) -> usize {
         const ALL_RECORDS: usize = usize::MAX;
@@ -220,7 +223,8 @@ impl RecordSet {
         }
     }
 
-    /// Encodes as many of the drawn answers as the limits allow. Returns `None` if none fits.
+    /// Encodes a reply from the records in `drawn`, which were chosen at random from the cache. It
+    /// includes as many as `limits` allows. Returns `None` if not even one fits.
     fn encode(&self, request: &Request, limits: Limits, drawn: &[Drawn]) -> Option<Vec<u8>> {
         let frame_bytes = Writer::frame_bytes(request);
         let additional_max = self.additional_max(frame_bytes, limits, drawn);

@@ -134,7 +134,8 @@ fn read_request(id: u16, flags: u16, message: &[u8]) -> Option<Request> {
 
 /// Reads a question from the start of `rest`, and returns its name, type and class.
 pub fn read_question(rest: &mut &[u8]) -> Option<(Name, u16, u16)> {
-    // An empty message forbids compression pointers in the name.
+    // The second argument is the message in which compression pointers are resolved. Passing an
+    // empty slice rejects any name that contains a pointer.
     let name = Name::read(rest, &[])?;
     let qtype = read_u16(rest)?;
     let class = read_u16(rest)?;

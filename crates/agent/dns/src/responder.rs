@@ -135,7 +135,7 @@ impl Responder {
     ) -> Response {
         let began = Instant::now();
         let (qtype, response) = respond(request, transport, source, shuffler, sets);
-        // The question's type is returned only if the request should be counted.
+        // `respond` sets `qtype` only if this request should be recorded in the metrics.
         if let Some(qtype) = qtype {
             let times = if qtype == TYPE_PTR {
                 &self.ptr_query_times
@@ -165,7 +165,8 @@ impl Responder {
         }
     }
 
-    /// Asks servers until their answers are sufficient for a response.
+    /// Fetches the data that a DNS request needs from the servers, and repeats the lookup. This can
+    /// take several rounds, because new data, such as a CNAME, may show that more is missing.
     async fn ask_servers(&self, request: UnansweredRequest) -> Option<Response> {
         let UnansweredRequest {
             bytes,
@@ -199,7 +200,8 @@ impl Responder {
             let deadline = began + wait_max;
             let fetch = |need| self.fetch(need, subnet.unwrap_or(client), deadline);
             let fetches = join_all(needs.into_iter().map(fetch));
-            // `slot.ended` is cancelled if a newer request evicts this one.
+            // The number of requests that may wait for the servers is limited. If a newer request
+            // takes this one's slot, `slot.ended` is cancelled and no answer is sent.
             for result in slot.ended.run_until_cancelled(fetches).await? {
                 fetched.add(result);
             }
@@ -218,7 +220,8 @@ impl Responder {
         Some(response)
     }
 
-    /// Fetches one piece of missing data. A result that does not arrive by `deadline` is a failure.
+    /// Fetches one thing that a DNS lookup needs from the servers, such as catalog rows or the
+    /// result of a prepared query. Gives up at `deadline`.
     async fn fetch(&self, need: Need, client: IpAddr, deadline: tokio::time::Instant) -> Fetched {
         let mut fetched = Fetched::default();
         match need {
@@ -270,7 +273,8 @@ impl Responder {
         let Some(cluster) = self.cluster(scope).await else {
             return (None, Vec::new());
         };
-        // In another datacenter, `or_anonymous` retries without the token if that is unknown there.
+        // Another datacenter may not know this agent's DNS token. In that case, `or_anonymous`
+        // repeats the query without a token.
         let ask = |caller| cluster.ask(query.clone(), Read::stale(&caller));
         let caller = self.access.dns_token();
         let uses_wan_addresses = self.config.borrow().node.uses_wan_addresses;

@@ -187,7 +187,8 @@ async fn serve_tcp(listener: &TcpListener, responder: &Responder, seed: u64) {
                 Ok((stream, client)) => {
                     let client = client.ip();
                     let shuffler = Shuffler::new(seeds.next());
-                    // `slot.ended` is cancelled if the limit on connections leaves no room.
+                    // The number of TCP connections is limited. `slot.ended` is cancelled if this
+                    // connection must be closed to stay within the limit, either now or later.
                     let slot = responder.connections.take(client, CancellationToken::new());
                     let serving = serve_connection(stream, client, responder.clone(), shuffler);
                     connections.spawn(boxed(async move {

@@ -61,12 +61,13 @@ impl Source {
     }
 }
 
-/// Why the agent must not answer from the state of its datacenter.
+/// Why the agent must not use its datacenter's catalog data to answer a DNS question.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outdated {
     /// There is no leader, and the data is older than `dns_config` allows.
     TooOld,
-    /// During a migration, Consul's servers may be in charge and have newer data.
+    /// During a migration from or to Consul, Consul's servers may be the ones that accept writes.
+    /// Tribune's data may then be out of date.
     Superseded,
 }
 

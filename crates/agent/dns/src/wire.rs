@@ -68,7 +68,8 @@ pub enum Code {
 
 /// The header holds the lowest four bits of a response code. The OPT record holds the rest.
 const CODE_BITS_IN_HEADER: u32 = 4;
-/// The position of the rest of the response code in the TTL field of the OPT record.
+/// EDNS stores the upper bits of a response code in the TTL field of the OPT record, shifted left
+/// by this many bits.
 const EXTENDED_CODE_SHIFT: u32 = 24;
 
 /// A name in its uncompressed wire format: each label follows its length, and a zero ends the name.
@@ -338,7 +339,8 @@ fn build(request: &Request, reply: &Reply, count: usize, limits: Limits) -> Vec<
     let of_answers = kept.iter().flat_map(|(_, extras)| extras);
     let mut candidates = of_answers.chain(&reply.additional).peekable();
     let mut seen: BTreeSet<&Record> = BTreeSet::new();
-    // The set is needed only if there are additional records.
+    // `seen` filters out additional records that are already in the message. Add the answers to it
+    // only if there are any additional records to filter.
     if candidates.peek().is_some() {
         seen.extend(kept.iter().map(|(record, _)| record));
     }

@@ -22,7 +22,8 @@ const AGE_S_MAX: u32 = 60;
 /// The size of the cache that maps DNS clients to their availability zones. It is enough for 16,000
 /// clients.
 const CALLERS_BYTES_MAX: usize = 4 << 20;
-/// The estimated size of one entry in the cache.
+/// The estimated memory for one DNS client's entry in `CallerZones`, the cache of availability
+/// zones.
 const CALLER_BYTES: usize = 256;
 
 /// Maps the IP address of each recent DNS client to its region and availability zone, if known.
@@ -37,8 +38,11 @@ struct CachedZone {
 }
 
 impl CallerZones {
-    /// Returns the locality of the node at `address`, or the data that must be fetched first. If
-    /// the catalog cannot be read, the last known locality stays in use.
+    /// Returns the region and availability zone of the node at `address`. If the catalog cannot be
+    /// read, returns the last known ones.
+    ///
+    /// An `Err` tells the caller which catalog data to fetch from the servers before it tries
+    /// again.
     fn find(&self, address: IpAddr, source: &Source) -> Result<Option<Locality>, Need> {
         let cache = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let cached = cache().find(&address, |entry| Some(entry.clone()));
@@ -61,7 +65,7 @@ impl CallerZones {
         };
         let zone = match body.as_ref().and_then(typed.rows) {
             Some(Some((node, _services))) => node.locality.as_deref().cloned(),
-            // No node has this address.
+            // No node in the catalog has the DNS client's address, so the client's zone is unknown.
             Some(None) => None,
             None => cached_zone,
         };
@@ -99,9 +103,9 @@ pub fn keep_nearest(
     if !source.config.dns.prefers_zone {
         return Ok(());
     }
-    // `live` contains failing instances only if so many have failed that health checks are being
-    // ignored (the service's panic threshold). The client's whole availability zone may be down in
-    // that case, so keep the instances of all zones.
+    // Normally `live` has only healthy instances. If it has failing ones, so many have failed that
+    // health checks are being ignored. The client's whole availability zone may be down, so keep
+    // the instances of all zones.
     let consumer = Consumer::Dns {
         only_passing: source.config.dns.only_passing,
     };

@@ -41,7 +41,8 @@ pub struct Block {
 /// The files that should exist according to the newest data.
 struct DesiredFiles {
     version: KeysVersion,
-    /// The names and the origin of the keys, for the hidden file that records what was synced.
+    /// The names of the KV keys, and the cluster that they were read from. Both are saved in a
+    /// hidden file that records what was synced.
     keys: HeldKeys,
     files: Files,
 }
@@ -52,14 +53,17 @@ struct Staged {
     folder: Folder,
     /// The changes to apply, or `None` if the files are already up to date.
     changes: Option<Changes>,
-    /// The path of the copy of the new files on which the check command runs.
+    /// The path of a temporary copy of the new files. The user's check command validates this copy
+    /// before the real files are replaced.
     copy: PathBuf,
 }
 
 impl Block {
     pub fn new(settings: SyncSettings, fetch: Fetch) -> Block {
         let (folder, file_name) = split_destination(&settings);
-        // A staging directory that an earlier process has left behind marks a missed reload.
+        // If a staging directory is left over, an earlier process stopped in the middle of an
+        // update. It may have replaced files without telling the application to reload them, so the
+        // reload must still be run.
         let owes_reload = has_staging(folder, &hidden_file_suffix(file_name));
         let name = settings.destination().to_string_lossy().into_owned();
         let updater = Updater::new(name, settings.prefix_text().to_owned(), owes_reload);
@@ -82,8 +86,9 @@ impl Block {
     pub fn error_without_values(&self) -> String {
         match &self.last_error {
             UpdateError { cause, output, .. } if output.is_empty() => cause.clone(),
-            // A template that reads no KV prefix cannot reveal any key values. `tribune kv applied`
-            // does not show its errors either, so the log gets the details.
+            // Error details are normally kept out of the log, because they may contain KV values. A
+            // template without a KV prefix reads no values, so its details are safe to log. They
+            // are also needed there, because `tribune kv applied` does not show them.
             error if self.settings.prefix.is_none() => error.to_string(),
             UpdateError { cause, .. } => format!("{cause}; `tribune kv applied` shows the details"),
         }
@@ -135,8 +140,10 @@ impl Block {
     }
 
     /// Waits until the watched keys and services have been read, and computes the content of the
-    /// files from them. An error comes with the version of the KV keys for which it occurred, or
-    /// with `None` if a retry may succeed.
+    /// files from them.
+    ///
+    /// A permanent error includes the version of the KV keys that caused it. A temporary error has
+    /// `None` instead.
     async fn desired_files(&mut self) -> Result<DesiredFiles, (Option<KeysVersion>, UpdateError)> {
         loop {
             let no_services = BTreeSet::new();
@@ -148,7 +155,7 @@ impl Block {
                 continue;
             }
 
-            // A block watches at most one prefix.
+            // A `sync` block watches at most one KV prefix, so this map has at most one entry.
             let keys = self
                 .inputs
                 .keys
@@ -275,8 +282,9 @@ impl Staged {
         Ok(staged)
     }
 
-    /// Compares the `wanted` files with those on disk. If they differ, locks the directory, and
-    /// sets `changes` and, for a check command, `copy`.
+    /// Compares the `wanted` files with those on disk. If they differ, locks the directory and
+    /// stores the differences in `self.changes`. If a check command is configured, also writes a
+    /// temporary copy of the new files for it to validate.
     fn prepare(
         &mut self,
         settings: &SyncSettings,
@@ -290,7 +298,8 @@ impl Staged {
             .replaced_by(wanted.keys.clone())
             .map_err(|lost| lost_key_error(&lost, path, folder))?;
 
-        // Only the files of earlier keys may be deleted. A template has no such files.
+        // Delete a file only if an earlier sync wrote it for a KV key. A template always writes the
+        // same single file, so it has nothing to delete.
         let is_template = name.is_some();
         let synced_before = if is_template {
             &BTreeSet::new()
@@ -332,9 +341,11 @@ impl Staged {
         Ok(true)
     }
 
-    /// Removes the temporary files of an update. `owes_reload` means that the application has yet
-    /// to reload the changed files. The staging directory is then kept as a marker, so that the
-    /// reload still happens if this process restarts.
+    /// Removes the temporary files of an update.
+    ///
+    /// If `owes_reload` is true, the application has not reloaded the changed files yet, and the
+    /// staging directory is left in place. If this process restarts, it finds that directory and
+    /// knows that it must still run the reload.
     fn clean_up(&self, owes_reload: bool) {
         if owes_reload {
             self.folder.drop_copy()
@@ -344,8 +355,9 @@ impl Staged {
     }
 }
 
-/// Builds the error for a synced key that has vanished from the cluster, but may not have been
-/// deleted on purpose. `path` is the directory of `folder`.
+/// Builds the error for a synced key that is missing from the cluster, although no deletion has
+/// been confirmed. The cluster may have lost its data, for example by being rebuilt. `path` is the
+/// directory of `folder`.
 fn lost_key_error(lost: &LostKey, path: &Path, folder: &Folder) -> UpdateError {
     match lost {
         LostKey::Unconfirmed(_) => UpdateError {

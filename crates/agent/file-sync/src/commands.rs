@@ -49,8 +49,8 @@ pub(crate) async fn check(settings: &SyncSettings, staged: &Path) -> Result<(), 
     result.map_err(|error| error.with_subject("the check"))
 }
 
-/// Tells the program about its new files: sends the signal, then runs the command. Both are
-/// optional.
+/// Tells the application that its files have changed. This first signals the process in `pid_file`,
+/// and then runs the configured `command`. Each step is skipped if it is not configured.
 pub(crate) async fn reload(settings: &SyncSettings) -> Result<(), UpdateError> {
     if let Some(pid_file) = &settings.pid_file {
         signal(pid_file, signal_named(&settings.signal)?).await?;

@@ -26,7 +26,8 @@ pub struct FileSyncs {
 }
 
 impl FileSyncs {
-    /// Registers the gauge `sync.failed`. No block runs until `replace` is called.
+    /// Registers the gauge `sync.failed`, which counts the configuration's `sync` blocks that have
+    /// failed. The blocks are started later, by `replace`.
     pub fn new(handle: Arc<ApiHandle>) -> FileSyncs {
         let api = handle.api();
         let ending = api.lifecycle.ending.clone();

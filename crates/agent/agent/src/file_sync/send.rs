@@ -14,18 +14,20 @@ use tribune_http_api::api::reports::Reports;
 /// keys. Either change makes it send its status report to the leader again.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Reports to the leader which versions of KV keys this node has applied, and which of its clients
-/// watch keys. The report is sent whenever it changes, and is repeated periodically.
+/// Sends this node's status report to the leader, whenever the report changes and periodically. The
+/// report says which versions of KV keys the node has written to files, and which of its clients
+/// watch keys.
 ///
-/// Even an empty report is sent once. The node may have synced keys before the agent restarted, and
-/// the cluster would otherwise keep expecting reports about those keys.
+/// Even an empty report is sent once. Before a restart, the node may have been writing keys to
+/// files, and the cluster would otherwise keep expecting reports about those keys.
 pub async fn run(
     reports: Arc<Reports>,
     node: String,
     access: Arc<AgentAccess>,
     cluster: Arc<dyn Cluster>,
 ) {
-    // The last report that needs no retry, with the Raft term in which it was sent.
+    // The last status report that was sent to the leader, and the Raft term at that time. It is
+    // `None` if sending must be retried.
     let mut last_sent = None;
     let mut repeat_at = Instant::now();
     let mut has_warned = false;
@@ -67,16 +69,18 @@ pub async fn run(
     }
 }
 
-/// Returns true if a report with this result must be sent again without waiting for
-/// `REPORT_INTERVAL`. `has_syncs` is true if this node syncs KV keys.
+/// Given the `result` of sending this node's status report to the leader, returns true if the
+/// report must be sent again before the usual `REPORT_INTERVAL` has passed. `has_syncs` is true if
+/// this node writes KV keys to files.
 fn needs_early_retry(result: &Result<SignalOutcome, ClusterError>, has_syncs: bool) -> bool {
     match result {
-        // Any outcome but `Done` asks this node to send its status report again soon, for example
-        // because the cluster has not yet recorded which key prefixes it syncs.
+        // Any outcome but `Done` asks this node to send its status report again soon. For example,
+        // the cluster may not have recorded the key prefixes of this node's `sync` blocks yet.
         Ok(outcome) => *outcome != SignalOutcome::Done,
         Err(ClusterError::Denied(_)) => false,
-        // The servers run an older version of Tribune, or have just started. A report that merely
-        // lists the clients that watch keys can wait.
+        // The servers do not understand the status report, because they run an older version of
+        // Tribune or have just started. Retry early only if this node writes keys to files.
+        // Otherwise, the next periodic report is soon enough.
         Err(ClusterError::UnknownRequest) => has_syncs,
         Err(_) => true,
     }

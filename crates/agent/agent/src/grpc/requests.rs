@@ -56,7 +56,8 @@ impl Requests {
             client_bytes,
             session_bytes: 0,
             memory: memory::reserve(Holder::Connection, client_bytes)?,
-            // The stream starts with no permits. `add` takes more as bytes arrive.
+            // Until its first request is complete, the stream holds one permit for each byte that
+            // it has received. It has received none yet.
             opening_permits: Some(take_opening_permits(opening_budget, 0)?),
         })
     }
@@ -123,7 +124,8 @@ impl Requests {
     }
 }
 
-/// Takes `bytes` from the budget of the streams whose first request is incomplete.
+/// Takes one permit per byte from `budget`. All streams share this budget, which limits the data
+/// that they may buffer before their first request is complete.
 fn take_opening_permits(
     budget: &Arc<Semaphore>,
     bytes: usize,

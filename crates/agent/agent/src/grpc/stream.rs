@@ -38,8 +38,8 @@ const STREAMS_MAX: usize = 8192;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// A rejected configuration is offered again after this time.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// The wait between Envoy's acceptance of a configuration and the proxy's health check, because
-/// Envoy opens its listeners only a moment later.
+/// After Envoy accepts a configuration, the agent waits this long before it runs the proxy's health
+/// check. Envoy needs a moment to open its listeners.
 const LISTEN_DELAY: Duration = Duration::from_millis(300);
 /// The minimum time between two warnings about refused clients, which keep retrying.
 const REFUSAL_LOG_PAUSE: Duration = Duration::from_secs(10);
@@ -49,7 +49,7 @@ type Call = (hyper::Request<RecvStream>, SendResponse<Bytes>);
 /// The limits and metrics that all xDS streams of an agent share.
 pub(super) struct Streams {
     pub handle: Arc<ApiHandle>,
-    /// Has one permit for each open stream.
+    /// Limits the number of open streams to `STREAMS_MAX`. Each stream holds one permit.
     stream_slots: Semaphore,
     /// Has one permit for each byte that streams buffer before their first request is complete.
     opening_bytes: Arc<Semaphore>,
@@ -82,8 +82,9 @@ impl Streams {
         let protocol = Protocol::of_path(head.uri.path());
         let caller = access::caller(&Params::parse(""), &head.headers);
         boxed(async move {
-            // The inner block fills these in as far as it gets: the client's name for the log, and
-            // the sender of the response's body once its head has been sent.
+            // The async block below sets these two variables, unless it fails first. `id` names the
+            // client in the log. `sender` writes the response's body, once the headers have been
+            // sent.
             let mut id = String::new();
             let mut sender = None;
             let Err(status) = async {
@@ -173,10 +174,11 @@ impl Streams {
             confirms_plans: true,
         };
         let mut session = Session::new(requests.protocol);
-        // grpc-go must learn about a new cluster before a route uses it.
+        // grpc-go must learn about a new xDS cluster before a route sends traffic to it. With
+        // `needs_preview`, the session announces each new cluster in advance.
         session.needs_preview = program == "gRPC Go";
         session.receive(first)?;
-        // Charge the memory that the client's requests occupy to its budget.
+        // Count the memory for the client's request against the mesh's memory budget.
         requests.count_names(&node.services);
         requests.count_session(&session)?;
 
@@ -218,13 +220,14 @@ impl Streams {
     }
 }
 
-/// An open stream, whose client has been admitted.
+/// An open xDS stream, whose client has passed the ACL check.
 struct Stream<'a> {
     shared: &'a Streams,
     requests: Requests,
     /// What the client has asked for, been sent and accepted.
     session: Session,
-    /// The data that the client follows.
+    /// The configuration that is sent to the client and kept up to date: that of one mesh proxy, or
+    /// that of a set of services.
     subject: Subject,
     /// The client's entry in the list at `/v1/agent/xds`.
     presence: Presence,
@@ -275,10 +278,12 @@ impl Stream<'_> {
                     changed => changed?,
                 },
                 () = &mut self.token_replacement, if !self.is_token_replaced => {
-                    // The agent's default token, which this stream uses, has been replaced. End the
-                    // stream, so that the client reconnects with the new token. A proxy's stream
-                    // ends later, once the new token is known to have the permissions to run the
-                    // proxy.
+                    // This stream uses the agent's default token, which has been replaced. End the
+                    // stream, so that the client reconnects with the new token.
+                    //
+                    // A mesh proxy could not reconnect if the new token lacked the permissions for
+                    // it. Its stream therefore stays open until the new token has passed that
+                    // check.
                     if !self.subject.is_proxy() {
                         return Err(token_replaced());
                     }

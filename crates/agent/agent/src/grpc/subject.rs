@@ -31,9 +31,9 @@ use super::status::{Code, Status};
 /// The most service subscriptions that the agent holds in total for xDS clients that are not mesh
 /// proxies, such as gRPC programs.
 pub(super) const SERVICES_MAX: usize = 65_536;
-/// The most services that one xDS stream may subscribe to if its client is Envoy or asks for all
-/// Envoy clusters, and so may need every service in the catalog. It equals the limit on resource
-/// names of one type in a stream.
+/// The most services that one xDS stream may subscribe to if its client may need the whole catalog.
+/// This applies to Envoy, and to any client that sends a wildcard request for clusters. The value
+/// equals a stream's limit on resource names of one type.
 const SERVICES_PER_STREAM_MAX: usize = 8192;
 /// The most services that one xDS stream may subscribe to if its client requests each service by
 /// name, as a gRPC program does. Each service takes about 40 kB of memory.
@@ -71,33 +71,40 @@ struct Direct {
     /// The services that the client receives, as Envoy clusters, when it sends a wildcard request
     /// for clusters. If the list is empty, it receives every service that its token may read.
     wildcard_services: Vec<String>,
-    /// True once the client needs the names of all services, which `readable` then provides.
+    /// True once the xDS client needs the names of all services in the catalog. From then on, the
+    /// names are fetched into `readable.services`.
     lists_services: bool,
-    /// The services that the client receives as clusters. For other services, it may receive only
-    /// endpoints or routes.
+    /// The services for which the xDS client is sent a `Cluster` resource. For other services, it
+    /// may be sent only endpoints or routes.
     clusters: BTreeSet<String>,
-    /// The client's permissions, and the names of the services if `lists_services` is set.
+    /// The xDS client's ACL permissions. If `lists_services` is true, this also holds the names of
+    /// the services in the catalog.
     readable: Readable,
-    /// Completes with the next value of `readable`.
+    /// Waits until the xDS client's permissions or the list of services may have changed, and then
+    /// reads them again. The result replaces the field `readable`.
     next_readable: Task<Result<Readable, ControlError>>,
-    /// Has one permit for each subscription, up to `SERVICES_MAX`. All streams share it.
+    /// A semaphore that all xDS streams share. Each subscription to a service holds one permit,
+    /// which limits the total to `SERVICES_MAX`.
     slots: Arc<Semaphore>,
 }
 
 /// One subscription, to the configuration of a proxy or to one service.
 struct UpdateSource {
     updates: Updates,
-    /// What the updates have delivered so far.
+    /// The data that has arrived on `updates` so far, such as routes, certificates and service
+    /// instances.
     inputs: Inputs,
     /// The xDS resources that were computed from `inputs`.
     snapshot: Snapshot,
-    /// Counts against `SERVICES_MAX` until it is dropped. A mesh proxy needs none.
+    /// The permit by which this subscription counts towards the limit `SERVICES_MAX`. It is `None`
+    /// for a mesh proxy, to which the limit does not apply.
     _slot: Option<OwnedSemaphorePermit>,
 }
 
 impl Subject {
-    /// Decides whether the client is a mesh proxy or a direct client, and checks its access.
-    /// `node` is the client's description of itself.
+    /// Decides whether the xDS client is a mesh proxy, or a program that connects to services
+    /// without a sidecar. Then checks the client's permissions. `node` is the client's description
+    /// of itself.
     pub async fn start(
         api: Arc<Api>,
         request: ProxyRequest,
@@ -170,7 +177,8 @@ impl Subject {
         })
     }
 
-    /// Returns why the client's configuration is incomplete, or an empty string if it is complete.
+    /// Returns why the configuration for this stream's xDS client is still incomplete, or an empty
+    /// string if it is complete.
     pub fn waits_for(&mut self) -> String {
         if !self.snapshot().is_loading {
             String::new()
@@ -254,7 +262,8 @@ impl Subject {
         poll_fn(|context| {
             let is_due = expiry.as_mut().poll(context).is_ready();
             self.take_changes(context)?;
-            // Every change discards the cached snapshot.
+            // `take_changes` clears the cached xDS resources in `snapshot` whenever an update
+            // changes them, so an empty cache means that there is something new.
             let has_changed = self.snapshot.is_none();
             if is_due || has_changed {
                 Poll::Ready(Ok(()))
@@ -336,8 +345,11 @@ impl Direct {
         self.lists_services && self.readable.services.is_none()
     }
 
-    /// Returns the services that the client should receive as clusters: those that it names, and
-    /// after a wildcard request also those that the wildcard covers or that its routes lead to.
+    /// Returns the services for which the xDS client should be sent a `Cluster` resource.
+    ///
+    /// These always include the clusters that the client requests by name. A wildcard request adds
+    /// all services that the wildcard covers, and the targets of the routes that the client has
+    /// requested.
     fn wanted_clusters(
         &self,
         session: &Session,
@@ -388,7 +400,8 @@ fn requested_names(session: &Session) -> BTreeSet<String> {
         .collect()
 }
 
-/// The time from the signing of an update's certificate to its expiry.
+/// If `update` carries a certificate, returns the time from that certificate's signing to its
+/// expiry.
 fn certificate_life(update: &Update) -> Option<Duration> {
     let Update::Certificate(certificate) = update else {
         return None;

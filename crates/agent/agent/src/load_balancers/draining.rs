@@ -13,7 +13,8 @@ pub(super) struct Draining {
 impl Draining {
     /// Drops `listeners` on a separate thread, because the drop waits for their requests.
     pub fn add(&mut self, listeners: impl Send + 'static) {
-        // If no thread can be started, the listeners are dropped here, and the caller has to wait.
+        // If no thread can be started, the listeners are dropped on this thread. This call then
+        // blocks until their requests are complete.
         if let Ok(thread) = spawn_thread("balancer end", move || drop(listeners)) {
             self.threads.push(thread);
         }

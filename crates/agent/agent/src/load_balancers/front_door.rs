@@ -18,7 +18,8 @@ use super::draining::Draining;
 use super::lifecycle::{Balancer, Description, PreparedSettings, RouteSource, Stopping, downcast};
 use super::observers::FrontDoorObserver;
 
-/// A front door's settings with all their files loaded, ready for a start or a reload.
+/// The settings of a front door (a load balancer with a route table), together with the contents of
+/// the files that they name. They can start a new balancer or reload a running one.
 struct PreparedFrontDoor {
     ready: Ready,
     api: Arc<dyn AgentApi>,
@@ -41,7 +42,8 @@ impl RouteSource for FrontDoorConfig {
         api: &'a Arc<dyn AgentApi>,
         earlier: Option<&'a dyn Balancer>,
     ) -> BoxFuture<'a, Result<Box<dyn PreparedSettings>, Failure>> {
-        // The running balancer is of use only if it is a front door too.
+        // On a reload, the new settings may reuse the mesh identity of the running balancer. That
+        // is possible only if the running balancer is also a `FrontDoor`.
         let earlier: Option<&'a FrontDoor> =
             earlier.and_then(|balancer| (balancer as &dyn Any).downcast_ref());
         Box::pin(async move {
@@ -63,7 +65,8 @@ impl PreparedSettings for PreparedFrontDoor {
 }
 
 impl Balancer for FrontDoor {
-    /// A front door rereads its files and reopens its log on every reload.
+    /// Always true, because this kind of load balancer rereads its files and reopens its log on
+    /// every reload.
     fn needs_reload(&self, _: &LoadBalancer) -> bool {
         true
     }

@@ -55,7 +55,8 @@ pub(super) struct Description<'a> {
     pub has_route_table: bool,
 }
 
-/// Settings with all their files read. They start a new balancer, or change a running one.
+/// A load balancer's settings, together with the contents of the files that they name. A value of
+/// this type can start a new balancer, or change a running one.
 pub(super) trait PreparedSettings: Any + Send + Sync {
     /// Starts a balancer. `sockets` contains one socket for each address of the configuration.
     fn start(self: Box<Self>, sockets: &[TcpListener]) -> Result<Box<dyn Balancer>, Failure>;
@@ -66,8 +67,11 @@ pub(super) trait Balancer: Any + Send + Sync {
     /// Whether a reload has work to do even though the balancer's `settings` are unchanged.
     fn needs_reload(&self, settings: &LoadBalancer) -> bool;
 
-    /// Applies settings from the same type of [`RouteSource`] that started this balancer. Listeners
-    /// that they replace complete their requests in `draining`.
+    /// Applies new settings to this running balancer. They must be for the same kind of balancer,
+    /// and so come from the same type of [`RouteSource`].
+    ///
+    /// Any listener that gets replaced is moved to `draining`, where it completes its open
+    /// requests.
     fn change(
         &mut self,
         settings: Box<dyn PreparedSettings>,
@@ -78,7 +82,8 @@ pub(super) trait Balancer: Any + Send + Sync {
     /// Returns the handle through which the HTTP API inspects this balancer.
     fn observer(&self) -> Box<dyn Observer>;
 
-    /// Splits the balancer into the parts that the caller must end. This does not block.
+    /// Begins to stop the balancer, without blocking. The caller finishes the job with the returned
+    /// value, by releasing the balancer's locks in the cluster and dropping its listeners.
     fn stop(self: Box<Self>) -> Stopping;
 }
 

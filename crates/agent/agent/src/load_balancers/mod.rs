@@ -176,8 +176,8 @@ impl LoadBalancers {
         })
     }
 
-    /// Finds the position of a running balancer that `config` can take over, and that none of the
-    /// `others` in the new configuration has taken.
+    /// During a reload, finds a running balancer that can be updated to `config`, and returns its
+    /// position in `running`. Balancers that are already assigned to one of `others` are skipped.
     fn reusable_position(
         &self,
         config: &BalancerConfig,
@@ -271,7 +271,8 @@ impl LoadBalancers {
         self.draining.forget_finished();
         for running in old_balancers.into_iter().flatten() {
             let stopping = running.balancer.stop();
-            // A reload does not wait for the cluster, so the balancer's locks are left to expire.
+            // The stopped balancer may hold locks in the cluster. Releasing them could delay the
+            // reload, so they are left to expire.
             drop(stopping.release_locks);
             self.draining.add(stopping.listeners);
         }

@@ -36,7 +36,8 @@ struct Plain {
     follower: JoinSet<()>,
 }
 
-/// The settings of a balancer, with all files read, so that they can be applied.
+/// A load balancer's settings, together with the contents of its TLS files. This is all that is
+/// needed to start or update the balancer.
 pub(super) struct Ready {
     tls_contents: Vec<Vec<u8>>,
     rules: Rules,
@@ -138,7 +139,8 @@ impl Balancer for Plain {
 
     fn stop(self: Box<Self>) -> Stopping {
         Stopping {
-            // This kind of balancer holds no locks.
+            // A `Plain` balancer never acquires locks in the cluster, so there is nothing to
+            // release.
             release_locks: boxed(std::future::ready(())),
             listeners: self,
         }
@@ -190,7 +192,8 @@ pub(crate) fn tls_configs(settings: &LoadBalancer) -> Result<TlsConfigs, Failure
             return Err(error.into());
         }
         if verifies {
-            // A resumed session would rely on an earlier certificate, which may have expired.
+            // A resumed TLS session does not verify the instance's certificate again, although it
+            // may have expired since the first handshake.
             config.resumption = Resumption::disabled();
         }
         of_instances = Some(Arc::new(config));

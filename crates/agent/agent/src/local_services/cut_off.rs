@@ -15,9 +15,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a client agent must at least be unable to reach any server before it announces this
 /// with the `CUT_OFF` gossip tag. An ordinary switch to another server takes less time.
 const WAIT_MIN: Duration = Duration::from_secs(3);
-/// An agent that reaches no server waits this much longer, per member of the gossip pool, before it
-/// sets the `CUT_OFF` gossip tag. If all servers have failed, gossip must detect that before every
-/// agent sets the tag, and detection takes longer in a larger pool.
+/// An agent that reaches no server announces this with the `CUT_OFF` gossip tag. Before it does so,
+/// it waits this long for each member of the gossip pool, in addition to `WAIT_MIN`.
+///
+/// If the servers have really failed, the wait lets gossip detect that first, which takes longer in
+/// a larger pool. Otherwise every agent would set the tag needlessly.
 const WAIT_PER_MEMBER: Duration = Duration::from_millis(30);
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The largest random delay, per member of the gossip pool, that an agent adds before it sets the
@@ -38,7 +40,8 @@ pub async fn announce(api: Arc<Api>) {
         return;
     }
     let members = pool.watch();
-    // The last time at which the agent had a server, or gossip knew of none to connect to.
+    // The last time at which this agent was not cut off. Either it was connected to a server, or
+    // gossip listed no live server.
     let mut last_fine_at = Instant::now();
     let jitter_percent = u32::try_from(random_u64() % 100).unwrap_or(0);
     let mut is_tagged = false;
@@ -63,15 +66,16 @@ pub async fn announce(api: Arc<Api>) {
     }
 }
 
-/// Returns how long an agent must be without a server before it sets the tag. `jitter_percent` is
-/// this agent's random share of the largest extra delay.
+/// Returns how long an agent must be unable to reach a server before it announces this with the
+/// `CUT_OFF` gossip tag. `jitter_percent` says how much of the maximum random delay to add.
 fn wait(members: usize, jitter_percent: u32) -> Duration {
     let members = u32::try_from(members).unwrap_or(u32::MAX);
     let jitter = JITTER_MAX.min(JITTER_PER_MEMBER * members) * jitter_percent / 100;
     WAIT_MAX.min(WAIT_MIN + WAIT_PER_MEMBER * members) + jitter
 }
 
-/// True if so many live members have the `CUT_OFF` tag that no further agent should set it.
+/// True if many live members already announce, with the `CUT_OFF` gossip tag, that they cannot
+/// reach a server. The problem is then evident, and more tags would only add gossip traffic.
 fn is_widespread<'a>(members: impl Iterator<Item = &'a Member>) -> bool {
     let alive = members.filter(|member| member.status == MemberStatus::Alive);
     let tagged = alive.filter(|member| member.tags.get(CUT_OFF).is_some());

@@ -130,8 +130,8 @@ fn decode_record<T: DeserializeOwned + Default>(record: Value) -> io::Result<T> 
 }
 
 impl MeshRecords {
-    /// Reads one record of the type `code`. Only a configuration entry yields its row at once. The
-    /// other records are kept for `finish`.
+    /// Reads one record of the type `code`. A configuration entry is returned as a row at once.
+    /// Intentions and CA records are stored in `self`, and `finish` converts them later.
     pub fn read(
         &mut self,
         code: u8,
@@ -159,7 +159,8 @@ impl MeshRecords {
         Ok(Vec::new())
     }
 
-    /// Returns the rows of the CA, and of the intentions in the format of Consul 1.8.
+    /// Converts the records that `read` has stored into rows. These are the CA's records, and any
+    /// intentions that the archive holds in the old format of Consul 1.8.
     pub fn finish(self, contents: &mut Contents) -> Vec<Row> {
         let mut rows = self.ca_rows().unwrap_or_default();
         if rows.is_empty() {
@@ -287,10 +288,11 @@ fn entry_row(entry: &Entry, indexes: Indexes) -> Row {
     }))
 }
 
-/// Writes the CA's roots and settings. No record of the private key is needed, because Consul
-/// creates one from the settings.
+/// Writes the records for the CA's roots and settings. The private key needs no record of its own,
+/// because Consul takes it from the settings.
 pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
-    // Inactive roots are marked as rotated out now, since they may have signed until a moment ago.
+    // Use the current time as the time at which each inactive root was rotated out. The root may
+    // have been signing certificates until a moment ago.
     let now_s = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
@@ -316,8 +318,8 @@ pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()>
             None if root.active => {
                 return Err(invalid("the active CA root contains no cluster id"));
             }
-            // An inactive root may lack a cluster id, because Tribune accepts that when it imports
-            // a Consul archive.
+            // An inactive root that was imported from a Consul archive may have no cluster id.
+            // Export it with an empty one.
             None => String::new(),
         };
         out.push(CA_ROOT);

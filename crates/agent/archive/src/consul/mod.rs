@@ -38,7 +38,8 @@ const SYSTEM_METADATA: u8 = 31;
 const NO_LEGACY: &str = "they are older than Consul 1.4";
 const NO_PEERING: &str = "Tribune has no cluster peering";
 
-/// If a restore leaves out the records of a type, their label in its report and the reason.
+/// Says whether a restore skips the records of one type. `None` means that they are restored.
+/// Otherwise, it holds the name and the reason that the restore's report shows for them.
 type LeftOut = Option<(&'static str, &'static str)>;
 
 const RESTORED: LeftOut = None;

@@ -37,7 +37,8 @@ pub(crate) fn read(
     let mut number = 0_u64;
     // Some rows of the service mesh can be built only after all records have been read.
     let mut mesh = super::mesh::MeshRecords::default();
-    // Makes each row spell the ids that it refers to as the earlier rows did.
+    // Consul ignores the case of service and check ids, but Tribune does not. If a check refers to
+    // the service `WEB` and the service's id is `web`, this corrects the reference.
     let mut spellings = Spellings::default();
     while let &[code, ..] = state.fill_buf()? {
         state.consume(1);

@@ -75,11 +75,13 @@ fn respell<Id: Clone + Default + Ord>(
     to_lowercase: fn(&Id) -> Id,
 ) {
     let lowercase = to_lowercase(id);
-    // An exact match wins: an archive exported by Tribune may contain ids that differ only in case.
+    // If this exact spelling is known, leave it unchanged. An archive exported by Tribune may
+    // contain several ids that differ only in case.
     if known.contains(&(lowercase.clone(), id.clone())) {
         return;
     }
-    // The empty id sorts first, so the next pair is the first spelling of this id, if there is one.
+    // `known` is a sorted set of `(lowercase id, original id)`. Search from `(lowercase, "")` to
+    // find the first known id that differs from `id` only in case.
     let search_start = (lowercase.clone(), Id::default());
     if let Some((next_lowercase, spelling)) = known.iter_from(Bound::Included(&search_start)).next()
         && *next_lowercase == lowercase

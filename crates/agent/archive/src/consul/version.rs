@@ -94,8 +94,9 @@ fn fields_in_oldest(kind: &str) -> Option<&'static str> {
     Some(*fields)
 }
 
-/// True if `path` is one of `fields`, contains one of them, or is a part of one. The fields that
-/// every kind of entry has count too.
+/// True if the field at `path` is supported. The supported fields are those listed in `fields`,
+/// plus `Kind`, `Name` and `Meta`. Their parents and children count too: if `A.B` is listed, then
+/// `A` and `A.B.C` are supported.
 fn is_supported(path: &str, fields: &str) -> bool {
     fields
         .split_whitespace()

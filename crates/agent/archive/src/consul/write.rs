@@ -24,9 +24,12 @@ use super::{
 use crate::error::invalid;
 use crate::{ArchiveWriter, Meta, Row, to_json};
 
-/// The rows of Consul's index table that are set to the archive's index, so that no read sees its
-/// index go back. The last row is the counter for certificate serial numbers: Consul uses up one
-/// index for each certificate, so every serial number issued so far is below the archive's index.
+/// The rows of Consul's index table that an export sets to the archive's index. This keeps the
+/// index of a read from going backwards after a restore.
+///
+/// The last name is not a table, but Consul's counter for certificate serial numbers. The archive's
+/// index is a safe value for it: each certificate uses up one Raft index, so all serial numbers
+/// issued so far are lower.
 const INDEX_ROWS: [&str; 15] = [
     "kvs",
     "nodes",
@@ -45,10 +48,11 @@ const INDEX_ROWS: [&str; 15] = [
     "connect-ca-builtin-serial",
 ];
 
-/// An export to Consul writes a tombstone for each KV key, so that the index of a key listing does
-/// not go backwards after a restore. Beyond this many keys, only the first key under each
-/// `/`-terminated prefix gets one, because Consul takes about as long to restore a tombstone as a
-/// key.
+/// An export to Consul writes a tombstone for each of the first this many KV keys. The tombstones
+/// keep the index of a key listing from going backwards after a restore.
+///
+/// Beyond this limit, the export writes only one tombstone per directory, such as `a/b/`. Consul
+/// takes about as long to restore a tombstone as a key, so more would slow the restore.
 const KEYS_WITH_TOMBSTONE_MAX: usize = 10_000;
 
 /// An archive that has been converted to Consul's format. Its [`losses`] describe, in one sentence
@@ -180,18 +184,23 @@ fn write_records(
     })
 }
 
-/// The keys for which an export writes a tombstone. The index of a key listing in Consul is the
-/// highest among its keys and the tombstones under its prefix. Without a tombstone, that index
-/// would go back after a restore, and a watch would miss a deletion.
+/// The KV keys for which an export to Consul writes a tombstone: every key up to
+/// `KEYS_WITH_TOMBSTONE_MAX`, and after that one key per directory.
+///
+/// Consul computes the index of a key listing from the keys and tombstones under its prefix.
+/// Without tombstones, that index would go backwards after a restore, and a watch would miss a
+/// deletion.
 ///
 /// Source: blocking queries of Consul 1.8.7 after a restore.
 #[derive(Default)]
 struct Tombstones(Vec<Vec<u8>>);
 
 impl Tombstones {
-    /// Adds a tombstone for `key`. Once there are `KEYS_WITH_TOMBSTONE_MAX` tombstones, this skips
-    /// a key if its prefix up to the last `/` already has a tombstone under it. Keys must arrive in
-    /// sorted order.
+    /// Adds a tombstone for `key`. Keys must arrive in sorted order.
+    ///
+    /// After `KEYS_WITH_TOMBSTONE_MAX` tombstones, a key is skipped if its directory already
+    /// contains a tombstone. One is enough to keep the index of that directory's listing from going
+    /// backwards.
     fn cover(&mut self, key: &[u8]) {
         let directory_bytes = key
             .iter()

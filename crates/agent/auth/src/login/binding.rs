@@ -111,12 +111,14 @@ impl Claims {
         filled
     }
 
-    /// Returns true if these claims match a binding rule's selector. A selector never matches if it
-    /// refers to a claim that the user may have, but that the identity provider has not sent.
+    /// Returns true if these claims match a binding rule's selector.
     ///
-    /// A test on a whole map, such as `x in value`, sees only the claims that are present. A test
-    /// on one claim, such as `value.x`, sees an absent claim as empty. Otherwise, an absent claim
-    /// would wrongly satisfy both `matches` and `!= ""`.
+    /// The value of a claim can be unknown, because the identity provider has withheld it. A
+    /// selector that refers to an unknown claim never matches.
+    ///
+    /// A claim can also simply be absent. A test on a whole map, such as `x in value`, does not see
+    /// an absent claim. A test on one claim, such as `value.x`, sees it as an empty string, so that
+    /// it cannot wrongly satisfy `matches` or `!= ""`.
     fn matches_selector(&self, method: &Method, filter: &Filter) -> bool {
         let paths = filter.selectors(MAPS);
         if paths.iter().any(|path| self.covers_unknown_claim(path)) {

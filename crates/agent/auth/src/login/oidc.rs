@@ -25,7 +25,8 @@ use crate::agent_tokens::new_id;
 /// How long a person may take to log in.
 const LOGIN_TIME_S: u64 = 600;
 
-/// What the first step of a login passes to the second, in the signed `state` parameter.
+/// The content of OIDC's `state` parameter. A server signs it when it sends the user to the
+/// identity provider, and gets it back when the user returns to complete the login.
 #[derive(Serialize, Deserialize)]
 struct State {
     /// A random value that the provider must repeat in the ID token.
@@ -221,7 +222,9 @@ async fn redeem_code(
 
     let supported = jwt::list(discovery.get("token_endpoint_auth_methods_supported"));
     let prefers_basic = supported.is_empty() || supported.contains(&"client_secret_basic".into());
-    // `invalid_grant` refuses the code, not the client, so a second attempt would not help.
+    // If the provider refuses the request, try the other way of sending the client secret: in the
+    // form instead of by Basic authentication, or the reverse. Do not retry after `invalid_grant`,
+    // which means that the authorization code itself is bad.
     let tokens = match send(prefers_basic).await {
         Err(FetchError::Refused { status, code })
             if matches!(status.as_u16(), 200 | 400 | 401 | 403)

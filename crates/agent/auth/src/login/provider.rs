@@ -19,8 +19,9 @@ use super::keys::PublicKey;
 
 /// How long fetched keys are used before the provider is asked again.
 pub(super) const RENEW_AFTER: Duration = Duration::from_secs(300);
-/// The shortest time between two fetches. A bad signature triggers a fetch, and anybody can send
-/// one, so without this pause they could flood the provider.
+/// The shortest time between two downloads of an identity provider's keys. A login with a bad
+/// signature triggers a download, so without this pause anybody could flood the provider with
+/// requests.
 pub(super) const FETCH_PAUSE: Duration = Duration::from_secs(1);
 /// Keys that were fetched longer ago than this are not trusted, even if the provider is down.
 const KEYS_AGE_MAX: Duration = Duration::from_secs(3600);

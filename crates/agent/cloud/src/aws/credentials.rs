@@ -228,8 +228,8 @@ impl Sources<'_> {
                 return metadata::instance_keys(self.settings).await.map(Some);
             }
             Some("EcsContainer") | None => {}
-            // The remaining valid value is `Environment`. If the environment had keys, `find` would
-            // have returned them before it looked at any profile.
+            // The only other valid `credential_source` is `Environment`. The environment has no
+            // keys here, or `find` would have returned them before it looked at any profile.
             Some(_) => log.ignore(
                 "credential_source in the AWS profile",
                 "it provides no keys",
@@ -254,8 +254,8 @@ impl Sources<'_> {
     }
 }
 
-/// True for an error in a profile that may be temporary. Trying the next source of credentials
-/// instead could switch to another AWS account.
+/// True if this error from an AWS profile must end the search for credentials. These errors may be
+/// temporary, and moving on to the next source of credentials could switch to another AWS account.
 fn stops_search(error: &SettingsError) -> bool {
     matches!(
         error,

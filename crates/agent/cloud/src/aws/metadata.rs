@@ -124,7 +124,7 @@ async fn container_keys(settings: &AwsSettings<'_>, url: String) -> Result<Keys,
 
 /// A session with the metadata service of an instance.
 struct InstanceSession {
-    /// What the session is for. It completes "cannot ..." in error messages.
+    /// Why the metadata service is being asked. Error messages put this text after "cannot".
     action: &'static str,
     endpoint: String,
     /// The timeout for each request.

@@ -82,7 +82,8 @@ pub(crate) async fn discover(
         },
     };
     match list(join, &settings, &machine_region, keys).await {
-        // An error in the first region tells the operator more than an empty second region.
+        // The machine's own region has no agents, and the search in the configured region failed.
+        // Return that error, which tells the operator more than an empty list.
         Ok(found) if found.is_empty() && first_result.is_err() => first_result,
         Ok(found) if found.is_empty() => {
             log.set_location(format!("{region} and {machine_region}"));

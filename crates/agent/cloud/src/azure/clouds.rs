@@ -38,7 +38,8 @@ const CLOUDS: [Cloud; 4] = [
         management: "https://management.chinacloudapi.cn",
         authority: "https://login.chinacloudapi.cn",
     },
-    // Azure China has a second login service, which only its URL selects.
+    // Azure China has a second login service. This entry has no names, so it is used only if
+    // `AZURE_AUTHORITY_HOST` is set to its URL.
     Cloud {
         names: &[],
         management: "https://management.chinacloudapi.cn",

@@ -24,7 +24,8 @@ const PROJECT_VARIABLES: [&str; 4] = [
     "GOOGLE_PROJECT",
     "CLOUDSDK_CORE_PROJECT",
 ];
-/// Explains in a warning why a separate project for quotas is ignored.
+/// Google's tools can charge API quota to a separate project. Tribune ignores that setting, and
+/// adds this text to its warning.
 const QUOTA_ADVICE: &str = "requests count against the project that is searched";
 /// How an error names the credentials that come from the metadata server.
 pub(super) const INSTANCE_ORIGIN: &str = "the instance's service account";

@@ -70,7 +70,8 @@ pub(crate) async fn discover(
         .map_err(|error| error.with_credentials(INSTANCE_ORIGIN))
 }
 
-/// The settings of a search, which stay the same whichever credentials are tried.
+/// The settings of a search for Compute Engine instances. They stay the same while different
+/// credentials are tried.
 struct Search<'a> {
     join: &'a CloudJoin,
     environment: &'a Environment,

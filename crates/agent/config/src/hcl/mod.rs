@@ -35,7 +35,9 @@ pub fn parse(text: &str) -> Result<Value, SyntaxError> {
     })
 }
 
-/// Replaces an error that quotes an unquoted value if one of `keys` holds a secret.
+/// Keeps secrets out of syntax errors. The error for a value without quotes normally shows that
+/// value. If one of `keys` names a secret, as `token` does, this returns an error that omits the
+/// value.
 fn without_secret(keys: &[(String, Position)], error: SyntaxError) -> SyntaxError {
     if error.shows_value && keys.iter().any(|(key, _)| is_secret_key(key)) {
         error.position.error("a secret needs double quotes")

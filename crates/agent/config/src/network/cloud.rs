@@ -180,8 +180,9 @@ impl CloudJoin {
         warnings
     }
 
-    /// Returns a group of keys that has no effect in this entry, because the group works only if
-    /// its first two keys are both given.
+    /// Returns the keys that are ignored if this `retry_join` entry sets them. They work only if
+    /// the first two keys in the returned list are both set. For example, `session_token` needs
+    /// both `access_key_id` and `secret_access_key`.
     fn ignored_key_group(&self) -> &'static [&'static str] {
         match self.provider {
             Provider::Aws if !self.has_all(&["access_key_id", "secret_access_key"]) => {

@@ -46,7 +46,8 @@ pub struct PortClaim {
 }
 
 impl PortClaim {
-    /// Returns the claim of one of the agent's own listeners, whose wildcard covers IPv4 and IPv6.
+    /// Describes the port that one of the agent's own listeners occupies. If `address` is `0.0.0.0`
+    /// or `::`, the listener occupies that port for both IPv4 and IPv6.
     pub fn of_agent(address: SocketAddr) -> PortClaim {
         PortClaim {
             address,

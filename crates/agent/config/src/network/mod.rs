@@ -127,7 +127,8 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
     if !reader.lacks_address {
         refuse_shared(&network, settings.get("server"), findings);
     }
-    // A reload changes only the recursors.
+    // Of all network settings, only `recursors` can be changed by a reload. The others keep their
+    // running values.
     match host.running {
         Some(running) => NetworkConfig {
             recursors: network.recursors,
@@ -276,8 +277,8 @@ impl<'a> Reader<'a> {
             words.extend(found);
         }
 
-        // If this setting yields at least one address, an address template in it that finds nothing
-        // causes only a warning.
+        // An address template that matches nothing is a real problem only if the whole setting
+        // yields no address. Otherwise it is just a warning.
         if words.is_empty() {
             for reason in empty_templates {
                 self.report_missing(reason);

@@ -131,7 +131,8 @@ fn describe_missing_files(config: &RuntimeConfig, settings: &Settings) -> Option
     ))
 }
 
-/// Warns of `auto_encrypt` settings for the other role, and checks the addresses in `ip_san`.
+/// Warns if a server has the `auto_encrypt` setting that is meant for client agents, or the
+/// reverse. Also checks the addresses in `ip_san`.
 fn check_auto_encrypt(config: &RuntimeConfig, findings: &mut Findings) {
     let security = &config.security;
     if config.role.server && security.gets_certificate {

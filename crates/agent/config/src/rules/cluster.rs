@@ -210,9 +210,9 @@ fn check_server(config: &RuntimeConfig, settings: &Settings, host: Host, finding
 
     let bootstraps_alone = config.dev || config.role.bootstrap || expect == 1;
     let joins_other_server = other_server.is_some_and(|other| other.is_known);
-    // A starting server that does not bootstrap a cluster alone must wait for other servers.
-    // The `validate` command (where `is_local` is false) does not assume this, because a flag
-    // or file that it has not seen may still set `bootstrap_expect`.
+    // A starting server that cannot bootstrap a cluster alone must wait for other servers. `tribune
+    // validate`, for which `is_local` is false, cannot draw that conclusion. It may not have seen
+    // the flag or file that sets `bootstrap_expect`.
     let waits_for_others = host.is_local && !bootstraps_alone;
     let needs_others = joins_other_server || expect > 1 || waits_for_others;
     certificates::between_agents(config, settings, needs_others, findings);
@@ -280,7 +280,7 @@ fn find_other_server(
 enum JoinTarget {
     ThisServer,
     OtherMachine,
-    /// Only a DNS lookup can tell.
+    /// The entry is a host name, and a DNS lookup is needed to find out whether it is this server.
     NeedsLookup,
 }
 

@@ -22,9 +22,9 @@ pub fn require(settings: &mut Settings, findings: &mut Findings) {
         ("tls.internal_rpc.verify_outgoing", json!(true)),
         ("tls.internal_rpc.verify_server_hostname", json!(true)),
     ] {
-        // Find the key through which the operator may have set this value. For `verify_outgoing`,
-        // that can also be the key in `tls.defaults`, so turning it off there is an error too.
-        // `tls.defaults.verify_incoming` is not considered, because it may be meant for HTTPS.
+        // Find the key to check for a conflicting value from the operator. `verify_outgoing` can
+        // also be set in `tls.defaults`, and `hardened` forbids turning it off there as well.
+        // `verify_incoming` is not checked in `tls.defaults`, where it may be meant for HTTPS.
         let operator_key = if key == "tls.internal_rpc.verify_outgoing" {
             rpc_key(settings, "verify_outgoing")
         } else {
@@ -82,8 +82,11 @@ fn is_public(address: &ListenAddress) -> bool {
     matches!(address, ListenAddress::Tcp(address) if !address.ip().is_loopback())
 }
 
-/// Lists, in a few words each, the insecure access that the agent allows and `hardened` would
-/// prevent. `has_gossip_key` is also true if the key comes from a saved keyring.
+/// Returns a short description of each kind of insecure access that this configuration allows, such
+/// as "gossip without encryption". The `hardened` setting would prevent all of them.
+///
+/// `has_gossip_key` is true if the agent has a gossip key, from its configuration or from a saved
+/// keyring.
 pub fn open_parts(config: &RuntimeConfig, has_gossip_key: bool) -> Vec<&'static str> {
     let security = &config.security;
     let rpc = &config.rpc_tls;

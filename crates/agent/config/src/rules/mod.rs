@@ -190,7 +190,8 @@ fn is_turned_on(value: &Json) -> bool {
     }
 }
 
-/// Computes the values that depend on others, and checks the rules about several values.
+/// Computes the settings that depend on other settings, and checks that the settings are consistent
+/// with each other.
 pub fn complete(
     config: &mut RuntimeConfig,
     settings: &Settings,

@@ -6,7 +6,8 @@ use tribune_file_sync::SyncSettings;
 use crate::error::Findings;
 use crate::settings::Settings;
 
-/// The number of `sync` blocks is limited because the agent reports on all of them in one message.
+/// The most `sync` blocks that a configuration may have. The agent sends the status of all blocks
+/// to the leader in a single message, which must not grow too large.
 const BLOCKS_MAX: usize = 64;
 
 pub(crate) fn read(settings: &Settings, findings: &mut Findings) -> Vec<SyncSettings> {

@@ -54,7 +54,8 @@ fn nearest(unknown: &str) -> Option<&'static str> {
     Some(row.alias_of.unwrap_or(row.key))
 }
 
-/// How much `unknown` differs from a row's key or from its flag, whichever is closer.
+/// Scores how much the name `unknown` differs from the known setting that `row` describes. Both the
+/// setting's key and its command-line flag are compared, and the closer one counts.
 fn row_difference(unknown: &str, row: &Row) -> usize {
     let from_flag = row
         .flag
@@ -147,14 +148,18 @@ const DIFFERENCE_SCALE: usize = 10_000;
 /// which is 30% of `DIFFERENCE_SCALE`. A less similar key would mislead more often than help.
 const DIFFERENCE_MAX: usize = 3_000;
 
-/// The score for the difference between a word and its abbreviation.
+/// When looking for the key that a user meant, a word and its abbreviation (`address` and `addr`)
+/// count as 20% different.
 const ABBREVIATION_DIFFERENCE: usize = DIFFERENCE_SCALE / 5;
 
-/// The score that is added when the last parts of two keys from different blocks are compared.
+/// When looking for the key that a user meant, a match in another block counts as 10% more
+/// different. For example, `ports.http` and `addresses.http` end alike, but are not a perfect
+/// match.
 const OTHER_BLOCK_PENALTY: usize = DIFFERENCE_SCALE / 10;
 
-/// When key names are compared, a word needs at least this many bytes to count as an abbreviation,
-/// as `addr` does for `address`. Too many words start with a shorter one, such as `ca`.
+/// When key names are compared, a word must have at least this many bytes to count as an
+/// abbreviation, as `addr` does for `address`. A shorter word, such as `ca`, would match too many
+/// others.
 const SHORT_WORD_BYTES_MIN: usize = 3;
 
 /// Names that people commonly write, each with the real key, which comparing spellings would not

@@ -37,7 +37,8 @@ pub enum KeyType {
     Durations,
     /// Any JSON object, kept as it is.
     Object,
-    /// Any JSON objects, kept as they are; each source appends its own.
+    /// A list of arbitrary JSON objects. The lists from several configuration files are
+    /// concatenated.
     Objects,
     /// One or more service definitions. The definitions from all configuration files are
     /// concatenated.
@@ -85,7 +86,8 @@ pub struct Row {
     pub reloadable: bool,
     /// For a deprecated key, the key that replaces it.
     pub alias_of: Option<&'static str>,
-    /// A boolean key that setting this deprecated key turns on, unless that key is set explicitly.
+    /// For a deprecated key, the name of a boolean key. If the user sets the deprecated key, the
+    /// boolean key defaults to true.
     pub implies: Option<&'static str>,
     pub guard: Guard,
     /// The allowed values of a string, separated by commas. Empty if any value is allowed.
@@ -116,8 +118,9 @@ impl Row {
         }
     }
 
-    /// Whether the value of an unused key asks for behaviour that the agent lacks, and so deserves
-    /// a warning. The default value, an empty value and a value that turns a feature off do not.
+    /// For a key that Tribune accepts but does not implement, returns true if `value` deserves a
+    /// warning. No warning is needed for the default value, an empty value, or a value that turns
+    /// the feature off.
     pub fn asks_for_change(&self, value: &Json) -> bool {
         let default = match parse(self.kind, self.default) {
             Ok(Some(default)) => default,
@@ -207,7 +210,8 @@ impl Row {
         }
     }
 
-    /// Marks a security setting that the agent lacks, and so refuses to start with.
+    /// Marks a security setting that Tribune does not implement. If it is turned on, the agent
+    /// refuses to start and shows `advice`.
     pub(super) const fn refused(self, advice: &'static str) -> Row {
         Row {
             guard: Guard::Refused(advice),

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use super::error::AddressError;
 use crate::environment::InterfaceAddress;
 
-/// The number under which `BLOCKS` lists the addresses that are not forwarded. It is no real RFC.
+/// A made-up RFC number, under which `BLOCKS` lists the address ranges that routers do not forward.
 const PSEUDO_RFC: u32 = u32::MAX;
 
 /// The number of each RFC, with the blocks that it reserves.

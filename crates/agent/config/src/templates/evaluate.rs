@@ -33,8 +33,8 @@ pub fn evaluate(template: &Template, machine: Machine<'_>) -> Result<String, Eva
 /// The limit on evaluation steps. Each command and each iteration of `range` is one step.
 const STEPS_MAX: usize = 100_000;
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
-/// The limit on the total size of all values and their copies, since a string can double at each
-/// step.
+/// The most bytes that a template may create or copy as values during one evaluation. Without this
+/// limit, a loop that keeps doubling a string would exhaust the memory.
 pub(super) const VALUE_BYTES_MAX: usize = 64 << 20;
 /// The nesting limit for blocks and for calls of named templates.
 const DEPTH_MAX: usize = 100;

@@ -96,7 +96,8 @@ fn comparator(key: &str) -> Result<Comparator, AddressError> {
                 .has_default_route
                 .cmp(&a.interface.has_default_route)
         },
-        // Private addresses come first, but `b` counts as private only within the family of `a`.
+        // Private addresses come first. If one address is IPv4 and the other is IPv6, `b` is
+        // treated as not private.
         "private" => |a, b| {
             let is_b_private = is_private(b) && is_same_family(a, b);
             is_b_private.cmp(&is_private(a))

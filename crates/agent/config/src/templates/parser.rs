@@ -288,7 +288,7 @@ impl Tokens {
         }
     }
 
-    /// Fails if the action has another token.
+    /// Fails if any tokens are left before the closing `}}`.
     fn expect_end(&mut self) -> Result<(), SyntaxError> {
         match self.rest.next() {
             None => Ok(()),
@@ -327,7 +327,8 @@ impl Tokens {
 
     /// Takes the variables in front of `:=` or `=`, and returns whether the operator was `:=`.
     fn variables(&mut self) -> (Vec<String>, bool) {
-        // Look ahead on a copy, because without the operator a variable is an ordinary operand.
+        // Look ahead on a copy of the token iterator. If no `:=` or `=` follows, the variable is an
+        // ordinary operand and must not be consumed here.
         let mut ahead = self.rest.clone();
         let mut variables = Vec::new();
         while let Some(Token {

@@ -19,7 +19,7 @@ pub fn property(entry: &InterfaceAddress, name: &str) -> Result<String, AddressE
         ("name", _) => entry.interface.name.clone(),
         ("flags", _) => entry.interface.flags(),
         ("address" | "host", address) => address.to_string(),
-        // The address of an interface has no port.
+        // A network interface's address has no port, so the `port` property is always 0.
         ("port", _) => "0".to_owned(),
         ("type", address) => (if address.is_ipv4() { "IPv4" } else { "IPv6" }).to_owned(),
         ("string", _) => entry.with_prefix(),

@@ -164,7 +164,8 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
                 return Err(error);
             }
             Err(error) => return Err(error),
-            // Arguments that are too large give an inner error, which is sent as the reply.
+            // `arguments` is itself a `Result`. It is an error if the arguments were refused as too
+            // large, and that error is then sent as the reply.
             Ok(arguments) => arguments,
         };
 
@@ -313,15 +314,15 @@ async fn write_with_credit(
         let count = u32::try_from(bytes.len()).map_err(invalid)?;
         let mut unused_permits = Some(credit.acquire_many(count).await.map_err(invalid)?);
         let attempt = poll_fn(|context| {
-            // If the first poll found the stream's window full, it returned `Pending` and released
-            // the semaphore permits for `bytes`. In that case, report 0 bytes written, so that the
-            // enclosing `while` loop acquires permits again.
+            // The permits are gone if an earlier poll found the stream's window full and dropped
+            // them. Report 0 bytes written, so that the `while` loop acquires new permits and tries
+            // again.
             let Some(mut permits) = unused_permits.take() else {
                 return Poll::Ready(Ok(0));
             };
             let written = ready!(Pin::new(&mut *writer).poll_write(context, bytes))?;
-            // Each written byte keeps its semaphore permit while it is queued in yamux. `Socket`
-            // adds the permits back when yamux writes the bytes to it.
+            // Do not release the permits for the bytes just written, because those bytes are still
+            // queued in yamux. `Socket` restores the permits when the bytes leave that queue.
             if let Some(used) = permits.split(written) {
                 used.forget();
             }

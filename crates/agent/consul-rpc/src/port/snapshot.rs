@@ -51,7 +51,8 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
     let (input, mut writer) = tokio::io::split(stream);
     let budget = port.handle.api().budgets.bodies.clone();
     let mut reader = MessageReader::new(input, budget, peer.address);
-    // A request that is refused, for example for its size, is passed on as an `Err` and answered.
+    // `value` returns a nested `Result`, and `?` handles only I/O errors. If the request was
+    // refused, for example for its size, `request` is an `Err` that is sent to the agent below.
     let request = reader.value(BODY_BYTES_FREE).await?;
 
     let (header, archive) = match answer(&port, peer, request, &mut reader).await {

@@ -100,8 +100,8 @@ impl serde::de::Error for CodecError {
         CodecError::Invalid(message.to_string())
     }
 
-    /// Unlike serde's default message, this one does not quote a string, which may be long or
-    /// secret.
+    /// Builds the error for a value of the wrong type. serde's default message would include the
+    /// content of a string. This one omits it, because it may be long or secret.
     fn invalid_type(found: serde::de::Unexpected<'_>, wanted: &dyn serde::de::Expected) -> Self {
         let found = match found {
             serde::de::Unexpected::Str(_) => "a string".to_owned(),

@@ -399,8 +399,9 @@ impl Finder<'_> {
         let has_threshold =
             |instance: &InstanceStatus| panic_threshold(&instance.service).is_some();
         let may_reach_threshold = live.iter().any(is_failing) && live.iter().any(has_threshold);
-        // The panic threshold needs the full instances, because only their checks distinguish
-        // maintenance from a failure.
+        // A service can set a "panic threshold": if too few instances are healthy, DNS returns all
+        // of them except those in maintenance. If that may apply, fetch the instances with their
+        // checks, which show whether an instance is in maintenance.
         let full_instances = if may_reach_threshold {
             self.ask(query::instances(read))
         } else {
@@ -459,7 +460,8 @@ impl Finder<'_> {
             };
             self.findings.has_failed = false;
             records = self.alias_records(owner, target, qtype, ttl_s, depth);
-            // If this alias failed, try the next one, which may lead to a datacenter that answers.
+            // If the data for this CNAME target could not be fetched, try the next target. It may
+            // be in a datacenter that is reachable.
             if !self.findings.has_failed || self.aliases_left == 0 {
                 break;
             }

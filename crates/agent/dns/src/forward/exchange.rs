@@ -25,7 +25,8 @@ use super::Question;
 /// networks without fragmentation. Source: dnsflagday.net/2020.
 const UDP_ANSWER_BYTES_MAX: u16 = 1_232;
 
-/// The size of the receive buffer, which allows for a server that ignores the announced size.
+/// The size of the receive buffer. It is larger than the EDNS payload size in our query, because
+/// some servers ignore that limit.
 const PACKET_BYTES_MAX: usize = 4_096;
 
 const FLAG_AUTHENTIC_DATA: u16 = 0x0020;

@@ -31,16 +31,17 @@ use super::{Shuffler, TCP_BYTES_MAX};
 /// Limits the forwarded questions in progress, across all clients, because each occupies a socket.
 const FORWARDS_MAX: usize = 512;
 
-/// When `FORWARDS_MAX` questions are waiting for recursors, a client's new question can evict one
-/// of its waiting questions, but only one that is at least this old. Most questions are answered by
-/// then.
+/// If `FORWARDS_MAX` questions are already waiting for recursors, a client's new question can evict
+/// one of its older ones. The evicted question must have waited at least this long, by which time
+/// most questions are answered.
 ///
-/// The minimum age also ends a loop between two agents that forward to each other. The looping
-/// question reaches `FORWARDS_MAX` in less than this time, and is then refused.
+/// This also breaks a loop between two agents that forward to each other. Copies of the looping
+/// question fill all slots before any is old enough to be evicted, so the next copy is refused.
 const FORWARD_TIME_MIN: Duration = Duration::from_millis(250);
 
-/// The limit on the records in a UDP answer without EDNS is raised to this number if the answer
-/// includes addresses that a recursor returned for a CNAME target.
+/// A UDP answer without EDNS is normally limited to the configured number of records. If it
+/// includes addresses that a recursor returned for a CNAME target, at least this many records are
+/// allowed.
 const FOLLOWED_ANSWERS_MAX: usize = 5;
 
 /// The response code of a successful answer.
@@ -109,7 +110,8 @@ impl Forwarder {
             limits,
             alias,
         } = forward;
-        // `slot.ended` is cancelled if there is no room for this question, or if it is evicted.
+        // Only `FORWARDS_MAX` questions may be forwarded at a time. `slot.ended` is cancelled if
+        // that limit refuses this question, or if a newer question later takes its place.
         let slot = self.slots.take(client, CancellationToken::new());
         let answer = slot
             .ended

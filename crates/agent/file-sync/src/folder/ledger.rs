@@ -18,7 +18,8 @@ use tribune_ordering::CollectOrdered as _;
 use super::permissions::FileAccess;
 use super::{Changes, Folder, FolderError, RESERVED, check_names};
 
-/// The longest part of a ledger's first line that an error message quotes.
+/// If a directory was already synced from a different KV prefix, the error message shows at most
+/// this many bytes of that prefix.
 const PREFIX_BYTES_SHOWN: usize = 200;
 /// The maximum number of files whose mode and owner are remembered, so that a deleted file gets
 /// them back if it is created again. This equals the number of keys that one bulk KV write (a push)
@@ -69,7 +70,8 @@ impl Ledger {
                      or delete {name}"
                 )));
             }
-            // The filter also skips the line of JSON.
+            // The file lists one name per line, and ends with a line of JSON. That line starts with
+            // `/`, so it is not a valid name and is filtered out too.
             let valid_names = names.lines().filter(|name| is_valid_file_name(name));
             ledger.keys.names = valid_names.map(str::to_owned).collect();
         }
@@ -94,8 +96,9 @@ impl Ledger {
     /// them back if it is deleted and created again.
     fn remember_private_files(&mut self, folder: &Folder, keys: &HeldKeys, changes: &Changes) {
         let mut names: Vec<&String> = changes.deleted.iter().collect();
-        // If no mode is configured, include the files that this update keeps, since somebody else
-        // may delete them later.
+        // The files that this update deletes are always recorded. If no mode is configured, also
+        // record the files that remain. If somebody else deletes one, it can then be recreated with
+        // its old mode and owner.
         if folder.permissions.mode.is_none() {
             names.extend(changes.written.keys());
             if !is_for_template(folder) {
@@ -119,7 +122,7 @@ impl Ledger {
             .collect_map();
     }
 
-    /// Formats the content of the ledger's file.
+    /// Returns the text of the hidden file that records which KV keys were synced to `folder`.
     fn into_text(mut self, folder: &Folder) -> String {
         let before_json = if is_for_template(folder) {
             "# ".to_owned()

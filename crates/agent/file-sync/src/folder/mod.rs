@@ -123,8 +123,8 @@ pub struct Changes {
     /// Maps a new path to an existing path that the file system treats as the same name, such as
     /// `DB` and `db`. The existing path must be deleted first.
     respelled: BTreeMap<String, String>,
-    /// True if the changes are not known yet. The caller must lock the directory and call
-    /// `Folder::compare` again.
+    /// True if the files could not be compared without locking the directory, so the other fields
+    /// are still empty. The caller must take the lock and call `Folder::compare` again.
     needs_lock: bool,
 }
 
@@ -133,8 +133,9 @@ impl Changes {
         self.written.is_empty() && self.deleted.is_empty() && !self.needs_lock
     }
 
-    /// Returns `name` or one of its parent directories, whichever replaces an existing entry that
-    /// differs only in case or Unicode normalisation. Returns `None` if none of them does.
+    /// Returns the part of the path `name` that replaces an entry whose name differs only in case
+    /// or Unicode normalisation. For example, if `db/` replaces `DB/` on disk, the result for
+    /// `db/host` is `db`. Returns `None` if no part of `name` does so.
     fn respelled_path<'a>(&self, name: &'a str) -> Option<&'a str> {
         paths(name).find(|path| self.respelled.contains_key(*path))
     }
@@ -246,11 +247,12 @@ impl Folder {
         }
     }
 
-    /// Decides which files to delete, given the wanted `files` and the names that are `gone`.
+    /// Decides which files to delete. `files` are the files that should exist, and `gone` names
+    /// those whose keys were deleted.
     ///
-    /// If a name exists on disk with another case or Unicode normalisation, the decision requires
-    /// creating test files. That is allowed only while the directory is locked, so this returns
-    /// `None` if it is not.
+    /// A name may exist on disk with another case or Unicode normalisation. Finding out which names
+    /// the file system treats as equal requires creating test files, and so requires
+    /// `Folder::lock`. Returns `None` if the lock is needed but not held.
     fn removals(
         &self,
         files: &Files,

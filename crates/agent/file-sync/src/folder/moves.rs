@@ -37,7 +37,7 @@ pub(super) enum Action {
     Replace,
 }
 
-/// The renames of one update.
+/// The list of renames that brings a synced directory up to date.
 pub(super) struct Moves<'a> {
     folder: &'a Folder,
     /// Each path with what happens to it, in the order of execution.
@@ -53,7 +53,8 @@ impl<'a> Moves<'a> {
                 .type_of(name)
                 .map_err(|error| folder.tree.failure(name, &error))
         };
-        // The existing paths that the file system treats as the same name as a new path.
+        // Existing paths that must make way for a new path, because the file system cannot tell the
+        // two apart. An example is `DB` when `db` is added.
         let old_spellings: SortedSet<&str> =
             changes.respelled.values().map(String::as_str).collect();
         let mut moves = SortedSet::new();
@@ -101,7 +102,8 @@ impl<'a> Moves<'a> {
     /// Carries out the update, and rolls it back if a step fails.
     pub fn run(&self, changes: &Changes) -> Result<(), FolderError> {
         let result = self.prepare_and_move(changes);
-        // This rolls back after a failure, and only removes the hidden files after a success.
+        // Call `recover` whatever the result. It removes the temporary files, and if the update has
+        // failed, it first undoes the renames.
         let recovered = Moves::recover(self.folder);
         result?;
         recovered?;
@@ -141,7 +143,8 @@ impl<'a> Moves<'a> {
         }
 
         folder.drop_copy();
-        // Go in reverse order, so that the hidden directory with the list of moves is removed last.
+        // The root's temporary directory comes first, and holds the list of renames. Remove it
+        // last, so that an interrupted cleanup can still find the other temporary directories.
         for (name, hidden) in moves.directories().iter().rev() {
             tree.remove_all(hidden)
                 .map_err(|error| tree.failure(name, &error))?;
@@ -162,9 +165,12 @@ impl<'a> Moves<'a> {
         ))
     }
 
-    /// Does all the work that needs disk space: writes the list of renames and the new files, and
-    /// backs up the files to be replaced. Then renames the list's file from `plan` to `intent`,
-    /// which tells a process that starts after a crash to roll the update back.
+    /// Does all the work that needs disk space: writes the new files, and backs up the files that
+    /// they replace.
+    ///
+    /// The list of renames is saved in a file called `plan`, and the last step renames that file to
+    /// `intent`. If a process finds `intent` after a crash, it knows that the update may be half
+    /// done, and rolls it back.
     pub fn prepare(&self, changes: &Changes) -> Result<(), FolderError> {
         let tree = &self.folder.tree;
         for (name, hidden) in self.directories() {
@@ -271,13 +277,15 @@ impl<'a> Moves<'a> {
         renamed.map_err(|error| tree.failure(name, &error))
     }
 
-    /// Undoes the move of the path `name`, if it was made. `new` and `old` are the hidden paths of
-    /// its new and its old content. Which of them exist shows how far the move has got.
+    /// Undoes the rename that changed the path `name`, if that rename took place.
+    ///
+    /// `new` is the temporary path at which the new content waits, and `old` is where the old
+    /// content is backed up. Which of them exist shows whether the rename took place.
     fn undo_move(&self, action: Action, name: &str, new: &str, old: &str) -> io::Result<()> {
         let tree = &self.folder.tree;
         let exists = |path: &str| tree.type_of(path).map(|found| found.is_some());
         if exists(new)? {
-            // The new content is not in place, so there is nothing to undo.
+            // The new content is still at its temporary path, so there is no rename to undo.
             return Ok(());
         }
         let (hidden_directory, _) = split(new);
@@ -290,8 +298,10 @@ impl<'a> Moves<'a> {
         Ok(())
     }
 
-    /// Renames the file that lists the update's renames, from `plan` to `intent` or back. All
-    /// earlier renames are synced to disk first, and this one is synced afterwards.
+    /// Marks the start or the end of an update on disk, by renaming the file that lists its steps.
+    /// The file is called `intent` while a crash would require a rollback, and `plan` otherwise.
+    ///
+    /// The directories are synced to disk first, and the new name is synced afterwards.
     fn rename_list(&self, from: &str, to: &str) -> Result<(), FolderError> {
         self.sync_directories()?;
         let tree = &self.folder.tree;
@@ -362,7 +372,9 @@ impl<'a> Moves<'a> {
         }
     }
 
-    /// Returns the hidden paths for the new and the old content of `name`, in move `number`.
+    /// Returns two temporary paths for the file `name`: one for its new content, and one for the
+    /// backup of its old content. They end in `N.new` and `N.old`, where `N` is `number`, the
+    /// file's position in the list of renames.
     fn hidden_names(&self, number: usize, name: &str) -> [String; 2] {
         ["new", "old"].map(|which| format!("{}/{number}.{which}", self.hidden_path(split(name).0)))
     }

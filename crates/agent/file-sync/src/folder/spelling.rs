@@ -22,7 +22,7 @@ use super::{Permissions, RESERVED};
 /// On a disk such as exFAT, macOS keeps the attributes of `NAME` in `._NAME`.
 const COMPANION_PREFIX: &str = "._";
 
-/// The file system operations needed to test whether it ignores case or Unicode normalisation in
+/// The operations needed to test whether a file system ignores case or Unicode normalisation in
 /// file names.
 pub(super) trait Names {
     /// Returns the file names in a directory, spelled as the file system stores them.
@@ -62,8 +62,9 @@ pub(super) enum SpellingError {
     Io(#[from] io::Error),
 }
 
-/// What a KV key clashes with, when the file system cannot tell the key's file name from another
-/// name. The message tells the user how to resolve the clash.
+/// The thing that already occupies a KV key's file name. For example, on a file system that ignores
+/// case, the key `DB` occupies the name of the key `db`. The message tells the user how to resolve
+/// the conflict.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Occupant {
     #[error("{path:?} of the key {key:?}. Rename or delete one of the keys")]
@@ -87,8 +88,8 @@ pub(super) struct Removals {
 
 /// What a path resolves to on the disk.
 enum Found {
-    /// The path does not exist, or exists under exactly the requested name. Holds the path as a
-    /// directory listing shows it.
+    /// The path does not resolve to a differently spelled entry: it either exists as requested, or
+    /// is absent. The string is the path in the form in which the file system stores it.
     SameSpelling(String),
     /// The path resolves to an entry whose name differs in case or Unicode normalisation. Holds the
     /// path of that entry.
@@ -103,7 +104,8 @@ pub(super) struct Spellings<'a, N> {
     /// The directory for the test files that reveal how the file system compares names. The caller
     /// removes it.
     scratch: &'a str,
-    /// The number of test directories in `scratch`. Each is named after its number.
+    /// How many subdirectories have been created in `scratch` to test how the file system compares
+    /// names. The counter also gives each of them a unique name.
     experiments: usize,
     /// The cached listing of each directory, or `None` if the directory could not be listed.
     listings: HashMap<String, Option<BTreeSet<String>>>,
@@ -131,7 +133,10 @@ impl<'a, N: Names> Spellings<'a, N> {
         paths(name).any(|path| self.is_alias(path))
     }
 
-    /// Decides what must be removed, so that the files `wanted` can exist and those `gone` do not.
+    /// Decides which files and directories to remove.
+    ///
+    /// These are the files in `gone`, whose keys were deleted. An existing entry may also have to
+    /// make way for a name in `wanted`, as `DB` must for `db` if the file system ignores case.
     pub fn resolve(
         &mut self,
         wanted: &[&str],
@@ -145,7 +150,8 @@ impl<'a, N: Names> Spellings<'a, N> {
             }
         }
 
-        // A wanted key may exist under another spelling only if that spelling is being deleted.
+        // If the key `db` needs a file and the file system finds `DB` under that name, there is a
+        // conflict, unless this update deletes `DB` anyway.
         let mut occupied = Vec::new();
         for key in wanted {
             match self.find(key)? {
@@ -191,11 +197,11 @@ impl<'a, N: Names> Spellings<'a, N> {
         Ok(())
     }
 
-    /// Refuses two names in one directory that the file system cannot tell apart. `keys` maps each
-    /// path in the directory to a key that needs it.
+    /// Fails if the file system cannot tell two names in one directory apart. `keys` maps each path
+    /// in the directory to a KV key that is stored at or below that path.
     ///
-    /// The names are created one by one in a test directory. One that already exists there clashes
-    /// with an earlier one.
+    /// The names are created one by one in a test directory. If a name already exists there, it
+    /// clashes with an earlier one.
     fn check_directory(&mut self, keys: &SortedMap<&str, &str>) -> Result<(), SpellingError> {
         let with_all_names = self.new_experiment();
         for (path, key) in keys {
@@ -207,7 +213,8 @@ impl<'a, N: Names> Spellings<'a, N> {
                 self.names.touch(&join(&with_all_names, part))?;
                 continue;
             }
-            // To learn which name it clashes with, look up the others where only this one exists.
+            // This name clashes with an earlier one. To find out which, create it alone in a new
+            // directory, and see which of the other names then seems to exist there.
             let alone = self.create_alone(part)?;
             for (other_path, other_key) in keys {
                 if other_path != path && self.names.exists(&join(&alone, last_segment(other_path)))
@@ -249,7 +256,8 @@ impl<'a, N: Names> Spellings<'a, N> {
         Ok((name, Found::SameSpelling(listed)))
     }
 
-    /// Looks up the last segment of `path`, whose directory must be spelled as it is on disk.
+    /// Looks up the last segment of `path`. All earlier segments must already match the names on
+    /// disk exactly, including their case and Unicode normalisation.
     fn find_last(&mut self, path: &str) -> io::Result<Found> {
         if !self.is_alias(path) {
             return Ok(Found::SameSpelling(path.to_owned()));

@@ -40,8 +40,11 @@ pub(super) static METHODS: &[Method] = &[
     method!(Read, "Catalog.NodeServiceList", services_of_node),
 ];
 
-/// Registers a node, a service or checks. An agent calls this for anti-entropy, and also for
-/// `PUT /v1/catalog/register`. The latter usually carries no node id, and is audited.
+/// Registers a node, a service or checks.
+///
+/// A Consul agent calls this either for its own anti-entropy sync, which sends the agent's node id,
+/// or to forward a user's `PUT /v1/catalog/register`. Only forwarded requests go into the audit
+/// log.
 async fn register(context: Context, request: CatalogRegistration) -> Result<Reply, RpcError> {
     let api = &context.api;
     let has_requested_id = |member: Member| member.tags.get("id") == Some(&request.id);
@@ -74,7 +77,8 @@ async fn register(context: Context, request: CatalogRegistration) -> Result<Repl
 }
 
 async fn deregister(context: Context, request: CatalogDeregistration) -> Result<Reply, RpcError> {
-    // Anti-entropy removes services and checks, but never its node.
+    // An agent's anti-entropy sync removes only services and checks. A request that removes a whole
+    // node must therefore come from a user.
     let removes_node = request.service_id.is_empty() && request.check_id.is_empty();
     let is_anti_entropy = !removes_node && calling_member(&context, &request.node).is_some();
     let (audit, options) = if is_anti_entropy {

@@ -147,7 +147,8 @@ impl CatalogRequest {
         if is_agent_syncing {
             options.read.source = Source::Agent;
         }
-        // Add the filters to the query, and keep its way of taking the rows out of an answer.
+        // Add the request's filters to the query. The field `rows`, a function that extracts the
+        // rows from the query's result, stays the same.
         let query = TypedQuery {
             query: self.into_query(context, rows.query, model)?,
             rows: rows.rows,

@@ -58,7 +58,8 @@ async fn get(context: Context, arguments: ReadArguments) -> Result<Reply, RpcErr
         }
         Ok(out.into())
     };
-    // Calls with the same rows share one encoding. No option affects it, so it has one variant.
+    // `shared_fields` caches the encoded rows, with one cache key for each way of encoding them.
+    // There is only one way here, so the key can be empty.
     let only_variant = "";
     let kind_and_entry = context.shared_fields(&rows, only_variant, encode).await?;
     let meta = msgpack::encode(&context.meta(rows.shared()))?;

@@ -70,9 +70,9 @@ fn for_agents(mut roots: CaRoots) -> CaRoots {
     let cluster_id = cluster_id(&roots);
     for root in &mut roots.roots {
         root.external_trust_domain.clone_from(&cluster_id);
-        // A Consul agent compares `signing_key_id` with the key that signed its leaf certificates.
-        // If they differ, it renews the certificates over and over. In a secondary datacenter an
-        // intermediate CA signs them, so report the intermediate's key.
+        // A Consul agent keeps renewing its leaf certificates unless `signing_key_id` names the key
+        // that signed them. In a secondary datacenter, that is the key of the intermediate CA, so
+        // report its id.
         let issuer = root
             .intermediate_certs
             .as_ref()

@@ -244,10 +244,12 @@ fn warn_of_left_out_names(node: &str, left_out: &[String]) {
     );
 }
 
-/// Builds the reply for a certificate that was signed at `signed_at`, and also returns its URI.
+/// Builds the reply for a certificate that was signed at the Raft index `signed_at`. Also returns
+/// the certificate's URI.
 ///
-/// An agent passes a renewed certificate to its proxies only if the index has increased. Signing is
-/// not a write in Tribune, so this function proposes an empty write to advance the index.
+/// A Consul agent passes a renewed certificate to its proxies only if its `modify_index` is higher
+/// than that of the old one. Signing is not a write in Tribune, so this function proposes an empty
+/// write to advance the Raft index.
 async fn finish_issuing(
     context: &Context,
     chain: String,

@@ -169,11 +169,12 @@ impl ChainCompiler<'_> {
     }
 }
 
-/// Adapts the targets of a chain to the agents of Consul 1.8.
+/// Adapts the targets of a discovery chain for agents of Consul 1.8, in two ways:
 ///
-/// Those agents leave it to the server to decide which targets need a mesh gateway, so a target in
-/// their own datacenter gets none. They also do not know cluster peers, and would call the local
-/// service of the same name, so the target of a peer gets a filter that matches no instance.
+/// - These agents use a mesh gateway whenever a target specifies one. So the gateway setting is
+///   cleared for targets in the agent's own datacenter.
+/// - They do not support cluster peering, and would mistake a peer's service for the local one of
+///   the same name. So a target in a peer cluster gets a filter that matches no instance.
 fn adapt_targets(chain: &mut ApiChain, agents_datacenter: &str) {
     for target in chain.targets.values_mut() {
         if !target.peer.is_empty() {

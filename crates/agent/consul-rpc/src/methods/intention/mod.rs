@@ -144,10 +144,11 @@ async fn match_destinations(context: &Context, services: Vec<String>) -> Result<
 
 /// Builds the query for the intentions that have these services as their destination.
 ///
-/// If the caller may read the services' `service-defaults`, the query also fetches their discovery
-/// chains, which include those entries. `restriction::denial` needs the entries to decide whether
-/// to deny all connections to a service. Skipping that decision for other callers is safe: they
-/// cannot be proxies, because a proxy has `service:write`.
+/// The query also fetches the services' `service-defaults`, if the caller may read them.
+/// `restriction::denial` uses those to decide whether to deny all connections to a service.
+///
+/// A caller that may not read them gets only the stored intentions. This is safe because it cannot
+/// be a proxy: a proxy has `service:write`.
 async fn destination_query(context: &Context, services: &[String]) -> Result<EntryQuery, RpcError> {
     let mut may_read_defaults = context
         .permissions()

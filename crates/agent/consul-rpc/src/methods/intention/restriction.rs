@@ -42,7 +42,8 @@ fn denial_reason(entries: &EntryTables, service: &str) -> Option<String> {
         kind: ProxyKind::Sidecar,
         service: service.to_owned(),
         address: String::new(),
-        // A sidecar accepts inbound connections only if it has a port.
+        // Any nonzero port will do. Without a port, this imaginary sidecar would have no inbound
+        // listener whose rules could be inspected below.
         port: 1,
         proxy: ConnectProxy {
             destination_service_name: service.into(),
@@ -69,9 +70,12 @@ fn denial_reason(entries: &EntryTables, service: &str) -> Option<String> {
     None
 }
 
-/// Returns the `proxy-defaults` and the service's `service-defaults`, which Consul's agents do not
-/// receive in full. The `Config` field of the `proxy-defaults` is cleared in the result, because
-/// the agents do receive that field and enforce it themselves.
+/// Returns the config entries whose security settings Tribune may be unable to pass on to Consul's
+/// agents: the `proxy-defaults`, and the `service-defaults` of `service`. The caller checks whether
+/// they contain such a setting.
+///
+/// The `Config` field of the `proxy-defaults` is cleared, because the agents do receive that field
+/// and enforce it themselves.
 fn withheld_defaults(entries: &EntryTables, service: &str) -> Vec<Arc<EntryRow>> {
     let global = ProxyDefaults {
         name: kind::GLOBAL.to_owned(),

@@ -185,8 +185,9 @@ struct FederationGateways {
     datacenter_nodes: HashMap<String, Vec<CheckServiceNode>>,
 }
 
-/// Lists the mesh gateways for WAN federation, but only those of this datacenter. Tribune's servers
-/// reach each other directly, so a gateway finds the remote ones with `Internal.ServiceDump`.
+/// Lists the mesh gateways for WAN federation, but only those of this datacenter. A gateway can
+/// look up the gateways of other datacenters with `Internal.ServiceDump`, because Tribune's servers
+/// reach each other directly.
 async fn federation_gateways(context: Context, (): ()) -> Result<Reply, RpcError> {
     let found = context.read(query::all_instances()).await?;
     let datacenter = context.api.config.node.datacenter.clone();

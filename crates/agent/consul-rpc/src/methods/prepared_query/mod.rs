@@ -53,8 +53,8 @@ struct ExecuteRequest {
     name: String,
     limit: i64,
     connect: bool,
-    /// `source.node` is the value of the `near` parameter, and `source.ip` is the address of the
-    /// agent's client.
+    /// `source.node` is the value of the `near` parameter. `source.ip` is the address of the
+    /// program that sent the query to the Consul agent.
     source: QuerySource,
     /// The node and the datacenter of the calling agent.
     agent: QuerySource,
