@@ -169,7 +169,8 @@ struct Bundle {
     code: String,
     /// The file of each element of the script's `modules` array.
     modules: Vec<PathBuf>,
-    /// The names that the last added module exports.
+    /// The comma-separated exports of the JavaScript module that was most recently appended to
+    /// `code`.
     exports: String,
     /// The files that `import()` loads, relative to `src`.
     on_demand: BTreeSet<String>,

@@ -55,12 +55,14 @@ pub struct Keys {
     pub values: BTreeMap<String, Bytes>,
     /// The cluster that the keys were read from, if the agent reports it.
     origin: Option<KeysOrigin>,
-    /// True if one of the keys was created before the cluster's last restore.
+    /// True if at least one key in `values` was created before the cluster was last restored from a
+    /// backup.
     has_restored_key: bool,
 }
 
 impl Keys {
-    /// Returns the names and the origin of the keys, without their values.
+    /// Returns a summary of these keys without their values: their names, and the cluster and index
+    /// at which they were read.
     pub fn held(&self) -> HeldKeys {
         let names = self.values.keys().cloned().collect();
         let origin = self.origin.clone();
@@ -81,9 +83,11 @@ pub struct ReadError {
 }
 
 impl ReadError {
-    /// Returns the value for [`tribune_api::push::SyncStatus::failed`], which says for which
-    /// version of the KV keys the sync failed. If the agent refused the read, this is the version
-    /// with index 0, which stands for every version. It is `None` for a temporary error.
+    /// Returns the version of the KV keys to blame for this error in
+    /// [`tribune_api::push::SyncStatus::failed`].
+    ///
+    /// A temporary error is not the fault of any version, so the result is `None`. If the agent
+    /// refused the read, no version can be synced. The special index 0 expresses that.
     pub fn version(&self) -> Option<KeysVersion> {
         self.is_refusal.then(KeysVersion::default)
     }
@@ -227,7 +231,8 @@ impl Inputs {
         let Some(first) = self.streams.next().await else {
             return std::future::pending().await;
         };
-        // Also take the changes that are ready now, but no more than there are sources.
+        // Collect any further changes that are already waiting. Limit their number, so that a
+        // constant flow of changes cannot keep this loop running.
         let already_ready = std::iter::from_fn(|| self.streams.next().now_or_never().flatten());
         let changes: Vec<_> = [first]
             .into_iter()
@@ -245,7 +250,8 @@ impl Inputs {
                 (Source::Service(name), Ok(Data::Service(instances))) => {
                     self.services.insert(name, instances);
                 }
-                // A source never yields data of the other kind.
+                // Unreachable: a KV prefix always yields keys, and a service always yields
+                // instances.
                 _ => {}
             }
         }

@@ -18,8 +18,9 @@ const NESTING_MAX: usize = 1000;
 /// for undefined values.
 #[derive(Clone, Copy)]
 enum Depth {
-    /// Only the arguments themselves must be defined. An undefined item inside a list or map passes
-    /// through the filter, and causes an error where it is used.
+    /// Checks each argument of a template filter or test, but does not look inside lists and maps.
+    /// For example, `[typo] | first` passes the check. The error comes later, when the template
+    /// uses the undefined result.
     Arguments,
     /// The items inside list and map arguments must be defined too. This is for filters that
     /// compare the items or turn them into text, such as `tojson`.
@@ -27,11 +28,12 @@ enum Depth {
     /// Every item of the list must be defined, and must have the attribute if one is named. This is
     /// for `join`, which puts all those values into its output.
     EachItem(AttributePosition),
-    /// The filter sorts or sums items by an attribute, which at least one item must have.
+    /// For template filters such as `sort(attribute="port")`. At least one item of the list must
+    /// have the named attribute.
     AnyItem(AttributePosition),
-    /// The filter names an attribute that no item needs to have, as in `selectattr`. The attribute
-    /// is still required if the items are service instances: their fields are fixed, so an unknown
-    /// name must be a typo.
+    /// For template filters such as `selectattr("zone")`, where it is normal that no item of the
+    /// list has the named attribute. Lists of service instances are an exception. Their fields are
+    /// fixed, so an unknown attribute is a typo and causes an error.
     Optional(AttributePosition),
 }
 
@@ -44,7 +46,8 @@ const KEYWORD_ONLY: AttributePosition = None;
 const FIRST_ARGUMENT: AttributePosition = Some(1);
 const SECOND_ARGUMENT: AttributePosition = Some(2);
 
-/// The built-in filters, as space-separated names, by how deeply their arguments are checked.
+/// Jinja's built-in filters, in groups of space-separated names. Each group's `Depth` says where to
+/// look for undefined values in the filter's arguments.
 const FILTERS: [(&str, Depth); 5] = [
     (
         "abs attr batch bool capitalize chain count first float indent int items last length \
@@ -60,7 +63,8 @@ const FILTERS: [(&str, Depth); 5] = [
     ("rejectattr selectattr", Depth::Optional(FIRST_ARGUMENT)),
 ];
 
-/// The built-in tests, as space-separated names, by how deeply their arguments are checked.
+/// Jinja's built-in tests (such as `even` in `x is even`), in groups of space-separated names. Each
+/// group's `Depth` says where to look for undefined values in the test's arguments.
 const TESTS: [(&str, Depth); 2] = [
     (
         "divisibleby endingwith even lower odd startingwith upper",
@@ -118,7 +122,9 @@ fn wrap_tests(environment: &mut Environment<'static>, built_in: &Arc<Environment
     }
 }
 
-/// Wraps the filters that need the template's own state, to call other filters or to escape text.
+/// Makes `map`, `join`, `format` and `escape` fail on undefined arguments. These Jinja filters are
+/// wrapped separately because they call other filters or escape text. For that, they need the
+/// `State` of the template that is being rendered.
 fn wrap_stateful_filters(environment: &mut Environment<'static>) {
     for (name, depth, filter) in [
         (
@@ -175,7 +181,8 @@ fn run_in<T>(
     Ok(result)
 }
 
-/// Returns the arguments of a filter or test, or fails if one is undefined at this `depth`.
+/// Checks the arguments of a Jinja filter or test for undefined values, and returns the arguments
+/// if there are none. `depth` says whether to look inside lists and maps too.
 fn checked_arguments(
     state: &State,
     depth: Depth,
@@ -249,7 +256,8 @@ fn require_in_any<I: Iterator<Item = Value>>(
 ) -> Result<(), Error> {
     let names = paths.split(',').filter_map(|path| path.split('.').next());
     for name in names.filter(|name| !name.is_empty()) {
-        // Ends as the first defined value, or else as an undefined one, which causes the error.
+        // Search for an item that has the attribute `name`. If there is none, `last_value` ends up
+        // undefined, and `require_defined` below returns an error.
         let mut last_value = None;
         for item in items() {
             state.consume_fuel(1)?;
@@ -286,8 +294,9 @@ fn field(item: &Value, path: &str) -> Result<Value, Error> {
 
 /// Fails if `value` is undefined.
 fn require_defined(state: &State, value: &Value) -> Result<(), Error> {
-    // The `string` filter accepts the result of an `if` without `else`, and fails for any other
-    // undefined value.
+    // In Jinja, `x if condition` is undefined when the condition is false, and that is not a
+    // mistake. minijinja's `string` filter allows this case and rejects all other undefined values,
+    // so let it decide.
     if value.is_undefined() {
         filters::string(state, value).map(drop)
     } else {

@@ -27,7 +27,8 @@ pub trait AgentApi: Send + Sync {
     /// Sends a GET request for a path and query string. Any HTTP status is returned as `Ok`.
     fn fetch(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>>;
 
-    /// Like `fetch`, but uses the token for the balancer's own identity in the service mesh.
+    /// Like `fetch`, but for requesting the load balancer's mesh certificate and the CA roots. An
+    /// implementation may send a different ACL token with these requests.
     fn fetch_identity(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>> {
         self.fetch(target)
     }

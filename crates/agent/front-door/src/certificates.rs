@@ -29,7 +29,8 @@ const NAMES_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Default)]
 pub struct CertificateWork {
     acme: SharedAcme,
-    /// Reports certificate files that expire.
+    /// The task that warns in `tribune status` about certificate files that expire soon or cannot
+    /// be read.
     file_reporter: Option<FileReporter>,
     /// Reports routes that do not work.
     pub(crate) routing_reporter: Option<Reporter>,
@@ -66,7 +67,8 @@ impl CertificateWork {
                 progress.clone(),
             )));
         }
-        // Reports name the balancer by its first listener with TLS, or else by its first listener.
+        // Warnings about certificate files identify the load balancer by the address of one
+        // listener. Choose the first listener with TLS, or the first listener if none has TLS.
         let listener = settings
             .listeners
             .iter()

@@ -63,8 +63,8 @@ struct Port {
 /// Where a balancer runs, as far as that is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Location {
-    /// The node on which the load balancer runs, with its region and zone. It is stored in the type
-    /// that also describes a backend's instances.
+    /// The name, region and zone of the node on which the load balancer runs. The `Instance` type
+    /// normally describes a service instance, and is reused here.
     pub instance: Instance,
     pub datacenter: String,
     /// The agent's data directory. `None` for `tribune lb` and for a development agent.
@@ -271,9 +271,10 @@ impl FrontDoor {
         }
     }
 
-    /// Makes sure that a `Proxy` accepts connections for each configured listener. An unchanged
-    /// listener keeps its `Proxy`. A changed one gets a new `Proxy`, because the old one's open
-    /// connections were accepted under the old listener name and protocol.
+    /// Runs one `Proxy` (which accepts and serves connections) for each configured listener.
+    ///
+    /// On a reload, a listener whose settings have changed gets a new `Proxy`. The old one cannot
+    /// be reused, because its open connections still use the listener's old name and protocol.
     fn serve(&mut self, sockets: &[TcpListener]) -> Result<(), Failure> {
         let settings = self.scope.borrow().settings.clone();
         let mut challenges: Option<Arc<dyn Challenges>> = None;
@@ -339,7 +340,8 @@ impl Drop for FrontDoor {
             .chain(self.replaced.drain(..));
         std::thread::scope(|threads| {
             for proxy in proxies {
-                // If no thread can be started, the proxy is dropped and drained on this thread.
+                // Dropping a proxy blocks until its requests finish, so drop the proxies in
+                // parallel. If spawning fails, the proxy is dropped on the current thread instead.
                 let _ = std::thread::Builder::new().spawn_scoped(threads, move || drop(proxy));
             }
         });

@@ -33,9 +33,10 @@ pub(crate) struct HealthInspector {
 /// The current problems of a load balancer.
 #[derive(Default)]
 pub(crate) struct Problems {
-    /// Why requests fail.
+    /// Messages about problems that make the load balancer fail its clients' requests.
     pub failures: Vec<String>,
-    /// Why the routes, the instances or the certificate for the mesh may be out of date.
+    /// Messages about problems that leave the load balancer working with outdated data. The data
+    /// may be its routes, its service instances or its mesh certificate.
     pub delays: Vec<String>,
 }
 
@@ -80,7 +81,8 @@ impl HealthInspector {
             }
         }
 
-        // A denial of the catalog, which is reported above, also explains the unread services.
+        // Report the services whose instances the load balancer could not read. Skip this if its
+        // ACL token may not read the catalog at all, because that cause was already reported above.
         let is_catalog_denied = catalog_error.is_some_and(|error| error.denial().is_some());
         if !is_catalog_denied {
             found.failures.extend(self.unread_services(lacks_identity));
@@ -117,8 +119,9 @@ impl HealthInspector {
             let Some(selection) = self.edge.selection(key) else {
                 continue;
             };
-            // The query for a mesh backend starts only once the balancer has its certificate, and
-            // a missing certificate is reported separately.
+            // The load balancer looks up the instances of a mesh service only after it has received
+            // its mesh certificate. Until then, do not list the service as unknown, because the
+            // missing certificate is already reported.
             let awaits_identity = key.is_mesh && lacks_identity;
             if selection.is_hidden {
                 hidden.insert(key.service.as_str());

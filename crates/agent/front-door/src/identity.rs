@@ -28,7 +28,8 @@ pub(crate) struct Identity {
 
 #[derive(Default)]
 struct FetchState {
-    /// True once any attempt has succeeded.
+    /// True once the data (the mesh certificate or the CA roots) has been fetched successfully at
+    /// least once.
     has_succeeded: bool,
     /// The error of the last attempt, if it failed.
     error: Option<String>,
@@ -130,7 +131,8 @@ async fn follow(
         let failure: Option<tribune_base::Failure> = match answer {
             Ok(answer) => set(&caller, &answer.body).err().map(Into::into),
             Err(error) => {
-                // The agent may have restarted, in which case its indexes start over.
+                // Start again without a blocking query index. The agent may have restarted and
+                // reset its indexes, so waiting on the old index could miss a change.
                 runner.restart();
                 tokio::time::sleep(PAUSE_MAX).await;
                 Some(error.into())

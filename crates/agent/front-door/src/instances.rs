@@ -122,9 +122,9 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
             Err(error) => {
                 let denial = Denial::of(&error);
                 follower.report(denial.map_or(Problem::Unavailable, Problem::Denied), &error);
-                // The blocking query normally skips an unchanged answer. Make it deliver the next
-                // answer regardless, because only an answer clears `follower.problem`. It still
-                // pauses before it retries.
+                // A successful answer is needed to clear the problem that was just reported. So
+                // make `runner` return the next answer even if the data has not changed. `runner`
+                // keeps its backoff, so it does not retry immediately.
                 runner.forget_answer();
                 if denial.is_some() {
                     let is_needed = sink.hide();
@@ -179,9 +179,8 @@ impl Follower<'_> {
 
     /// Looks up `nodes` in the catalog, and returns those that have left the cluster.
     ///
-    /// A node also counts as having left if its lookup fails. When the agent that we query shuts
-    /// down, its own node leaves the cluster, and the agent cannot answer the lookup that would
-    /// confirm it.
+    /// If a lookup fails, the node is assumed to have left. This covers a shutdown of the agent
+    /// that we query: its node does leave the cluster, but the agent is gone before we can ask.
     async fn left_nodes(&self, nodes: BTreeSet<String>) -> BTreeSet<String> {
         let mut left = BTreeSet::new();
         for node in nodes {

@@ -17,8 +17,8 @@ use crate::instances::{self, InstanceSink, Source};
 /// Watches a backend that is reached through the service mesh, and passes its list of sidecars to
 /// `sink` whenever the list changes. Returns when `sink` needs no more updates.
 pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink) {
-    // Query the service's own instances without the backend's tags and filter. Those are meant to
-    // select sidecars, and could exclude the instance behind a selected sidecar.
+    // The configured tags and filter select sidecar proxies, so leave them out of the query for the
+    // service itself. Otherwise they could hide the instance that a selected sidecar belongs to.
     let service_source = Source {
         service: source.service.clone(),
         datacenter: source.datacenter.clone(),
@@ -36,13 +36,15 @@ pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn Insta
     }
 }
 
-/// Joins the answers of the two queries, and passes the result to `sink`, the load balancer.
+/// Combines a service's sidecar proxies with the health of the instances behind them, and passes
+/// the result to the load balancer (`sink`).
 struct Backend<'a> {
     sink: &'a dyn InstanceSink,
     answers: Mutex<LatestAnswers>,
 }
 
-/// The newest answers to the queries for sidecars and for the service's own instances.
+/// The latest results of two queries about a mesh service. One lists its sidecar proxies, and the
+/// other lists the service instances behind those proxies.
 #[derive(Default)]
 struct LatestAnswers {
     /// The sidecars and gateways. `None` until they are read, and while ACLs hide them.
@@ -73,9 +75,9 @@ impl Backend<'_> {
         let Some(mut endpoints) = answers.endpoints.clone() else {
             return true;
         };
-        // An empty list may just mean that the instances are unknown, so ignore it. Otherwise
-        // `join_instances` would mark every sidecar as usable only if no other is available. That
-        // would gain nothing, because the load balancer has no other target to fail over to.
+        // An empty list may just mean that the instances have not been read yet, so ignore it.
+        // `join_instances` demotes a sidecar whose instance is missing to a last resort, and
+        // demoting all sidecars alike would be pointless.
         if !answers.instances.is_empty() {
             join_instances(&mut endpoints, &answers.instances);
         }

@@ -13,13 +13,16 @@ use tribune_client::raw::Fetched;
 
 use crate::agent_api::AgentApi;
 
-/// The most services that get a blocking query, each of which holds a connection. By default an
-/// agent accepts 200 from one address, and other programs on the balancer's machine need some too.
+/// The maximum number of services that are watched with blocking queries. Each query occupies one
+/// connection to the agent. By default, an agent accepts 200 connections per client address, and
+/// other programs on this machine need some of them.
 const BLOCKING_SERVICES_MAX: usize = 128;
-/// The maximum number of polling requests in progress at once, across all services. Services are
-/// polled if they exceed `BLOCKING_SERVICES_MAX`.
+/// The maximum number of concurrent polling requests to the agent. The first
+/// `BLOCKING_SERVICES_MAX` services are watched with blocking queries, and all further services are
+/// polled.
 const POLLS_AT_ONCE_MAX: usize = 8;
-/// The limit on the rate of polls, which bounds the load on the agent and the servers.
+/// How often per second the agent may be polled for service instances, across all services. This
+/// bounds the load on the agent and the servers.
 const POLLS_PER_SECOND_MAX: u32 = 100;
 /// The shortest time between two polls of one service.
 const POLL_PAUSE: Duration = Duration::from_secs(1);
@@ -29,7 +32,8 @@ const POLL_PAUSE: Duration = Duration::from_secs(1);
 pub struct QueryLimit {
     /// One permit for each service that may use a blocking query.
     blocking: Semaphore,
-    /// One permit for each poll that may be in progress.
+    /// Limits the concurrent requests for services that are polled instead of watched with a
+    /// blocking query.
     polls: Semaphore,
     /// The earliest time for the next poll of the agent, by any service. Each poll reserves its
     /// time in advance and then sleeps, so one late wake-up does not delay the polls after it.
@@ -43,7 +47,8 @@ pub(crate) struct Queries<'a> {
     api: &'a dyn AgentApi,
     /// The path and query that read the instances at once, without waiting for a change.
     poll_target: String,
-    /// Set once this service may use a blocking query. It then keeps the permit.
+    /// A permit from `QueryLimit::blocking`, which lets this service use blocking queries instead
+    /// of polling. Once acquired, it is held until this value is dropped.
     blocking_permit: OnceLock<SemaphorePermit<'a>>,
 }
 
@@ -63,9 +68,9 @@ impl QueryLimit {
     /// polls of all services.
     async fn wait_for_turn(&self) {
         sleep(POLL_PAUSE).await;
-        // Sleep before deciding whether to warn that the blocking queries are used up. During a
-        // reload, an old and a new task can briefly watch the same service and hold one blocking
-        // query each, which would cause a false warning.
+        // Warn if there are more services than permits for blocking queries. This check comes after
+        // the sleep above to avoid a false warning: during a reload, a service can briefly hold two
+        // permits, one in its old task and one in its new task.
         if self.blocking.available_permits() == 0 {
             self.warning.call_once(|| {
                 tracing::warn!(
@@ -116,9 +121,10 @@ impl<'a> Queries<'a> {
         self.api.fetch(target).await
     }
 
-    /// Tries to reserve one of the limited blocking queries for this service. Returns `None` if the
-    /// service has one, or if the agent needs no limits. Otherwise the service must poll, and this
-    /// returns the limits for polling.
+    /// Decides whether this service must be polled, and if so, returns the limits for polling.
+    ///
+    /// Returns `None` if the service may use blocking queries instead. That is the case if it holds
+    /// or can acquire a permit for them, or if the agent runs in this process.
     fn polling_limit(&self) -> Option<&'a QueryLimit> {
         let limit = self.api.query_limit()?;
         if self.blocking_permit.get().is_some() {

@@ -55,8 +55,8 @@ struct Follower {
     /// routes for a while, in case the agents are only restarting. This maps each of those services
     /// to the time at which to call `Edge::set_service` again, so that the routes can expire.
     away_until: HashMap<String, Instant>,
-    /// True while the agent refuses to show the catalog, and the proxy has therefore been told to
-    /// forget all instances.
+    /// True while the agent denies the load balancer's ACL token access to the catalog. In this
+    /// state, `edge` has been told to forget all service instances.
     is_hidden: bool,
 }
 
@@ -90,7 +90,8 @@ pub(crate) async fn follow(
             datacenter,
         } = scopes.borrow_and_update().clone();
         let (sender, mut received) = mpsc::channel(QUEUED_EVENTS_MAX);
-        // Dropping this set stops the reader, which happens when the scope changes.
+        // Holds the task that watches the catalog. When the settings change, the next iteration of
+        // this loop starts, which drops the set and so aborts the task.
         let mut reader_task = JoinSet::new();
         if settings.routes_from_tags {
             let api = api.clone();
@@ -111,7 +112,8 @@ pub(crate) async fn follow(
             let mut batch = Vec::new();
             let next_expiry = follower.away_until.values().min().copied();
             tokio::select! {
-                // `recv_many` returns 0 if there is no reader. The pattern ignores that case.
+                // If routing by tags is off, no task sends events, and `recv_many` may return 0.
+                // The pattern `1..` then disables this branch, so that the loop does not spin.
                 1.. = received.recv_many(&mut batch, QUEUED_EVENTS_MAX) => {}
                 () = sleep_until_or_forever(next_expiry) => {}
                 changed = scopes.changed() => match changed {
@@ -139,9 +141,9 @@ impl Follower {
     /// Removes the routes that tags have declared, because routing by service tags is off.
     async fn remove_all_routes(&mut self) {
         self.progress.problem.send_replace(None);
-        // Apply an empty catalog. `ResetCause::Permissions` makes the routes go at once. Otherwise
-        // the missing nodes would count as having left, and their routes would be kept in case they
-        // restart.
+        // Remove the routes by applying an empty catalog. Normally, the routes of nodes that vanish
+        // are kept for a while, in case the nodes are only restarting. `ResetCause::Permissions`
+        // skips that grace period.
         let empty_snapshot = Update {
             reset: Some(ResetCause::Permissions),
             ..Update::default()
@@ -149,8 +151,11 @@ impl Follower {
         self.apply(vec![CatalogEvent::Update(empty_snapshot)]).await;
     }
 
-    /// Applies a batch of events, which may be empty. Also passes on the services whose time in
-    /// `away_until` has come.
+    /// Applies a batch of catalog events, which may be empty, and updates the routes of the changed
+    /// services.
+    ///
+    /// Routes are kept for a grace period after a service's agents have left (see `away_until`).
+    /// This also updates the services whose grace period has ended.
     async fn apply(&mut self, batch: Vec<CatalogEvent>) {
         let mut changed = Changed::new();
         let mut has_snapshot = false;
@@ -169,8 +174,8 @@ impl Follower {
             }
         }
         if self.is_hidden && has_snapshot {
-            // The proxy forgot all instances when the agent refused to show the catalog. The read
-            // is allowed again, so pass every service to the proxy, even the unchanged ones.
+            // ACLs denied us access to the catalog earlier, so `self.edge` dropped all instances.
+            // Access is back, so send it every service again, even the unchanged ones.
             for name in self.mirror.names() {
                 changed.entry(name.clone()).or_default();
             }

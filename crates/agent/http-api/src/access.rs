@@ -213,7 +213,8 @@ pub async fn with_txn_reason(
     let Ok(permissions) = permissions(api, caller).await else {
         return reply;
     };
-    // Find the first denial that this agent predicts and that the server has also reported.
+    // To explain the failure, repeat the ACL check of each operation locally, which reveals the
+    // missing permission. Use the first denial that matches one of the server's errors.
     let confirmed = op_denials(&CatalogTables::default(), &permissions, ops)
         .into_iter()
         .find(|(op_index, denial)| outcome.errors.contains(&(*op_index, denial.to_string())));
@@ -288,7 +289,8 @@ fn decide(
         Permission::Named([Resource::Key], access) => {
             permissions.require(Resource::Key.need(access, &*key))
         }
-        // The name is not known here, so refuse only a token that has no such access to any name.
+        // We do not know yet which service, node or other object the request is about. So refuse it
+        // only if the token lacks this access for every possible name.
         Permission::Named(resources @ [first, ..], access)
             if !resources
                 .iter()
@@ -306,7 +308,8 @@ fn note_anonymous(api: &Api, permission: Permission, call: &Call) {
     let need = match permission {
         Permission::Open | Permission::Token | Permission::Named([], _) => return,
         Permission::Needs(resource, access) => resource.need(access, &api.config.node.name),
-        // The path contains a session id, but session rules are written for node names.
+        // ACL rules for sessions apply to node names, but the path only has a session id. So record
+        // the name of this agent's node instead.
         Permission::Named([Resource::Session], access) => {
             Resource::Session.need(access, &api.config.node.name)
         }

@@ -19,9 +19,9 @@ use crate::Api;
 use crate::audit_notes::AuditNotes;
 use crate::dispatch::audit::AuditLine;
 
-/// How long a request waits to learn which keys were deleted with a session, so that its audit line
-/// can name them. The wait is short, because the routes for an agent's own services and checks must
-/// respond even if no server is reachable.
+/// When a request ends a session, the KV keys that the session has locked may be deleted. This is
+/// the timeout for looking up those keys for the audit log. It is short because requests such as
+/// `/v1/agent/check/fail` must respond even if no server is reachable.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
 /// The longest wait of one blocking query for changes to the sessions.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -32,13 +32,15 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// log, or if no server answers.
 pub struct EndingSessions(Option<Box<Ending>>);
 
-/// What is needed to look up the deleted keys once the request's write is done.
+/// A request that ends a session can thereby delete the KV keys that the session has locked. This
+/// holds what is needed to look up those keys after the request, for the audit log.
 struct Ending {
     notes: AuditNotes,
     /// The options for the lookup, including the token that it uses.
     read: Read,
-    /// The index of the session table just before the audited request. The request's audit line
-    /// names only keys that were deleted after this index.
+    /// The index of the session table just before the request. Sessions that had already ended at
+    /// this index were not ended by the request, so their deleted keys are left out of its audit
+    /// log entry.
     since: Index,
     /// Selects the sessions that this request may have ended.
     cause: EndCause,
@@ -92,7 +94,8 @@ impl EndingSessions {
         })))
     }
 
-    /// Adds the keys that were deleted with their sessions to the audit line. Call this after the
+    /// Looks up the KV keys that were deleted because the request ended the sessions that had
+    /// locked them. Adds those keys to the request's entry in the audit log. Call this after the
     /// request's write.
     pub fn name_keys(self, api: &Api) -> impl Future<Output = ()> + Send {
         async move {
@@ -131,7 +134,8 @@ pub async fn audit_session_ends(api: Arc<Api>) {
     }
 }
 
-/// Waits for the sessions to change after `index`, and returns the deletions since that index.
+/// Waits for the session table to change after `index`. Returns the sessions that have ended since
+/// then and thereby deleted KV keys, together with those keys.
 async fn next_deletions(
     api: &Api,
     index: Index,
@@ -180,8 +184,8 @@ fn note_deletion(notes: &AuditNotes, deletion: &SessionDeletion) {
     }
 }
 
-/// Returns the options for a stale read. A stale read is enough, because every server lets an agent
-/// read its own writes.
+/// Returns the options for a stale read. That is enough to see the effects of the audited request,
+/// because even a stale read includes all writes that were made through this agent.
 fn stale_read(caller: &Caller) -> Read {
     Read {
         source: Source::Agent,

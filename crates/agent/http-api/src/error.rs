@@ -35,7 +35,8 @@ pub struct HttpError {
     pub lacks_leader: bool,
     /// Distinguishes errors that have the same status.
     pub cause: Option<ErrorCause>,
-    /// Set if a server cannot answer this request, but may be able to answer a simpler one.
+    /// Set if the server is too old to know the query, or if the result is too large to send. The
+    /// handler may then fall back to a different query.
     pub unsupported: Option<Unsupported>,
     /// Why access control refuses the request.
     pub denial: Option<Denial>,
@@ -44,7 +45,8 @@ pub struct HttpError {
     pub hint: Option<Box<str>>,
 }
 
-/// The reason why a server cannot answer a request, although it might answer a simpler one.
+/// The reason why a server cannot answer a particular query. A handler can use this to fall back to
+/// a different query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unsupported {
     /// The server runs an earlier version, which does not know the request.

@@ -85,8 +85,11 @@ fn requested_topics(call: &Call) -> Result<Vec<FeedTopic>, HttpError> {
     Ok(topics)
 }
 
-/// Refuses a topic if `block_endpoints` blocks a route with the same data. Compiles the `filter`
-/// parameter once for each kind of row in `topics`, and returns `None` if there is no filter.
+/// Checks the `topics` (the sets of data that the client wants to stream) against the
+/// `block_endpoints` setting. For example, streaming keys is refused if `/v1/kv/` is blocked.
+///
+/// Then compiles the `filter` parameter for each kind of row in `topics`. Returns `None` if there
+/// is no filter.
 fn check_access_and_compile_filters(
     api: &Api,
     call: &Call,
@@ -94,8 +97,9 @@ fn check_access_and_compile_filters(
 ) -> Result<Option<Box<Filters>>, HttpError> {
     let mut filters = Filters::default();
     for topic in topics {
-        // `filter_slot` is the field of `filters` for the topic's rows, with the model of
-        // those rows. It is `None` if they cannot be filtered.
+        // `equivalent_paths` are the ordinary endpoints that return the same data as this topic.
+        // `filter_slot` says where to store the compiled `?filter` expression, and which fields the
+        // expression may use. It is `None` if the data cannot be filtered.
         let (equivalent_paths, filter_slot): (&[&str], _) = match topic {
             FeedTopic::Key(_) | FeedTopic::Prefix(_) => (&["/v1/kv/"], None),
             FeedTopic::Service(_) | FeedTopic::Services => (
@@ -200,10 +204,14 @@ fn topic(text: &str) -> Option<FeedTopic> {
     })
 }
 
-/// Formats a position in the feed as an event id, in the form `INDEX[.PLACE]-ORIGIN[-PERMISSIONS]`.
+/// Formats a position in the `/v1/feed` change stream as the id of a server-sent event. The form is
+/// `INDEX[.PLACE]-ORIGIN[-PERMISSIONS]`.
 ///
-/// `PLACE` numbers the changes within one write. `ORIGIN` identifies the cluster and the stretch of
-/// its log, and `PERMISSIONS` is a fingerprint of the reader's ACL rules. Both are hexadecimal.
+/// - `PLACE` numbers the changes within one write.
+/// - `ORIGIN` identifies the cluster, and changes with each election, restore or recovery.
+/// - `PERMISSIONS` is a fingerprint of the client's ACL rules.
+///
+/// The last two are hexadecimal.
 pub fn id(position: Position) -> String {
     let EncodedPosition {
         index,

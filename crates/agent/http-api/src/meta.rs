@@ -107,7 +107,8 @@ pub const FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filte
 pub const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 pub const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
 pub const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
-/// The usual last contact. As a constant, it needs no formatting for each response.
+/// The most common value of the `X-Consul-LastContact` header. A constant saves formatting it for
+/// each response.
 const ZERO: HeaderValue = HeaderValue::from_static("0");
 const BACKEND: HeaderName = HeaderName::from_static("x-consul-query-backend");
 const EFFECTIVE: HeaderName = HeaderName::from_static("x-consul-effective-consistency");

@@ -203,9 +203,9 @@ pub fn cached_age_max(headers: &HeaderMap) -> Result<Option<Duration>, HttpError
     if revalidate {
         return Ok(Some(Duration::ZERO));
     }
-    // The agent's cached data becomes outdated only while the servers are failing, which is the
-    // case that `stale-if-error` is for. So use the larger of `max-age` and `stale-if-error`,
-    // unless `max-age` is 0.
+    // `stale-if-error` lets a client accept data older than `max-age` while the servers are
+    // failing. That is the only time when this agent's cache falls behind, so the larger of the two
+    // limits applies. `max-age=0` still forbids old data.
     Ok(match max_age {
         None => None,
         Some(0) => Some(Duration::ZERO),

@@ -14,7 +14,8 @@ use crate::{Api, HttpError};
 pub struct BothAnswers<A, B> {
     pub first: Rows<A>,
     pub second: Rows<B>,
-    /// The metadata of the first read, with an index that covers both reads.
+    /// The metadata for the response headers. It comes from `first`, except for the index, which is
+    /// chosen so that a blocking query on it notices a change to either `first` or `second`.
     pub meta: Meta,
 }
 
@@ -31,7 +32,8 @@ pub async fn read_both<A, B>(
     let first_query: Query = first.query.into();
     let second_query: Query = second.query.into();
     if options.read.wait.is_some() {
-        // These two reads only serve to wait. Their answers are discarded, and read again below.
+        // Block until the result of either query changes. The result is discarded, because both
+        // queries are run again below.
         tokio::select! {
             changed = api.ask(first_query.clone(), options) => changed?,
             changed = api.ask(second_query.clone(), options) => changed?,

@@ -31,7 +31,8 @@ pub const EVENT: &str = "tribune:relay";
 pub const DRAIN_NAME: &str = "Drain";
 pub const DRAIN_NOTES: &str = "Load balancers prefer other instances.";
 
-/// How long to wait for the other agent's answer. Gossip reaches 10,000 nodes in a few seconds.
+/// How long to wait for a response after relaying a request to the agent of another node. That
+/// agent learns of the request by gossip, which takes a few seconds in a cluster of 10,000 nodes.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// After relaying a request to another agent through the leader, this agent polls the leader for
 /// the answer at this interval.
@@ -100,7 +101,8 @@ async fn signal(api: &Api, relay: Relay, caller: Caller) -> Result<SignalOutcome
         .await
 }
 
-/// Answers the requests of other agents. Never returns.
+/// Carries out the requests that other agents relay to this node, such as starting maintenance
+/// mode. Never returns.
 pub async fn serve(current: impl Fn() -> Arc<Api>) {
     let relays = current().relays.clone();
     loop {
@@ -115,7 +117,8 @@ pub async fn serve(current: impl Fn() -> Arc<Api>) {
     }
 }
 
-/// Fetches the requests that the leader holds for this node, and gives it the answer to each.
+/// Other agents send requests to this node by leaving them with the leader. This fetches the
+/// waiting requests, carries them out, and sends each result back to the leader.
 async fn answer_all(api: &Api) -> Result<(), ClusterError> {
     let token = || api.security.access.agent_token();
     let fetch = Relay::Fetch(api.config.node.name.as_str().into());

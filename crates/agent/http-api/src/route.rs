@@ -52,8 +52,9 @@ pub enum Permission {
     /// The request needs this permission for the name in its path, which is checked before the
     /// handler runs.
     OfPath(Resource, Access),
-    /// The request needs access to one of these resources. Whoever owns the data, a server or the
-    /// agent, finds the name of the resource and checks the permission.
+    /// The request needs this access to one of these kinds of resource, such as a service or a
+    /// node. Which service or node is not known before the handler runs. So the permission is
+    /// checked later, by the server or agent that stores the data.
     Named(&'static [Resource], Access),
     /// The request is allowed, but its response omits the rows that the token may not read.
     Rows(Resource),

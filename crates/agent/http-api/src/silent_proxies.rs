@@ -18,7 +18,8 @@ use tribune_state::catalog::{CheckRow, CheckStatus, Instance, SERF_HEALTH};
 
 use crate::Api;
 
-/// The gossip tag is updated at most this often, so that a burst of changes causes one message.
+/// Each agent announces in a gossip tag which of its mesh proxies do not report their traffic. It
+/// updates the tag at most this often, so that a burst of changes causes only one message.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
 /// Each agent has a gossip tag that lists those of its mesh proxies that do not report their
 /// traffic. The tag lists at most this many, because all tags of an agent share 512 bytes. Beyond
@@ -229,8 +230,9 @@ fn together(one: Option<Reporting>, other: Option<Reporting>) -> Option<Reportin
     }
 }
 
-/// Returns true if a check shows that a proxy's port is closed, or that its agent is dead. Other
-/// failing checks do not count, because the proxy can still carry traffic and should report it.
+/// Returns true if a check shows that a proxy's port is closed, or that its agent is dead. If any
+/// other check fails, the proxy may still be running, and is still expected to send traffic
+/// statistics.
 fn shows_proxy_down(check: &CheckRow) -> bool {
     if check.status != CheckStatus::Critical {
         return false;

@@ -236,8 +236,9 @@ enum CatalogEdit {
 }
 
 impl CatalogEdit {
-    /// Returns the change that has the effect of `work`, or `None` if only an agent can do that
-    /// work.
+    /// Translates a request for a node's agent (`work`) into an equivalent edit of the catalog.
+    /// This is for nodes that have no agent. Returns `None` if the request cannot be carried out
+    /// without one.
     fn of(work: &NodeWork, service_id: Option<ServiceId>) -> Option<CatalogEdit> {
         let (check, enable) = match (work, service_id) {
             (NodeWork::Maintain { enable, reason }, id) => (maintenance_row(id, reason), *enable),

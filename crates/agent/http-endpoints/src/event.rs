@@ -67,7 +67,8 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     event.id = uuid::Uuid::new_v4().to_string();
     let encoded = encode_for_gossip(&event)?;
 
-    // The agents of another datacenter are not in this gossip pool, so a server there sends it.
+    // This agent cannot gossip with the agents of another datacenter, so ask a server in that
+    // datacenter to broadcast the event.
     if api.membership.is_remote {
         let send = ServerCall::SendEvent {
             name: event.name.clone(),
@@ -119,8 +120,8 @@ fn encode_for_gossip(event: &UserEvent) -> Result<Vec<u8>, HttpError> {
 /// An event does not pass through a server, yet it can start programs on other nodes. This agent's
 /// own ACL settings and cached permissions are therefore not enough to authorize it.
 async fn authorize_with_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpError> {
-    // Check the ACL setting of Consul's servers as well as Tribune's. Consul agents act on a
-    // gossiped event without checking whether its sender was authorized.
+    // Skip the authorization if no server has ACLs enabled. Consul's servers in the gossip pool
+    // count too, because Consul's agents act on any event without checking who sent it.
     let is_any_server = |member: &&tribune_gossip::Member| {
         is_server(member) || member.tags.get(ROLE) == Some(ROLE_SERVER)
     };
@@ -174,13 +175,17 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
         let is_restore = event.name == resync::EVENT && is_empty;
         let is_new_leader = event.name == NEW_LEADER_EVENT && !is_json;
         if is_restore || is_new_leader {
-            // The catalog may lack some of this agent's registrations.
+            // A snapshot restore may have rolled back this agent's registrations, or they may have
+            // failed while there was no leader. So sync them to the catalog again.
             resync::begin(&api.membership.lan, api.local.clone());
         } else if event.name == REPORT_EVENT && is_empty {
-            // A restore needs to know which ACL tokens this agent uses.
+            // A server is about to restore a snapshot, and asks all agents which ACL tokens they
+            // use. Wake the task that sends this agent's answer.
             api.security.access.report_request.notify_one();
         } else if event.name == relay::EVENT && !is_json {
-            // The leader holds a request for the node that the payload names.
+            // Another agent has left a request, such as "start maintenance", with the leader. The
+            // payload names the target node. If that is this node, wake the task that fetches the
+            // request.
             let own_name = api.config.node.name.as_bytes();
             if event.payload.eq_ignore_ascii_case(own_name) {
                 api.relays.has_request.notify_one();

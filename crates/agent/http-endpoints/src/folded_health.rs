@@ -4,8 +4,8 @@ use tribune_api::listing::Health;
 use tribune_state::catalog::Instance;
 use tribune_state::listing::{Sidecars, instance_health};
 
-/// Looks up the combined health of an instance and its sidecar. To stay small, it stores only the
-/// sidecars that are not passing.
+/// A lookup table for the combined health of a service instance and its sidecar proxy. To save
+/// memory, the table contains only the sidecars that are not passing.
 pub(crate) struct FoldedHealth(Sidecars<Health>);
 
 impl FoldedHealth {

@@ -35,7 +35,8 @@ const SEARCH_BYTES_MAX: usize = 1024;
 /// repeated queries compare equal and can share an answer.
 const TIME_STEP_S: u32 = 60;
 
-/// `encode` numbers the JSON representations of an answer. A list has only this one.
+/// A query result can cache several JSON representations of itself, numbered from 0. A list needs
+/// only one.
 const ONLY_VIEW: usize = 0;
 
 /// Lists the services. With the parameter `fold`, each sidecar is shown as part of its service.
@@ -71,14 +72,14 @@ pub async fn folder(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     page(&api, &call, List::Folder(call.params.get("prefix").into())).await
 }
 
-/// Lists the services of which this agent has a local copy, which works without a server. The list
-/// is not paginated, because the number of local copies is limited.
+/// Lists the services whose instances this agent has cached. This works even if no server is
+/// reachable. The cache is limited in size, so the list is not paginated.
 pub async fn known_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/health/service/")?;
     options::own_datacenter(&call.params, &api.config)?;
-    // Validate the caller's token, which also refreshes its cached permissions. That fails if the
-    // agent has restarted and cannot reach a server. In that case, still list the services that
-    // were cached earlier with the same token.
+    // Validate the caller's token, which also refreshes its cached permissions. If validation fails
+    // only because no server is reachable, still return any services that were cached with the same
+    // token. This can happen after the agent restarts during an outage.
     let has_leader = api.cluster.contact().known_leader;
     let consistency = if has_leader {
         Consistency::Default
@@ -98,14 +99,15 @@ pub async fn known_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     Ok(Reply::json(&services, api.layout(&call.params)))
 }
 
-/// Answers a request for one page of `list`, from a shared answer if that is recent enough.
+/// Returns one page of `list`. If an identical request has recently computed the page, its result
+/// may be reused.
 async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
     access::refuse_blocked(api, equivalent_route(&list))?;
 
     let options = Options::parse(call, &api.config)?;
     let list_query = parse(call, list)?;
-    // A blocking query waits here, for the index of the table. The list itself is then read
-    // without waiting.
+    // A blocking query waits here until the listed data (such as the nodes or the keys) changes.
+    // Waiting on the index alone is cheap, and the list is computed afterwards.
     let table_index = api
         .read(query::list_index(list_query.source()), &options)
         .await?;
@@ -120,10 +122,11 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
     let mut shared = slot.lock().await;
     let seen_index = options.read.wait.map_or(Index(0), |wait| wait.index);
     let (current_at, listed) = match shared.take() {
-        // The table has not changed since the shared answer was computed.
+        // The cached list is still up to date, because the data has not changed since it was
+        // computed.
         Some((_, listed)) if index_of(&listed) >= *table_index => (Instant::now(), listed),
-        // A slightly outdated answer may be shared, but a blocking query must get one that is
-        // newer than the index that it has already seen.
+        // The cached list is outdated, but only by less than `SHARED_TIME`. Reuse it, unless this
+        // is a blocking query whose client has already seen it.
         Some((current_at, listed))
             if current_at.elapsed() < SHARED_TIME && index_of(&listed) > seen_index =>
         {
@@ -176,7 +179,8 @@ fn encode_page(listed: &Rows<Listed>, layout: Layout) -> Reply {
     }
 }
 
-/// A row of the list in which each service also shows the health counts of its sidecars.
+/// One entry in the response of `/v1/list/services?fold`: a service, with the health counts of its
+/// sidecar proxies.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct FoldedService<'a> {
@@ -201,8 +205,8 @@ fn with_sidecars(page: &Page<(ListedService, HealthCounts)>) -> Page<FoldedServi
 fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
     let params = &call.params;
     let given = |name| params.find(name).filter(|text| !text.is_empty());
-    // `filter_model` lists the fields that `?filter` may use. The lists of keys refuse that
-    // parameter, so their model is never used.
+    // `filter_model` defines the fields that `?filter` may use. `List::Keys` and `List::Folder` do
+    // not support `?filter`, so `CHECK` is only a placeholder for them.
     let (filter_model, unsupported): (_, &[&str]) = match list {
         List::Services | List::FoldedServices | List::Instances => (&INSTANCE, &["prefix"]),
         List::Nodes => (&NODE, &["prefix", "service"]),

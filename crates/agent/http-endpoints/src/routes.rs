@@ -52,7 +52,8 @@ fn reply_unsupported(feature: &'static str) -> ReplyFuture {
 /// - `Open`: none. `Token`: any valid token.
 /// - `Needs`: this permission, which is checked before the handler runs.
 /// - `OfPath`: like `Needs`, but for the name in the request's path.
-/// - `Named`: access to one of these resources, which the owner of the data checks.
+/// - `Named`: access to one of these resources. It is checked later, by the server or agent that
+///   stores the data.
 /// - `Rows`: none, but the response omits the rows that the token may not read.
 macro_rules! routes {
     ($(

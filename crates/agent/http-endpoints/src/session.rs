@@ -28,7 +28,8 @@ use tribune_state::{Command, NodeName, Outcome, query};
 const CHECK_DEFAULT: &str = SERF_HEALTH;
 /// The limit of a request body: a session has a few names and lists of checks.
 const BODY_BYTES_MAX: usize = 1 << 20;
-/// The number by which `encode` tells JSON forms of an answer apart. Sessions have only one form.
+/// A query result can cache several JSON representations of itself, numbered from 0. Sessions need
+/// only one.
 const VIEW: usize = 0;
 
 pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {

@@ -68,7 +68,7 @@ pub enum RequestBody {
 #[derive(Clone, Debug)]
 pub struct IncomingBody {
     state: Arc<Mutex<State>>,
-    /// The memory that long bodies share.
+    /// The memory budget that all request bodies larger than `BODY_BYTES_FREE` are charged to.
     budget: Arc<MemoryBudget>,
     /// The progress of the connection, which shows whether the client is too slow.
     transfer: Arc<Transfer>,
@@ -80,8 +80,9 @@ struct State {
     is_at_end: bool,
     /// True if the client waits for 100 Continue.
     awaits_continue: bool,
-    /// Keeps a large body's memory reserved until the response, because the value that is decoded
-    /// from it takes about as much.
+    /// Keeps a large body charged to the memory budget until the response is ready. The handler may
+    /// drop the raw bytes earlier, but it still holds the decoded value, which is about the same
+    /// size.
     _reserved_body: Bytes,
 }
 
@@ -206,7 +207,8 @@ impl IncomingBody {
         }
     }
 
-    /// Reads the whole body. `check_length` returns its argument unless that exceeds `bytes_max`.
+    /// Reads the whole body, which may be at most `bytes_max` long. `check_length` enforces that
+    /// limit: it returns an error for a greater length, and otherwise returns the length unchanged.
     async fn read(
         &self,
         bytes_max: usize,

@@ -15,7 +15,8 @@ use tribune_cluster::shared_answer::SharedAnswer;
 use super::memory::Reservation;
 use super::reply::{self, PackedBody, Reply};
 
-/// Each JSON representation is cached in two layouts, both uncompressed and compressed.
+/// Each JSON representation of a query result is cached in four variants: compact or
+/// pretty-printed, each with and without gzip.
 const FORMS_PER_VIEW: usize = 4;
 
 /// Encodes an answer as JSON, only once for all requests that share it. An answer may have several
@@ -34,9 +35,10 @@ pub fn encode<T: Serialize>(
     reply
 }
 
-/// Like `encode`, builds a reply from a query result and caches the JSON for other requests with
-/// the same result. Here, `render` returns the finished bytes, together with any memory that it has
-/// reserved for them.
+/// Builds a reply from a query result, and caches the JSON for other requests with the same result.
+///
+/// This differs from `encode` in that `render` does the serializing itself, and may fail. It
+/// returns the JSON bytes, and any memory that it has reserved for them.
 ///
 /// # Errors
 /// If `render` fails.
@@ -47,7 +49,8 @@ pub fn encode_with<B: Into<Bytes>, E>(
     render: impl FnOnce() -> Result<(B, Option<Reservation>), E>,
 ) -> Result<Reply, E> {
     let form = plain_form(view, layout);
-    // Set only if this request encodes the body, whose memory is then charged to its client.
+    // If the JSON is not cached yet, this request builds it, and its client is charged for the
+    // memory. On a cache hit, this stays `None`.
     let mut memory_charge = None;
     let plain = shared.try_encoded(form, |_| {
         let (bytes, reservation) = render()?;

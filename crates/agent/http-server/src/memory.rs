@@ -51,7 +51,8 @@ pub struct Transfer {
     in_request: AtomicBool,
     /// True if the client still gets its response after it half-closes the connection.
     awaits_answer: AtomicBool,
-    /// True once a reservation of this connection has been revoked.
+    /// True once a `MemoryBudget` has taken back the memory that this connection had reserved,
+    /// because the client was too slow. The request must then be aborted.
     is_revoked: AtomicBool,
     /// Wakes the connection's task when `is_revoked` becomes true.
     waker: AtomicWaker,
@@ -79,7 +80,7 @@ impl Transfer {
         }
     }
 
-    /// The client's address with its port, for the log.
+    /// Returns the client's IP address and port.
     pub fn address(&self) -> SocketAddr {
         SocketAddr::new(self.client, self.port)
     }
@@ -119,7 +120,9 @@ impl Transfer {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// Ready once the client must give up its memory: it is too slow, and others need the memory.
+    /// Returns `Ready` once this connection must abort its request to free the memory that it has
+    /// reserved. That happens if the client sends or reads too slowly while other requests need the
+    /// memory.
     pub fn poll_gives_way(&self, context: &Context<'_>) -> Poll<()> {
         self.waker.register(context.waker());
         if self.is_revoked.load(Ordering::Acquire) {
@@ -155,7 +158,8 @@ struct State {
     held_bytes: usize,
     /// How many bytes of the budget are reserved for each client address.
     clients: HashMap<IpAddr, usize>,
-    /// The state of each reservation, by its number.
+    /// The size and client of each `Reservation` in this memory budget, keyed by
+    /// `Reservation::number`.
     holdings: BTreeMap<u64, Holding>,
     next_number: u64,
 }
@@ -288,11 +292,11 @@ impl Reservation {
         }
     }
 
-    /// Records that the response is built, and sets the reservation to its size, `bytes`. This may
-    /// exceed the budget, because the response is already in memory.
+    /// Records that the response is built, and sets the reserved memory to its size, `bytes`. This
+    /// may exceed the budget, because the response is already in memory.
     ///
-    /// From here on, the memory is held until the client has read the response, so a slow client
-    /// can lose the reservation.
+    /// The memory stays reserved until the client has read the response. If the client reads too
+    /// slowly while other requests need the memory, its request is aborted.
     pub fn server_is_done(&mut self, bytes: usize) {
         self.budget
             .lock()
@@ -341,7 +345,8 @@ impl State {
         }
         let added_bytes = bytes - own_bytes;
 
-        // Revoke the slowest reservations, one at a time, until the added bytes fit.
+        // Make room for `added_bytes` by taking memory back from the slowest clients, one request
+        // at a time.
         loop {
             let client_bytes = self.clients.get(&client).copied().unwrap_or_default();
             let has_other_reservations = client_bytes != own_bytes;
@@ -350,8 +355,9 @@ impl State {
             if !client_is_full && self.held_bytes + added_bytes <= bytes_max {
                 break;
             }
-            // If this client address would exceed the per-address limit, only revoking one of its
-            // own reservations can help.
+            // Each client address may use only a part of the memory budget. If this client is over
+            // that limit, free memory from its own requests, because aborting other clients would
+            // not help.
             let only_client = client_is_full.then_some(client);
             let Some(slowest) = self.slowest(number, only_client) else {
                 return false;
@@ -375,7 +381,7 @@ impl State {
     }
 
     /// Sets how many bytes are reserved under the id `number`, even if that exceeds the budget.
-    /// Also starts afresh to measure how fast the client on `transfer` sends or reads.
+    /// Also restarts the measurement of the client's speed on the connection `transfer`.
     fn replace(&mut self, number: u64, bytes: usize, transfer: &Arc<Transfer>) {
         let Some(holding) = self.holdings.get_mut(&number) else {
             return;
@@ -415,8 +421,9 @@ impl State {
         slowest_number
     }
 
-    /// Removes a reservation and frees its bytes. Returns its connection, if that is being
-    /// measured.
+    /// Returns the memory that is reserved under the id `number` to the budget. If the client is
+    /// still sending or reading the data, returns its connection, so that the caller can abort the
+    /// request.
     fn release(&mut self, number: u64) -> Option<Arc<Transfer>> {
         let holding = self.holdings.remove(&number)?;
         self.held_bytes -= holding.bytes;
@@ -438,8 +445,10 @@ impl Holding {
         self.speed = None;
     }
 
-    /// Updates and returns the client's speed in bytes per second. Returns `None` before the first
-    /// measurement, and while the server works on the request.
+    /// Updates and returns how fast the client is sending or reading, in bytes per second.
+    ///
+    /// Returns `None` if the speed has not been measured yet, or if the client is only waiting for
+    /// the server.
     fn speed(&mut self, now: Instant) -> Option<u64> {
         let moved_bytes = self.transfer.as_ref()?.moved_bytes.load(Ordering::Relaxed);
         let time = now.saturating_duration_since(self.measuring_since);

@@ -165,7 +165,8 @@ pub fn shown_target(path: &str, query: &str) -> String {
         if !must_hide {
             target.push_str(pair);
         } else if decode_plus(name).is_some_and(has_token) {
-            // The name itself contains a token, after an escaped `=`.
+            // In `token%3Dsecret`, the `=` is escaped, so the secret is part of the parameter's
+            // name. Hide the name too.
             target.push_str(HIDDEN);
         } else {
             target.extend([name, "=", HIDDEN]);

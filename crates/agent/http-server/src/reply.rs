@@ -30,12 +30,13 @@ use super::memory::{MemoryBudget, Reservation, Transfer, held};
 /// A body shorter than this is not compressed, as in Consul 2.1.
 pub const GZIP_BYTES_MIN: usize = 1400;
 
-/// A response up to this size needs no reservation. Larger responses share [`ANSWERS_BYTES_MAX`].
+/// A response up to this size is not charged to the memory budget. Larger responses together may
+/// use at most [`ANSWERS_BYTES_MAX`].
 pub const ANSWER_BYTES_FREE: usize = 64 << 10;
 
-/// If several responses share one body, it does not count towards the memory budget up to this
-/// size. A larger body counts once for each client that reads it, because any slow client could be
-/// the last to keep it in memory.
+/// A cached body that several responses share is exempt from the memory budget for responses if it
+/// is at most this large. A larger body is charged in full to each client that reads it, because a
+/// single slow client can keep it in memory.
 pub const SHARED_BYTES_FREE: usize = 1 << 20;
 
 /// The memory budget for all large responses, until their clients have read them.
@@ -65,11 +66,11 @@ pub struct Reply {
     pub packed: Option<PackedBody>,
     /// A streamed body. If it is set, it is sent instead of `body`.
     pub stream: Option<UnsyncBoxBody<Bytes, io::Error>>,
-    /// The share of the memory budget that was reserved for a large body before it was built, if
-    /// any.
+    /// The memory that the handler reserved in advance for building a large body. `None` if it
+    /// reserved none.
     pub reservation: Option<Reservation>,
-    /// Set if this request built a large body that other responses may reuse. The body's memory is
-    /// then charged to this request's client in the memory budget.
+    /// If this request built a large body and cached it for other requests, this guard charges the
+    /// body's memory to this request's client. `None` otherwise.
     pub reading: Option<Reading>,
     /// True to send nothing and close the connection.
     pub hangs_up: bool,
@@ -219,15 +220,18 @@ impl Reply {
         self
     }
 
-    /// Reserves memory from `budget` until the client has read the response. Returns false if none
-    /// is available. If other responses use the same body, a reservation is needed only above
-    /// `SHARED_BYTES_FREE`.
+    /// Charges the body's size to `budget` until the client has read the response. Returns false if
+    /// the budget has no room.
+    ///
+    /// Small bodies are exempt. The threshold is `ANSWER_BYTES_FREE`, or `SHARED_BYTES_FREE` for a
+    /// body that other responses share.
     pub async fn reserve(&mut self, budget: &Arc<MemoryBudget>, transfer: &Arc<Transfer>) -> bool {
-        // `packed` keeps the query result alive in order to cache the compressed body. Compression
-        // is finished, so release it.
+        // `packed` is needed only for compression, which is done by now. Drop it, so that a slow
+        // client does not keep the whole query result in memory.
         self.packed = None;
         if let Some(reading) = self.reading.take() {
-            // The function `shared` has already attached a reservation to this body.
+            // This body is already charged to the memory budget, so reserve nothing more. Just keep
+            // the `reading` guard alive until the client has read the body.
             self.body = held(mem::take(&mut self.body), reading);
             return true;
         }
@@ -272,9 +276,11 @@ impl Reply {
     }
 }
 
-/// A guard for a body that several responses share. The body's memory is reserved in the name of
-/// the client whose request built it, and the guard lives until that client has read the body.
-/// During that time, the reservation can be revoked if the client reads too slowly.
+/// A guard that marks a client as still reading a cached response body that its request built.
+///
+/// While the guard lives, the client is responsible for the body's memory. If it reads too slowly
+/// while other requests need memory, its request is aborted. Other responses that share the body
+/// are not affected.
 #[derive(Debug)]
 pub struct Reading(Arc<Reservation>);
 
@@ -284,8 +290,8 @@ impl Drop for Reading {
     }
 }
 
-/// Ties a reservation to a body that several requests will share, so that the memory stays reserved
-/// until the last reader drops the body.
+/// Prepares a body for sharing between requests. The memory in `reservation` stays charged to the
+/// budget until the last clone of the returned body is dropped.
 pub fn shared(body: Bytes, reservation: Option<Reservation>) -> (Bytes, Option<Reading>) {
     let Some(mut reservation) = reservation else {
         return (body, None);

@@ -29,16 +29,17 @@ pub const WRITE_STALL_MAX: Duration = Duration::from_secs(30);
 /// Without this minimum, a client could hold memory forever by reading single bytes.
 pub const WRITE_BYTES_MIN: usize = 64 << 10;
 
-/// How long a half-closed connection is kept open for its response to begin. Only a blocking query
-/// can take longer than this.
+/// If a client shuts down its sending side after a request, the connection stays open this long for
+/// the response to begin. That is enough time for every request except a blocking query.
 const HALF_CLOSE_HEAD_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// How long a half-closed connection is kept open for each further chunk of a streamed response.
 /// The time is short, because the client of a quiet stream has most likely gone away.
 const HALF_CLOSE_PART_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// A request head up to this size needs no reservation, because it fits hyper's initial buffer,
-/// which every connection has. Longer heads share [`HEADS_BYTES_MAX`].
+/// A request line and headers up to this size are not charged to any memory budget, because they
+/// fit in the buffer that hyper gives every connection. Longer ones together may use at most
+/// [`HEADS_BYTES_MAX`].
 pub const HEAD_BYTES_FREE: usize = 8 << 10;
 
 /// The memory budget for the buffers of all connections that have sent long request headers.
@@ -69,7 +70,8 @@ pub struct Heads {
     bytes_max: usize,
     /// The bytes received since the last request was answered.
     bytes: usize,
-    /// The connection's request count when `bytes` was last reset.
+    /// The last seen value of `Transfer::requests`. When that counter changes, a request's headers
+    /// have been completed, and `bytes` starts again from 0.
     requests: u64,
     /// The memory reserved from `budget` for a long request line and headers. It stays reserved
     /// after the request ends, because hyper's buffer never shrinks.
@@ -161,7 +163,9 @@ impl<S> ClientStream<S> {
     fn restart_half_close_timer(&mut self, context: &Context<'_>) {
         let old_timer = self.half_close.take();
         if old_timer.is_some() {
-            // The next read starts a new timer, but hyper reads again only if it is woken.
+            // The `half_close` timer was removed above, and only the next `poll_read` creates a new
+            // one. Wake the task so that hyper calls it. Otherwise the connection might never time
+            // out.
             context.waker().wake_by_ref();
         }
     }
@@ -272,7 +276,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for ClientStream<S> {
             // A successful read of no bytes means that the client has closed its sending side.
             Poll::Ready(Ok(())) if has_read_nothing => self.poll_half_close(context).map(Ok),
             Poll::Ready(Ok(())) => Poll::Ready(self.process_input(buffer, start)),
-            // A slow client with a long head is disconnected if others need that memory.
+            // This connection has reserved memory for long request headers. Disconnect it if the
+            // client is too slow and other connections need the memory.
             Poll::Pending if holds_head_memory => self
                 .transfer
                 .poll_gives_way(context)
@@ -299,8 +304,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
         }
         if self.stall.is_some() {
             self.stall = None;
-            // The client was slow to read, but has caught up. If it has half-closed the connection,
-            // the timeout for that case was suspended in the meantime.
+            // A blocked write has completed. The timeout for a half-closed connection is ignored
+            // while a write is blocked, so start it again.
             self.restart_half_close_timer(context);
         }
         polled

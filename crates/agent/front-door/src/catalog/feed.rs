@@ -53,8 +53,8 @@ struct Response(Parts);
 #[derive(Default)]
 struct Collector {
     update: Update,
-    /// The time at which the latest snapshot began. It becomes `None` as soon as a service instance
-    /// arrives, so it tells how long the catalog has appeared empty.
+    /// The time since which the catalog has appeared empty. It is set when the agent starts to send
+    /// a full copy of the catalog, and cleared when the first service instance arrives.
     empty_since: Option<Instant>,
     /// True if the agent has lost contact with the leader, according to the last `bookmark` event
     /// (a status message in the change stream).
@@ -70,8 +70,9 @@ impl CatalogFeed {
             self.events.rewind();
             self.has_snapshot = false;
         }
-        // If there is no leader and no snapshot yet, try a stale read on every other attempt: the
-        // catalog of any server is better than none.
+        // Status 500 may mean that the cluster has no leader. If we have not received the catalog
+        // at all yet, alternate between normal and stale reads. An outdated catalog is better than
+        // none.
         let may_lack_leader = error.status() == Some(500);
         let was_stale = self.is_stale;
         self.is_stale = may_lack_leader && !self.has_snapshot && !was_stale;
@@ -94,7 +95,8 @@ impl CatalogFeed {
             let open = |from| ready(Ok(Response::open(reader, from, is_stale)));
             let event = self.events.next(open, pause).await?;
             if let Some(update) = self.collector.add(&event, &reader.settings)? {
-                // Do not trust an empty stale snapshot: its server may never have had a leader.
+                // If our first copy of the catalog comes from a stale read and is empty, reject it.
+                // The server may be empty only because it has never been in contact with a leader.
                 let is_catalog_empty = self.collector.empty_since.is_some();
                 if is_stale && !self.has_snapshot && is_catalog_empty {
                     return Err(CatalogError::CutOff);
@@ -108,7 +110,8 @@ impl CatalogFeed {
             }
 
             self.collector.report_problem(reader);
-            // Yield now and then: within an agent, all events of a snapshot are ready at once.
+            // Let other tasks run now and then. If the load balancer runs in the agent's process,
+            // the whole catalog is available at once, so this loop would otherwise never yield.
             tokio::task::coop::consume_budget().await;
         }
     }
@@ -153,9 +156,10 @@ impl Collector {
     ) -> Result<Option<Update>, CatalogError> {
         let is_complete = match event.name.as_str() {
             "reset" => {
-                // If a change of permissions caused a snapshot and that snapshot is interrupted,
-                // the next `reset` event gives a different reason. Keep `ResetCause::Permissions`
-                // in that case.
+                // A `reset` event says that the agent is about to resend the whole catalog, and
+                // why. If the transfer is interrupted, a second `reset` follows with another
+                // reason. Remember a change of ACL permissions from the first one, so that nodes
+                // that are merely hidden do not count as having left.
                 let have_permissions_changed = decode::<Reset>(event)?.reason == "rights"
                     || self.update.reset == Some(ResetCause::Permissions);
                 let cause = if have_permissions_changed {
@@ -207,7 +211,8 @@ impl Collector {
                     ..
                 } = decode(event)?;
                 self.is_cut_off = !known_leader || last_contact > LAST_CONTACT_MS_MAX;
-                // A bookmark in the middle of a write or a snapshot must not end it.
+                // A `bookmark` event is only a status message. It can arrive between the events of
+                // one catalog change, so it must not mark a partly received update as complete.
                 self.update.is_empty()
             }
             // Ignore other kinds of events, which a newer agent may send.
@@ -219,8 +224,10 @@ impl Collector {
         Ok(Some(std::mem::take(&mut self.update)))
     }
 
-    /// Tells `reader` which problem the events so far reveal, or that there is none. Reports
-    /// nothing while the catalog has appeared empty only briefly.
+    /// Reports the health of the catalog stream to `reader`. There are two possible problems: the
+    /// agent has lost contact with the leader, or the catalog has appeared empty for
+    /// `EMPTY_TIME_MAX`. If it has been empty for a shorter time, the previous report stays in
+    /// place.
     fn report_problem(&self, reader: &Reader) {
         if self.is_cut_off {
             reader.report(Some(CatalogError::CutOff));

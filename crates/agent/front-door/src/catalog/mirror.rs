@@ -32,7 +32,8 @@ pub(crate) struct RowId {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Row(SharedRow);
 
-/// A change of the catalog: one or more complete writes, or a complete snapshot.
+/// A batch of changes to the catalog, or a full copy of the catalog (a snapshot). If one write
+/// changed several rows, they are all in the same `Update`.
 #[derive(Debug, Default)]
 pub(crate) struct Update {
     /// Set if this update is a snapshot, which replaces everything known so far.
@@ -44,12 +45,12 @@ pub(crate) struct Update {
     pub nodes: Vec<(String, bool)>,
 }
 
-/// Why a snapshot was sent instead of single changes.
+/// Why the agent sent a full copy of the catalog, instead of only the changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ResetCause {
-    /// The snapshot was sent because the token's permissions may have changed. A node that is
-    /// missing from it may only be hidden from the token, so it does not count as having left the
-    /// cluster.
+    /// The permissions of the load balancer's ACL token may have changed. If a node is missing from
+    /// the new copy of the catalog, the token may simply be unable to read it. So do not assume
+    /// that the node has left the cluster.
     Permissions,
     Other,
 }
@@ -117,8 +118,8 @@ impl Mirror {
         gone.map(|id| (id.clone(), None)).collect()
     }
 
-    /// Removes an instance if it is stored. Adds its service to `changed`, together with its node
-    /// if that has left the cluster.
+    /// Removes the instance `id`, if it is stored, and records its service in `changed`. If the
+    /// instance's node has left the cluster, that is recorded in `changed` too.
     fn remove(&mut self, id: &RowId, reset: Option<ResetCause>, changed: &mut Changed) {
         let Some(Row(old)) = self.rows.remove(id) else {
             return;

@@ -121,7 +121,8 @@ fn log_problem(problem: Option<&CatalogError>) {
     }
 }
 
-/// The properties by which errors count as the same problem in the log.
+/// A rough classification of a `CatalogError`. Consecutive errors of the same class are logged only
+/// once.
 #[derive(PartialEq, Eq)]
 struct ErrorClass {
     sees_nothing: bool,

@@ -25,7 +25,8 @@ pub struct AnswerMemory {
     transfer: Arc<Transfer>,
     layout: Layout,
     used_bytes: usize,
-    /// How far `used_bytes` may grow before more memory must be reserved.
+    /// When `used_bytes` exceeds this value, more memory must be reserved from the budget that all
+    /// large responses share.
     reserved_bytes: usize,
     /// `None` while the response is small enough to need no reservation.
     reservation: Option<Reservation>,
@@ -43,8 +44,10 @@ impl AnswerMemory {
         }
     }
 
-    /// Accounts for `bytes` more bytes. This never waits for other requests to free memory, because
-    /// the caller already holds some itself.
+    /// Records that the response has grown by `bytes`, and reserves memory for it if necessary.
+    ///
+    /// This fails instead of waiting for memory. Otherwise, two partly built responses could each
+    /// wait for the memory that the other one holds.
     ///
     /// # Errors
     /// 429 if other requests hold the memory; 400 if the response is too large even without them.
@@ -129,7 +132,8 @@ impl AnswerMemory {
         Ok(part.into())
     }
 
-    /// Joins encoded items into a JSON list. `extract_item` has already accounted for its memory.
+    /// Joins encoded items into a JSON list. This reserves no memory for the list, because
+    /// `extract_item` already did so for each item.
     fn join_into_list(self, parts: Vec<Box<[u8]>>) -> Result<Reply, HttpError> {
         if parts.is_empty() {
             let empty_list: [(); 0] = [];

@@ -123,7 +123,8 @@ impl Observers {
         Ok(reports)
     }
 
-    /// Adds gauges for each front door and each instance.
+    /// Registers the gauges for the health of each load balancer, and for each service instance to
+    /// which it sends requests.
     pub fn register(&self, registry: &Registry) {
         let balancers = self.clone();
         registry.compute(move |gauges| balancers.add_gauges(gauges));

@@ -28,8 +28,9 @@ pub enum Cached {
 }
 
 impl CachedReads {
-    /// Records a read with `cached`, and returns whether a Consul agent would have answered it from
-    /// its cache. `revalidates` is true if the client refuses a cached answer.
+    /// Records a request that has the `?cached` query parameter. Returns whether a Consul agent
+    /// would have answered it from its cache. `revalidates` is true if the client refuses a cached
+    /// answer.
     ///
     /// Source: transcripts health/more.
     pub fn note(&self, read: &impl Hash, revalidates: bool) -> Cached {

@@ -48,9 +48,12 @@ pub struct Fragments(Mutex<Cache<Key, Fragment, FRAGMENTS_BYTES_MAX>>);
 /// The key under which the JSON of one list item is cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
-    /// The memory address of the service, check or node row that the item shows.
+    /// The memory address of the catalog row (a service, check or node) that the JSON was encoded
+    /// from. Rows are immutable and the cache keeps them alive, so the address identifies the
+    /// content.
     row_address: usize,
-    /// True for a `Piece::Service`, which shows the same row as `Piece::Health` in another shape.
+    /// True for the flat JSON format of `/v1/catalog/service/`. This tells it apart from the nested
+    /// format in which `/v1/health/service/` shows the same instance.
     is_flat: bool,
     is_pretty: bool,
 }
@@ -63,9 +66,9 @@ struct Fragment {
 }
 
 impl Fragment {
-    /// Returns the cached JSON if it was encoded from the same catalog rows as the list item
-    /// `piece`. Only the rows are compared, because the cache key already covers the JSON's shape
-    /// and whether it is pretty-printed.
+    /// Returns the cached JSON if it is still valid for the list item `piece`, which means that it
+    /// was encoded from the same catalog rows. The JSON format need not be compared, because it is
+    /// part of the `Key` under which this entry was found.
     fn bytes_of(&self, piece: &Piece) -> Option<Bytes> {
         let has_same_rows = self.piece.rows().eq(piece.rows());
         has_same_rows.then(|| self.bytes.clone())
@@ -176,8 +179,8 @@ impl Piece {
 
     /// Encodes `self` as an item of a JSON list, including the comma before it.
     fn render(&self, layout: Layout) -> Bytes {
-        // Encode a list of one item, so that the item is indented as in any list. Then remove the
-        // closing bracket, and turn the opening one into the comma.
+        // To get the right indentation, encode a list that contains only this item. Then turn
+        // `[item]` into `,item`.
         let mut list = match self {
             Piece::Health(instance) => to_json(&[health(instance)], layout),
             Piece::Service(instance) => {

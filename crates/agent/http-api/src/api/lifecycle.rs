@@ -34,7 +34,8 @@ pub struct Lifecycle {
 
 impl Lifecycle {
     pub fn new(reload: mpsc::Sender<ReloadRequest>) -> Lifecycle {
-        // Even a stream that has only just opened may be replaced by a newer one.
+        // When `STREAMS_MAX` log or metrics streams are open, a new stream can close an older one
+        // to make room. Zero means that recently opened streams are not exempt from this.
         let protected_time = Duration::ZERO;
         Lifecycle {
             reload,

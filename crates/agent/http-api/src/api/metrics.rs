@@ -28,7 +28,7 @@ const METHODS: [Method; 5] = [
 pub struct HttpMetrics {
     registry: Registry,
     routes: Vec<RouteMetrics>,
-    /// Counts the cached reads that missed the cache.
+    /// Counts the requests with `?cached` whose response had `X-Cache: MISS`.
     cache_fetches: Counter,
 }
 

@@ -69,8 +69,9 @@ pub struct Api {
     /// The separate runtime for work that would delay other requests.
     pub long_work: LongWork,
     pub(crate) router: Arc<Router>,
-    /// Tracks which version of the KV data has reached this node's files and programs, and which
-    /// clients watch keys through this agent.
+    /// The status that this agent reports to the leader about its use of KV keys. It says which
+    /// version of the keys has been synced to local files and programs, and which clients are
+    /// watching keys.
     pub reports: Arc<crate::api::reports::Reports>,
     pub budgets: Budgets,
     pub caches: Arc<Caches>,
@@ -309,7 +310,8 @@ impl Api {
         }
     }
 
-    /// True if responses show WAN addresses, which applies only to those of another datacenter.
+    /// Returns true if responses should show WAN addresses instead of LAN addresses. This requires
+    /// `translate_wan_addrs`, and applies only when querying another datacenter.
     pub fn translates_addresses(&self) -> bool {
         self.membership.is_remote && self.config.node.uses_wan_addresses
     }
@@ -339,9 +341,10 @@ impl Api {
     /// Computes the metadata headers for the answer to a read.
     pub fn meta(&self, shared: &SharedAnswer, options: &Options) -> Meta {
         let answer = shared.answer();
-        // For some queries, Consul's index ignores certain changes. `index_without_wait` imitates
-        // that, so it can be lower than `index`. A blocking query must return an index above the
-        // one that the client sent, so fall back to `index` if the lower one is too low.
+        // Choose the `X-Consul-Index` to report. Prefer `index_without_wait`, which matches Consul
+        // by ignoring certain changes. But a blocking query must return a higher index than the
+        // client sent. If `index_without_wait` is not higher, use `index`, which counts all
+        // changes.
         let is_high_enough = options
             .read
             .wait
@@ -352,7 +355,8 @@ impl Api {
             answer.index
         };
 
-        // On a client agent, each answer carries its own age.
+        // Find the values for `X-Consul-KnownLeader` and `X-Consul-LastContact`. On a client agent,
+        // they come with the answer from the server. Otherwise, use this agent's own values.
         let contact = shared.contact().unwrap_or_else(|| self.cluster.contact());
         let is_outdated_copy = options.read.is_cached && !contact.known_leader;
         let consistency = if is_outdated_copy {
@@ -409,8 +413,8 @@ impl Api {
             (Some(cause), Some(why_alone)) if self.config.role.server => {
                 Some(format!("{cause}. Also, {why_alone}"))
             }
-            // A client agent that has found no server through gossip needs no further explanation
-            // for having no leader.
+            // If gossip has found no server (`why_alone`), report only that, because it fully
+            // explains why a client agent has no leader. Otherwise report `cause`.
             (cause, why_alone) => why_alone.or(cause),
         }
     }

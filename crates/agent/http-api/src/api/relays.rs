@@ -3,15 +3,16 @@
 
 use tokio::sync::{Notify, Semaphore};
 
-/// How many reads this agent relays to the agents of other nodes at a time. Writes have a separate
-/// limit of the same size. The limit is low because each relayed request sends a gossip event to
-/// all agents.
+/// An agent can relay a `/v1/node/` request to the agent of another node. This is the maximum
+/// number of relayed reads in progress, and also of relayed writes. It is low because each request
+/// is announced by a gossip event, which reaches all agents.
 const RUNNING_MAX: usize = 4;
 
 #[derive(Debug)]
 pub struct Relays {
-    /// Notified when a gossip event announces that another agent has left a request for this node
-    /// with the leader, such as a request to start maintenance.
+    /// Wakes the task that handles requests from other agents, such as a request to start
+    /// maintenance on this node. The leader stores these requests, and a gossip event tells this
+    /// agent to fetch them.
     pub has_request: Notify,
     pub reads: Semaphore,
     pub writes: Semaphore,

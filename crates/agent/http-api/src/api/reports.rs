@@ -26,7 +26,8 @@ const LISTENER_PAUSE_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct Reports {
     state: Mutex<State>,
-    /// Wakes the task that sends the report to the leader.
+    /// Notified when `state` has changed. This wakes the task that tells the leader which KV keys
+    /// this node has synced and which ones its clients watch.
     pub changed: Notify,
 }
 
@@ -43,7 +44,7 @@ struct State {
     listeners_bytes: usize,
 }
 
-/// Identifies a client by its address and by what it watches.
+/// Identifies an HTTP client that is watching a KV key or prefix for changes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListenerKey {
     pub key: Key,
@@ -60,12 +61,12 @@ pub struct ListenerKey {
 pub struct Listening(Arc<()>);
 
 impl State {
-    /// Forgets the processes and the clients that have not been heard from recently.
+    /// Removes the entries of `programs` and `listeners` that have not been heard from recently.
     fn forget_expired(&mut self, now: Instant) {
         self.programs.retain(|_, (_, expires_at)| now < *expires_at);
         self.listeners.retain(|_, (listening, seen_at)| {
-            // A request holds a clone of `listening` while it watches the key. A second reference
-            // therefore means that the client is still watching.
+            // Each request that watches a KV key holds a clone of this `Arc`. So a count above 1
+            // means that the client is still watching.
             if Arc::strong_count(&listening.0) > 1 {
                 *seen_at = now;
             }

@@ -31,7 +31,8 @@ const KEPT_TIME: Duration = Duration::from_secs(10);
 /// query is computed afresh for each request.
 const SHARED_MAX: usize = 256;
 
-/// The latest answers to list queries.
+/// Caches the latest result of each `ListQuery`, so that identical requests can share one
+/// computation.
 #[derive(Default)]
 pub struct SharedLists(Mutex<HashMap<ListKey, Slot>>);
 
@@ -43,8 +44,9 @@ struct ListKey {
     is_stale: bool,
 }
 
-/// A shared answer, with the time at which it was current. The request that holds the lock computes
-/// the next answer, while the others wait for it.
+/// A cache entry that identical list requests share. It holds the query's result, and the time at
+/// which that result was known to be up to date. One request locks the entry and refreshes it,
+/// while the other requests wait.
 pub type Slot = Arc<tokio::sync::Mutex<Option<(Instant, Rows<Listed>)>>>;
 
 impl SharedLists {
@@ -75,8 +77,8 @@ impl SharedLists {
     }
 }
 
-/// Returns true if a request is using this cache entry, or if the query result in it was recently
-/// up to date.
+/// Returns true if a request is using this cache entry, or if its result was computed or confirmed
+/// within the last `KEPT_TIME`.
 fn is_worth_keeping(slot: &Slot) -> bool {
     // One reference belongs to the cache itself.
     let is_in_use = Arc::strong_count(slot) > 1;

@@ -15,7 +15,8 @@ pub struct XdsClients(Arc<Mutex<Vec<WeakClient>>>);
 type WeakClient = Weak<Mutex<XdsClient>>;
 
 impl XdsClients {
-    /// Lists `client` until the returned guard is dropped.
+    /// Adds `client` to the list of connected xDS clients. It is removed when the returned guard is
+    /// dropped.
     pub fn add(&self, client: XdsClient) -> Presence {
         let client = Arc::new(Mutex::new(client));
         let mut clients = lock(&self.0);

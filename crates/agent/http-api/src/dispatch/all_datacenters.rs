@@ -38,7 +38,8 @@ type TagsByService = BTreeMap<String, Vec<String>>;
 /// The form of a route's response, which determines how responses are merged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shape {
-    /// A list whose rows already contain their datacenter.
+    /// A list of nodes or service instances. Each item already names its datacenter, so the lists
+    /// can simply be concatenated.
     Rows,
     /// A list of checks, to each of which a `Datacenter` field must be added.
     Checks,
@@ -212,7 +213,8 @@ fn merge_meta(meta: &mut Meta, reply: &Reply, is_cached: bool) {
         .and_then(|value| value.to_str().ok()?.parse().ok());
     meta.last_contact_ms = meta.last_contact_ms.max(age_ms.unwrap_or(0));
     meta.is_filtered |= reply.headers.contains_key(FILTERED);
-    // As in Consul, a cached response claims that there is no leader, so its header is ignored.
+    // As in Consul, `X-Consul-KnownLeader` is false in a response to a `?cached` request even if
+    // there is a leader. So ignore the header in that case.
     if !is_cached {
         meta.known_leader &= reply
             .headers
@@ -271,7 +273,8 @@ fn merge_services(bodies: &[(String, Bytes)]) -> serde_json::Result<TagsByServic
 fn join_lists(shape: Shape, bodies: &[(String, Bytes)]) -> serde_json::Result<String> {
     let mut list = String::from("[");
     for (datacenter, body) in bodies {
-        // This replaces the opening brace of each object, which adds a first field to checks.
+        // The text to write in place of each object's opening `{`. Health checks do not name their
+        // datacenter, so for them this also inserts a `Datacenter` field.
         let object_start = match shape {
             Shape::Checks => format!("{{\"Datacenter\":{},", serde_json::to_string(datacenter)?),
             _ => "{".to_owned(),

@@ -56,7 +56,8 @@ impl ApiHandle {
         boxed(Server::new(self, limits, shutdown).run(listener))
     }
 
-    /// Answers a request from within the process.
+    /// Answers a request that another part of this process makes directly, without an HTTP
+    /// connection.
     pub fn answer<'a>(&'a self, path: &'a str, call: Call) -> BoxFuture<'a, Reply> {
         Box::pin(async move { super::answer(&self.api(), path, call).await })
     }

@@ -80,7 +80,9 @@ pub struct AuditedRequest {
     caller: Caller,
     accessor: Option<String>,
     notes: AuditNotes,
-    /// False for an ordinary read if reads are not audited, unless it is denied or rate limited.
+    /// True if the request will be written to the audit log. Unless all reads are audited, this
+    /// starts as false for an ordinary read. It becomes true if the request is denied or rate
+    /// limited.
     needs_line: bool,
     /// The request's result as the audit log words it, such as `allowed` or `denied`, and the HTTP
     /// status. `None` until there is a response.

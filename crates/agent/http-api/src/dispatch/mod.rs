@@ -45,7 +45,9 @@ pub fn answer<'a>(
 ) -> impl Future<Output = Reply> + Send + use<'a> {
     let wants_gzip = accepts_gzip(&call.headers);
     let caller = call.caller.clone();
-    // A token may have ended up inside another parameter, where an error could repeat it.
+    // In a malformed URL such as `?dc=dc1?token=secret`, the ACL token is part of another
+    // parameter's value. An error message could quote that value, so remember the token in order to
+    // redact it below.
     let misplaced_token = call.params.misplaced_token().map(str::to_owned);
     // This is not an `async fn`, because the future of one would hold two copies of `call`.
     async move {
@@ -223,7 +225,7 @@ fn start<'a>(
     }
 }
 
-/// Starts a route's handler. Without access control, the routes that manage it are refused.
+/// Starts a route's handler. If ACLs are disabled, requests to the ACL endpoints are refused.
 fn run<'a>(
     api: &'a Arc<Api>,
     route: &'static Route,
@@ -251,8 +253,9 @@ async fn run_remote(
 ) -> Reply {
     let api = match home.in_datacenter(name).await {
         Ok(Some(api)) => Arc::new(api),
-        // The requested datacenter does not exist. Consul's endpoints differ in how they report
-        // that, so run the route's handler locally and let it produce the error.
+        // The requested datacenter does not exist. Each of Consul's endpoints reports that in its
+        // own way, so leave the error to the route's handler, which checks the `dc` parameter
+        // itself.
         Ok(None) => return explained(home, run(home, route, action, call).await).await,
         Err(error) => return explained(home, Err(error)).await,
     };

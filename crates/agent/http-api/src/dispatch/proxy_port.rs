@@ -17,8 +17,8 @@ use tribune_http_server::{HangUp, Reply, Server, ServerLimits, Service};
 
 use crate::ApiHandle;
 
-/// The only endpoints that are served: a proxy receives its configuration from the first, and sends
-/// its reports to the second.
+/// The only HTTP endpoints that are available on the gRPC port. A mesh proxy receives its
+/// configuration from the first, and sends its reports to the second.
 const PATHS: [&str; 2] = ["/v1/agent/connect/updates", "/v1/agent/connect/report"];
 /// The only query parameters that a request may have.
 const PARAMS: [&str; 3] = ["id", "format", "running"];

@@ -37,10 +37,10 @@ impl Service for Api {
         request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> + Send {
         let params = Params::parse(request.uri().query().unwrap_or_default());
-        // A client cancels a blocking query by closing its connection. Clear `awaits_answer`, so
-        // that the query then ends at once instead of waiting to send its response. This cannot be
-        // done inside the future, because hyper checks for a closed connection before it first
-        // polls the future.
+        // A client cancels a blocking query by closing its connection. Clearing `awaits_answer`
+        // makes the server drop the request as soon as that happens. Do this here and not in the
+        // future that `respond` returns, because hyper checks for a closed connection before its
+        // first poll.
         let may_block = crate::options::may_block(&params);
         if may_block {
             transfer.set_awaits_answer(false);
@@ -59,9 +59,10 @@ fn respond(
     may_block: bool,
 ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> {
     let (head, body) = request.into_parts();
-    // Before a non-blocking GET sends its response, it lets other tasks run, so that a busy thread
-    // sends several responses in a row. Other requests skip this step, because updates and blocking
-    // queries complete in batches anyway.
+    // A non-blocking GET yields just before it writes its response (see below). A busy thread then
+    // handles several requests first and writes all responses afterwards, which is kinder to the
+    // CPU caches. Writes and blocking queries need no yield, because they complete in batches
+    // anyway.
     let is_plain_read = head.method == Method::GET && body.is_end_stream() && !may_block;
     let incoming = if body.is_end_stream() {
         None
@@ -103,7 +104,8 @@ fn respond(
                 if is_short_target {
                     answering.await
                 } else {
-                    // Give up if the reservation is revoked because other requests need the memory.
+                    // This request has reserved memory for its long URL. Abort it if the memory
+                    // budget takes that memory back for other requests.
                     tokio::select! {
                         reply = &mut answering => reply,
                         () = transfer.gives_way() => HttpError::busy(TARGETS_BUSY).into(),
@@ -153,12 +155,13 @@ fn reserve_target(
     }
 }
 
-/// A request target (path and query) up to this length needs no reservation. Longer targets share
-/// one budget until their request is answered, which may take minutes.
+/// A request target (path and query) up to this length is not charged to any memory budget. Longer
+/// targets are charged to a shared budget until their request is answered, which may take minutes.
 const TARGET_BYTES_FREE: usize = 1 << 10;
 
-/// How many copies of its path and query string a request may hold in memory: raw, decoded, in the
-/// query to the cluster, and in the key of a waiting query.
+/// A request is charged for this many times the length of its path and query string, because it
+/// keeps several copies of them. There are raw and decoded copies, and more in the query to the
+/// cluster and in the key of a waiting query.
 const TARGET_COPIES: usize = 8;
 
 /// The headers that handlers read.

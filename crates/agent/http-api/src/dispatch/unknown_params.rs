@@ -63,7 +63,9 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
     let is_read = call.method == Method::GET;
     let params = &mut call.params;
     let is_tribune_route = match pattern {
-        // A KV read counts as Tribune's own if it has a parameter that Consul lacks (`OWN_READS`).
+        // Tribune's own requests treat a parameter set to false as absent, whereas Consul's keep
+        // Consul's rules. A KV read is Tribune's own if it has a parameter that Consul lacks, such
+        // as `history`.
         "/v1/kv/" => is_read && OWN_READS.iter().any(|name| params.has(name)),
         _ => OWN_ROUTES.iter().any(|start| pattern.starts_with(start)),
     };
@@ -128,7 +130,8 @@ fn known_params(
 fn remove_false_switches(params: &mut Params, is_read: bool) {
     if is_read {
         for name in OWN_READS {
-            // In a parameter such as `diff=0`, zero is an index. Only `history=0` means false.
+            // Remove the parameter if it is set to false. In `at=0`, `diff=0` and `applied=0`, the
+            // zero is an index and not a boolean, so keep those.
             let is_index_zero = name != "history" && params.get(name) == "0";
             if !is_index_zero && params.is_off(name) {
                 params.remove(name);

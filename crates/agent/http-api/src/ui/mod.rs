@@ -195,8 +195,8 @@ fn proxy_prefix<'a>(config: &RuntimeConfig, call: &'a Call) -> &'a str {
         .and_then(|value| value.to_str().ok())
         .unwrap_or_default()
         .trim_end_matches('/');
-    // Ignore `X-Forwarded-Prefix` if it equals the UI's own path. The prefix is also put before the
-    // API's paths, and the API cannot be below the UI.
+    // Ignore `X-Forwarded-Prefix` if it is the UI's own path, such as `/ui`. Otherwise the UI would
+    // look for the API at `/ui/v1/`, where it cannot be.
     if prefix == config.ui.content_path.trim_end_matches('/') {
         return "";
     }

@@ -104,14 +104,15 @@ pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&allowed, api.layout(&call.params)))
 }
 
-/// A policy, role or identity of a token, reduced to the parts that can affect the permission being
-/// checked. Tokens for which these parts are equal get the same decision, for the same reason.
+/// A policy, role or identity of an ACL token, without the details that are irrelevant to the
+/// permission being checked. If two tokens have equal `RelevantGrant`s, the check needs to be done
+/// for only one of them.
 #[derive(PartialEq, Eq, Hash)]
 enum RelevantGrant<'a> {
     Whole(&'a Grant),
-    /// An identity or templated policy for a service or node that is unrelated to the permission
-    /// being checked. The name of that service or node is dropped, because only the template's
-    /// fixed rules can apply.
+    /// An identity or templated policy whose service or node name cannot affect the permission
+    /// being checked. For example, when checking access to the service `db`, the service identities
+    /// `web` and `api` are equivalent.
     WithoutName {
         template: &'a str,
         datacenters: &'a [String],
@@ -158,8 +159,9 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .iter()
             .flat_map(|report| report.uses.iter().map(move |used| (report, used)))
     };
-    // A use with a client address comes from a request without a token. Its rule is only an
-    // estimate, so it is left out.
+    // Collect the ACL rules that the token has needed. Skip the records that have a client address.
+    // They come from requests without a token, for which the needed rule was only guessed from the
+    // URL.
     let mut used_rules: Vec<_> = all_uses()
         .filter(|(_, used)| used.client.is_none())
         .map(|(_, used)| used.rule.clone())

@@ -140,7 +140,9 @@ async fn propose(api: &Api, command: AclCommand, write: Write) -> Result<Outcome
         Outcome::Refused(refusal @ Refusal::Bootstrapped(_)) => {
             Err(HttpError::new(StatusCode::FORBIDDEN, refusal.to_string()))
         }
-        // `Level` means that the cluster's format version does not allow the command yet.
+        // `Refusal::Level` means that the cluster has not yet enabled the data format that this
+        // command needs. If there is no leader, report that instead, because enabling a format
+        // requires one.
         Outcome::Refused(Refusal::Level { .. }) if !api.cluster.contact().known_leader => {
             Err(ClusterError::NoLeader.into())
         }

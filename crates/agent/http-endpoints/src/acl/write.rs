@@ -102,8 +102,9 @@ async fn clone_token(api: &Api, call: Call) -> Result<Reply, HttpError> {
 
 pub async fn delete(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
     let mut id = id_of(&call, kind)?;
-    // Some clients identify the token to delete by its secret instead of its accessor id. So if no
-    // token has this id, use it as the secret of a caller who asks for its own token.
+    // Some clients identify the token to delete by its secret instead of its accessor id. If no
+    // token has the accessor id `id`, try `id` as a secret: authenticate with it, and ask which
+    // token it belongs to.
     if kind == AclKind::Token
         && matches!(find(&api, &call.caller, kind, &id).await, Ok(None))
         && let Ok(tokens_with_secret) = rows(&api, &id.as_str().into(), AclQuery::OwnToken).await

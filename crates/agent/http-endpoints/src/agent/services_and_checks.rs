@@ -204,7 +204,8 @@ async fn change(
         Request::Maintain { .. } => false,
         _ => true,
     };
-    // If ending sessions delete the keys that they have locked, the audit log names those keys.
+    // This request may invalidate sessions on this node, which can delete the KV keys that they
+    // have locked. Track those keys for the audit log.
     let cause =
         || may_end_sessions.then(|| EndCause::Nodes(vec![api.config.node.name.as_str().into()]));
     let ending_sessions = EndingSessions::before(api, notes, caller, cause).await;

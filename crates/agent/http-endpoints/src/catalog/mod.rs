@@ -40,13 +40,17 @@ use tribune_state::{Body, NodeName, Query, ServiceName};
 
 pub use self::register::{deregister, register};
 
-/// The slot in which a query result caches its JSON for most catalog endpoints.
+/// A query result can cache several JSON representations of itself, each under its own number. Most
+/// catalog endpoints use this number.
 const CATALOG_VIEW: usize = 0;
-/// The slot in which a query result caches its JSON for the health endpoints.
+/// The health endpoints cache their JSON for a query result under this number. It differs from
+/// `CATALOG_VIEW` because the catalog endpoints format the same result differently.
 pub const HEALTH_VIEW: usize = 1;
-/// The slot in which a node's services are cached as a JSON list, instead of as a map by id.
+/// A node's services can be returned as a JSON map or as a JSON list, and the query result caches
+/// both. This number is the cache key for the list.
 const LIST_VIEW: usize = 1;
-/// A slot number that is out of range, so that a query result does not cache its JSON.
+/// A query result caches its JSON representations in a small array. This index is past the end of
+/// that array, so using it turns the caching off.
 const UNSHARED_VIEW: usize = FORMS;
 
 const NODES: ReadSpec = ReadSpec {
@@ -193,8 +197,8 @@ fn node_name(call: &Call) -> Result<NodeName, HttpError> {
 /// The smallest step in which memory is reserved for a growing list.
 const RESERVED_BYTES_MIN: usize = 1 << 20;
 
-/// Lists with more rows than this are encoded on the threads for long work. Encoding this many rows
-/// takes half a millisecond, which is an acceptable delay for other requests.
+/// Lists with more rows than this are encoded on a separate runtime, so that they do not hold up
+/// other requests. Encoding this many rows takes half a millisecond, which is an acceptable delay.
 const ROWS_QUICK_MAX: usize = 192;
 
 /// The query parameters that an endpoint supports. As in Consul, it ignores the others.
@@ -243,8 +247,8 @@ impl ReadSpec {
     }
 }
 
-/// Added to a "no leader" error if a client agent could not answer from a stored copy either. A
-/// keeper is a client agent that stores services for other agents to use during an outage.
+/// During an outage, a client agent can answer from its own cache, or from the cache of an agent
+/// with `keeper = true`. This text is added to the "no leader" error if neither has the service.
 const NO_COPY: &str = "this agent has no copy of the service for this token, and got none from an \
     agent with keeper = true";
 
@@ -366,8 +370,8 @@ impl<'a, T: Default> Read<'a, T> {
         Ok(self.finish(&shared, reply))
     }
 
-    /// Passes the answer's rows to `then`. A read from a cluster peer uses `Catalog::Nothing`,
-    /// whose answer has no rows of type `T`, so `then` gets an empty value.
+    /// Calls `then` with the rows of the query result. If the request has a `?peer` parameter,
+    /// there are no rows because cluster peering is not supported, and `then` gets `T::default()`.
     fn with_rows<U>(&self, shared: &SharedAnswer, then: impl FnOnce(&T) -> U) -> U {
         match (self.rows)(&shared.answer().body) {
             Some(rows) => then(rows),
@@ -375,10 +379,11 @@ impl<'a, T: Default> Read<'a, T> {
         }
     }
 
-    /// Returns the number under which the query result caches its JSON, which is normally `view`.
+    /// Returns the cache key for this endpoint's JSON representation of the query result. That is
+    /// normally `view`.
     ///
-    /// Caching is disabled for `Catalog::Nothing`, a query whose result is always empty. All
-    /// endpoints share that result, but they encode it differently.
+    /// For the empty query `Catalog::Nothing`, it returns `UNSHARED_VIEW`, which turns caching off.
+    /// All endpoints share that query's result, so one could otherwise get the JSON of another.
     fn cache_slot(&self, view: usize) -> usize {
         if self.query.what == Catalog::Nothing {
             UNSHARED_VIEW
@@ -405,8 +410,10 @@ impl<'a, T: Default> Read<'a, T> {
     }
 }
 
-/// Runs a catalog query. If it fails for lack of a leader although a client agent's stored copy of
-/// the service would have been accepted, the error also says that there is no such copy.
+/// Runs a catalog query.
+///
+/// A client agent can answer a `?stale` or `?cached` query for a service from its cache. If such a
+/// query fails with "no leader", this adds to the error that the service is not cached.
 async fn ask(
     api: &Api,
     query: &CatalogQuery,
@@ -432,7 +439,7 @@ async fn ask(
     Err(error)
 }
 
-/// An answer that is shown as a list.
+/// The result of a catalog query, ready to be encoded as a JSON list for the HTTP response.
 struct List {
     shared: Arc<SharedAnswer>,
     view: usize,

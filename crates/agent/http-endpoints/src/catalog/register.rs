@@ -72,8 +72,10 @@ async fn propose(
     }
 }
 
-/// Returns the nodes whose sessions a catalog command may invalidate. A registration can do so with
-/// a critical check, or with a node id, which may rename an existing node.
+/// Returns the nodes whose sessions a catalog command may invalidate.
+///
+/// A registration can invalidate sessions in two ways. It can make a check critical, or it can
+/// rename a node by registering the node's id under a new name.
 fn end_cause(command: &CatalogCommand) -> Option<EndCause> {
     let node = match command {
         CatalogCommand::Register(register) => {

@@ -67,8 +67,10 @@ pub fn part(batch: &Batch, first: usize, values: Values, contact: Contact) -> (V
     (out, number)
 }
 
-/// Returns the position of a reader that has received `change`, but not `next`. One write can make
-/// several changes at the same index, and `place` is set only in the middle of such a write.
+/// Returns the position from which a client can resume the stream after it has received `change`.
+///
+/// One write can make several changes with the same index. If `next` belongs to the same write, the
+/// position also includes `place`, the number of `change` within that write.
 fn position_after(batch: &Batch, change: &Change, next: Option<&Change>) -> Position {
     let is_write_unfinished = next.is_some_and(|next| next.index == change.index);
     Position {
@@ -193,7 +195,8 @@ fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, va
     let label = RowLabel::of(row);
     let before = change.before.as_ref().map(Json);
     let after = change.after.as_ref().map(Json);
-    // More events follow within a snapshot, and in the middle of a write.
+    // Tell the client whether more events of the same group follow. That is the case for each row
+    // of a snapshot (which has no `position`), and for each change of a write except its last.
     let has_more = position.is_none_or(|position| position.place.is_some());
     let data = wire::Change {
         index: change.index.0,

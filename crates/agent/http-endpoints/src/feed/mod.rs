@@ -33,8 +33,8 @@ const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 /// A batch of changes up to this size is encoded once, and all clients that stream it share the
 /// bytes. A larger batch is encoded for each client, one part at a time.
 const SHARED_BYTES_MAX: usize = 16 << 10;
-/// The most that one batch of changes reserves from the memory budget for responses. A larger batch
-/// needs little memory of its own, because it mostly points to rows that the replicated state holds
+/// A batch of changes is charged to the memory budget for responses by its size, but at most by
+/// this amount. The cap is safe because a batch mostly holds pointers to rows that are in memory
 /// anyway.
 const COUNTED_BYTES_MAX: usize = 16 << 20;
 
@@ -114,11 +114,11 @@ struct Feed {
     _listening: Vec<Listening>,
 }
 
-/// The subscription from which a stream gets its changes.
+/// The subscription from which an HTTP stream gets its changes.
 ///
-/// Streams that follow the same data share one background task, which runs on the runtime of the
-/// first subscriber. The handler runs on the separate runtime for slow work, which the task should
-/// not use. A stream therefore stays `New` until its connection first asks for data.
+/// The subscription starts lazily, when the connection first asks for data. Subscribing may spawn a
+/// background task that several streams share. If the HTTP handler subscribed, that task would end
+/// up on the handler's runtime, which is meant for slow work.
 enum Reader {
     New(FeedQuery, Caller, ReaderStart),
     Joined(FeedReader),
@@ -159,7 +159,8 @@ impl Feed {
                 batch = reader.next() => Some(batch?),
             };
             let Some(batch) = batch else {
-                // The bookmark timer has fired.
+                // It is time for the periodic `bookmark` event, which tells the client its current
+                // position in the stream.
                 self.bookmark_at = Instant::now() + BOOKMARK_INTERVAL;
                 let bookmark = events::bookmark(reader.position(), self.api.cluster.contact());
                 return Ok(Some(bookmark.into()));
@@ -168,7 +169,8 @@ impl Feed {
         }
     }
 
-    /// Prepares a batch that all streams of these topics have received, and puts it in `sending`.
+    /// Prepares a batch of changes for this client, and stores it in `self.sending`. Other clients
+    /// that stream the same data may hold the same batch.
     async fn start_sending(&mut self, shared: Rows<Batch>) -> Result<(), HttpError> {
         let batch_bytes = shared.rows().map(Row::bytes).sum::<usize>();
         let values = self.values;

@@ -29,8 +29,8 @@ const NEWEST_INDEX: u64 = u64::MAX;
 /// - With `push=<id>`, it must have the values of that staged rollout (a write that reaches the
 ///   nodes in steps).
 ///
-/// `written` says how many keys were written at the index. If fewer of them are still unchanged,
-/// some have been overwritten since.
+/// With `applied=<index>`, the client can add `written=<count>`, the number of keys that it wrote
+/// at that index. This lets the handler detect that some of them have been overwritten since.
 pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
     if call.params.is_on("failed") {
         return show_failed(api, call).await;
@@ -57,9 +57,8 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
         .read(query::followers(target.key.clone()), read.clone())
         .await?;
     let reports = reports(api, &target.key, &call.caller).await?;
-    // Count how many of the keys written at `index` have not been overwritten. This must come after
-    // fetching the nodes' statuses above, so that the count includes every overwrite that a node
-    // has already applied.
+    // Check whether any key that was written at `index` has been overwritten since. Do this after
+    // fetching `reports`. Otherwise a node could report a newer write that this check has missed.
     if let Some((index, keys)) = wanted_index.zip(number(call, "written")?) {
         match api
             .cluster
@@ -107,7 +106,8 @@ async fn show_failed(api: &Api, call: &Call) -> Result<Reply, HttpError> {
         Ok(_) | Err(ClusterError::UnknownRequest) => Vec::new(),
         Err(error) => return Err(error.into()),
     };
-    // Reduce the reports to what concerns the requested prefix.
+    // Each entry of `reports` lists the failed KV syncs of one node. Keep only the syncs that
+    // overlap the requested prefix.
     reports.retain_mut(|held| held.keep(&target(call).key, &RowFilter::new(&Permissions::All)));
     let body = Applied {
         nodes: reports.into_iter().map(failed_node).collect(),

@@ -9,7 +9,8 @@ use tribune_http_api::audit_notes::AuditNotes;
 use tribune_ordering::CollectOrdered as _;
 use tribune_state::{Caller, Index, Key, Source, query};
 
-/// Finds the keys that one write changes. Call `before` ahead of the write, and `name` after it.
+/// Finds out which KV keys a write changes, and lists them in the audit log. Create it with
+/// `ChangedKeys::before` before the write, and call `ChangedKeys::name` afterwards.
 pub(crate) struct ChangedKeys {
     /// The additions to the request's line in the audit log.
     notes: AuditNotes,
@@ -21,7 +22,8 @@ pub(crate) struct ChangedKeys {
 }
 
 impl ChangedKeys {
-    /// Remembers the state of the keys under `prefix`, if the audit log is on.
+    /// Records the modify index of each key under `prefix`, so that the keys that a write changes
+    /// can be found afterwards. Does nothing if the audit log is off.
     pub async fn before(
         api: &Api,
         notes: &AuditNotes,

@@ -139,7 +139,8 @@ pub(super) async fn try_out(
         .cluster
         .read(query::kv_trial(trial), read_before(write))
         .await;
-    // The outer result is that of the read, and the inner one that of the write that it tried out.
+    // A dry run is sent as a read-only query. The outer `Result` says whether that query succeeded,
+    // and the inner one whether the simulated write would succeed.
     match found.as_deref() {
         Err(ClusterError::UnknownRequest) | Ok(Err(Refusal::Level { .. })) => {
             Err(HttpError::new(StatusCode::NOT_IMPLEMENTED, EARLIER_VERSION))
@@ -149,7 +150,7 @@ pub(super) async fn try_out(
     }
 }
 
-/// The options of a read that prepares a write.
+/// Returns the options for a read that uses the same datacenter and ACL token as `write`.
 pub(super) fn read_before(write: &Write) -> Read {
     Read {
         datacenter: write.datacenter.clone(),

@@ -16,8 +16,9 @@ use tribune_state::{Key, query};
 use super::history::key_diff;
 use super::{Put, applied, common};
 
-/// Replies with the changes that a `PUT` or `DELETE` would make, and with the nodes and listeners
-/// that watch the changed keys. If the write would be refused, replies with the reason.
+/// Replies with the changes that a `PUT` or `DELETE` would make. The reply also lists the nodes
+/// that sync the affected keys, and the HTTP clients that watch them. If the write would be
+/// refused, replies with the reason.
 pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::target(&call).key;
     let layout = api.layout(&call.params);
@@ -54,7 +55,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
     };
 
-    // A follower is a node that syncs key prefixes to local files or programs.
+    // Find the nodes that keep local files or programs up to date with any of the changed keys.
     let followers = api
         .cluster
         .read(query::followers(prefix.clone()), read)
@@ -66,7 +67,8 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .iter()
         .filter(|follower| follower.prefixes.keys().any(has_changed_key));
 
-    // A listener watches a key or a prefix. Each node names its listeners in its report.
+    // Find the HTTP clients that are watching any of the changed keys. Each agent tells the leader
+    // about its own clients, so ask the leader.
     let reports = applied::reports(&api, &prefix, &write.caller).await?;
     let recurse = false;
     let listeners = reports

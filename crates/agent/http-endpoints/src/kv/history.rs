@@ -195,7 +195,8 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let mut held = Vec::new();
     if let Some(audited_keys) = audited_keys {
         audited_keys.name(&api).await;
-        // The reply lists the keys under the prefix that a session has locked.
+        // An undo skips keys that a session has locked, so list the locked keys in the HTTP
+        // response.
         held = held::names(&held::rows(&api, &target.key, common::read_before(&write)).await);
     }
     Ok(Reply::json(

@@ -40,7 +40,8 @@ use crate::kv::audited_keys::ChangedKeys;
 
 /// A response with more bytes than this reserves its memory before it is built.
 const UNRESERVED_BYTES_MAX: usize = 4 << 20;
-/// The number under which a query result caches its JSON. Each result here has only one such form.
+/// A query result can cache several JSON representations of itself, numbered from 0. KV results
+/// need only one.
 const ONLY_JSON_VIEW: usize = 0;
 /// The response header that warns of an invalid key. Source: transcripts/kv/names.txt.
 const WARNING: HeaderName = HeaderName::from_static("x-consul-kv-warning");
@@ -195,7 +196,8 @@ struct Put {
     key: Key,
     flags: u64,
     condition: Condition,
-    /// Why the key is invalid. Set only when key validation is disabled, and becomes a warning.
+    /// Why the key's name is invalid, if it is. An invalid name is accepted only with
+    /// `disable_kv_key_validation`, and this text is then sent in a warning header.
     complaint: Option<&'static str>,
     /// The options of the write, such as the caller's token.
     write: Write,

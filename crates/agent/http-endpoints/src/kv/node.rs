@@ -38,12 +38,11 @@ const STATUS_BYTES_MAX: usize = 4 << 10;
 /// The size limit of a status as JSON, which is longer than its binary encoding.
 const STATUS_JSON_BYTES_MAX: usize = 4 * STATUS_BYTES_MAX;
 
-/// Returns the keys under a prefix, as this node should apply them. A staged rollout is a KV write
-/// that reaches the nodes in steps. Its values are included once it is this node's turn.
+/// Returns the values that this node should use for the KV keys under a prefix. They can differ
+/// from the KV store during a staged rollout, which gives new values to some nodes before others.
 ///
-/// A blocking query returns when the keys' index exceeds the `index` parameter, or when the
-/// rollouts' index exceeds the `steps` parameter. The agent answers from its local copy, so this
-/// works without a server.
+/// A blocking query takes two indexes: `index` waits for a change to the keys, and `steps` for a
+/// change to the rollouts. The agent answers from its cache, so this works without a server.
 pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::target(&call).key;
     let requested = Options::parse(&call, &api.config)?.read;
@@ -68,7 +67,8 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         )
     };
 
-    // A blocking query only waits here for the first change. The answer is read afterwards.
+    // For a blocking query, wait until something changes. The results of these reads are discarded,
+    // and the data is read again below.
     if let Some(wait) = requested.wait {
         let steps_changed = async {
             let result = read_steps(Some(Wait {
@@ -108,7 +108,8 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Err(error) => return Err(error.into()),
     };
 
-    // Wait until the keys have reached `keys_index_min`. A `Wait` ends above the index it is given.
+    // Read the keys at `keys_index_min` or later, because older keys would undo a change that this
+    // node already has. A `Wait` blocks until its index is exceeded, so subtract 1.
     let index = Index(steps.keys_index_min.0.saturating_sub(1));
     let stored_rows = read_keys(Some(Wait {
         index,
@@ -118,8 +119,8 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let stored = stored_rows.shared().answer();
     let origin = match origin_proof {
         Err(ClusterError::UnknownRequest) => None,
-        // `origin` tells the caller which cluster the keys come from. If no server can confirm
-        // that, its cluster id stays empty.
+        // Tell the client which cluster the keys were read from, so that it can detect a rebuilt
+        // cluster. If no server could confirm the cluster's id, send an empty id.
         proof => Some(
             proof
                 .map(|proof| proof.of(&stored_rows))
@@ -200,9 +201,9 @@ async fn require_read(api: &Api, call: &Call, prefix: &Key) -> Result<(), HttpEr
         .require(need)?)
 }
 
-/// Lists which version of the KV data has been applied on this node. There is one entry for each
-/// `sync` block in the agent's configuration, and one for each `tribune sync` or `tribune run`
-/// process that reports to this agent.
+/// Lists the status of everything on this node that syncs KV keys to files or programs, including
+/// which version of the keys it has. There is one entry for each `sync` block in the agent's
+/// configuration, and one for each `tribune sync` or `tribune run` process.
 pub async fn statuses(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let permissions = access::permissions(&api, &call.caller).await?;
     let mut statuses = api.reports.report(&api.config.node.name).syncs;
@@ -226,9 +227,9 @@ pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
         return Err(HttpError::bad(message));
     }
     require_read(&api, &call, &status.prefix.as_str().into()).await?;
-    // Like a failing health check, an error in this status can abort a KV write that is being
-    // rolled out to the nodes in steps. Sending a status therefore needs the same permission as a
-    // check: write access to a service or to this node.
+    // If `status` reports an error, it can abort a gradual rollout of new KV values, just as a
+    // failing health check can. So require the same permission as for updating a check: write
+    // access to a service or to this node.
     let permissions = access::permissions(&api, &call.caller).await?;
     if !permissions.allows_any(Resource::Service, Access::Write) {
         permissions.require(Resource::Node.write(&api.config.node.name))?;

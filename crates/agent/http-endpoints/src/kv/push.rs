@@ -44,8 +44,9 @@ const BODY_BYTES_MAX: usize = PUSH_BYTES_MAX / 3 * 4 + PUSH_KEYS_MAX * 600;
 const HOLD_MS_DEFAULT: u64 = 15_000;
 const TIMEOUT_MS_DEFAULT: u64 = 120_000;
 const STEPS_MAX: usize = 20;
-/// The longest key that `/v1/kv-push/` accepts, equal to the longest path on Linux. A much longer
-/// key could never be read, because it would not fit in a request.
+/// The longest key that `/v1/kv-push/` accepts, equal to the longest path on Linux. This endpoint
+/// takes keys in the request body, but reads take them in the URL. Without a limit, a client could
+/// store a key that is too long for any URL.
 const PUSH_KEY_BYTES_MAX: usize = 4 << 10;
 
 const NO_NODE: &str = "no running node matches and applies these keys: see `tribune kv applied`";
@@ -156,7 +157,8 @@ pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         cas,
         write,
     } = Push::parse(&api, call).await?;
-    // A large push takes several commands. Only the last changes keys, so its result is kept.
+    // A large write is split into several Raft commands. The keys change only when the last command
+    // is applied, so keep only the result of that one.
     let mut written = Written::default();
     for command in push::commands(random_u64(), prefix.clone(), edits.clone(), plan) {
         written = common::propose(&api, Command::Push(command.with_cas(cas)), &write).await?;
@@ -406,8 +408,8 @@ fn has_key_under(sorted_keys: &[&[u8]], prefix: &Key) -> bool {
     candidate.is_some_and(|key| key.starts_with(&prefix.0))
 }
 
-/// Returns the nodes that each step adds, so that the steps so far cover the next of `percents`. A
-/// step that would add no node is left out.
+/// Splits `nodes` into the steps of a rollout. `percents` are cumulative: with 10 nodes, `[10, 50,
+/// 100]` gives steps of 1, 4 and 5 nodes. Empty steps are left out.
 fn split_into_steps(nodes: &[NodeName], percents: &[usize]) -> Vec<BTreeSet<NodeName>> {
     let mut steps = Vec::new();
     let mut start = 0;

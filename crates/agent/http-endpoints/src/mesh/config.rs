@@ -238,7 +238,8 @@ struct AssignmentResult {
     unassigned_from: Option<Vec<FormerHolder>>,
 }
 
-/// A service from which an assignment has taken an address.
+/// A service that has lost a virtual IP address, because the request assigned that address to
+/// another service.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct FormerHolder {

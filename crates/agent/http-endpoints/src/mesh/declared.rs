@@ -41,18 +41,19 @@ impl Pair {
         self.source.eq_ignore_ascii_case(service)
     }
 
-    /// Estimates the memory that the pair takes while a response is built.
+    /// Estimates how many bytes this `Pair` and its clones take while a response is built.
     fn estimated_bytes(&self) -> usize {
         PAIR_BYTES + 2 * (self.destination.len() + self.source.len())
     }
 }
 
-/// The calls between services that the configuration provides for.
+/// Which services are configured to call which others, whether or not they have made any calls.
 #[derive(Default)]
 pub(super) struct Declared {
     pub pairs: SortedSet<Pair>,
-    /// Where the calls to the requested service go if the mesh routes them to other destinations.
-    /// The key is the calling service, and each pair in the value names one such destination.
+    /// The calls that are redirected away from the service that the HTTP request asks about. For
+    /// example, if `web` calls `api` and a router sends those calls to `api-v2`, this maps `web` to
+    /// the pair (`web`, `api-v2`).
     pub via: SortedMap<String, SortedSet<Pair>>,
 }
 
@@ -90,7 +91,8 @@ impl Declarations<'_> {
         service: Option<&str>,
         memory: &mut AnswerMemory,
     ) -> Result<Declared, HttpError> {
-        // Only the destinations in each plan are needed, so the other inputs get empty values.
+        // `plan::build` computes a proxy's whole configuration, but only the services that the
+        // proxy calls matter here. Inputs that do not affect those get empty values.
         let inputs = PlanInputs {
             entries: self.entries,
             datacenter: self.datacenter,
@@ -113,7 +115,8 @@ impl Declarations<'_> {
             if earlier.as_ref() == Some(&proxy.proxy.upstreams) {
                 continue;
             }
-            // Port 0 leaves out the listener on the proxy's own port, which does not matter here.
+            // With port 0, `plan::build` skips the listener for incoming calls. Only outgoing calls
+            // matter here.
             let proxy = Registration { port: 0, ..proxy };
             for callee in plan::callees(&plan::build(&proxy, inputs)) {
                 let is_local = callee.datacenter.eq_ignore_ascii_case(self.datacenter);
@@ -220,7 +223,8 @@ pub(super) fn needed_for(entries: &EntryTables, service: &str) -> Option<Neighbo
     })
 }
 
-/// One service, and the services through which a call can reach it.
+/// A service, together with the other service names that may resolve to it through mesh routers,
+/// splitters or resolvers.
 struct Selection<'a> {
     service: &'a str,
     /// The lowercase names of the service and of all services whose discovery chains may reach it.

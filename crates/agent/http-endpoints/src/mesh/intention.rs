@@ -270,7 +270,8 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             let shown = intention.shown();
             let decoded_bytes =
                 size_of::<(Intention, ApiIntention)>() + intention.source.heap_bytes();
-            // The two arrays indent the intention as deeply as the response does.
+            // Measure how much JSON the intention adds to the response. Wrapping it in two arrays
+            // gives it the same indentation as it will have there.
             let json_bytes = match_count * to_json(&[[&shown]], layout).len();
             // Count twice the size, because the decoded intention and its JSON are each kept in a
             // growing vector that may be half empty.

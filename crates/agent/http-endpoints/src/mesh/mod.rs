@@ -42,7 +42,8 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 /// The most JSON values in a request body. Each may take half a kilobyte once decoded. The largest
 /// valid `service-intentions` entry has fewer values than this.
 const VALUES_MAX: usize = 50_000;
-/// How many copies of its JSON a queued write keeps in memory.
+/// A write of a configuration entry is charged to the memory budget at this many times the size of
+/// its JSON. That is how many copies exist while the write is queued.
 const WRITE_COPIES: usize = 4;
 
 /// The configuration entries that a read returned, with the metadata for the response's headers.

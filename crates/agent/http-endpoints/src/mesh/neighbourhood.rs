@@ -11,7 +11,8 @@ use tribune_ordering::CollectOrdered as _;
 use tribune_state::catalog::{Instance, Neighbourhood};
 use tribune_state::{ServiceName, query};
 
-/// Some or all of the catalog's service instances.
+/// The service instances that were read from the catalog for one request. These are the instances
+/// of selected services if possible, and otherwise all instances.
 pub(super) struct CatalogPart {
     pub instances: Rows<Vec<Instance>>,
     /// True if `instances` has all instances of the catalog.
@@ -74,17 +75,19 @@ impl CatalogPart {
         CatalogPart::read(api, Some(wanted), options).await
     }
 
-    /// True if access control has left instances out.
+    /// Returns true if `instances` is incomplete because the caller's ACL token may not read some
+    /// of them.
     pub fn is_filtered(&self) -> bool {
         self.instances.shared().answer().is_filtered
     }
 }
 
-/// Returns whether an error may mean that a server is too old for the query.
+/// Returns true if `error` may mean that a server runs a version of Tribune that does not know the
+/// query.
 ///
-/// That includes `AnswerTooLong`. A follower with a stalled disk relies on the leader to answer
-/// queries, and reports `AnswerTooLong` whenever the leader sends no answer. That also happens if
-/// the leader is too old to decode the query.
+/// `AnswerTooLong` counts too, because it has a second meaning. A follower whose disk has stalled
+/// forwards queries to the leader. If the leader cannot decode a query, it sends no answer, and the
+/// follower reports that as `AnswerTooLong`.
 fn may_be_earlier_server(error: &HttpError) -> bool {
     error.unsupported.is_some()
 }

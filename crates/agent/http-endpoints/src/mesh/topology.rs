@@ -60,7 +60,7 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     };
     let pairs = declarations.pairs(Some(&name), &mut memory)?.pairs;
 
-    // Read the instances of this service and of its neighbours.
+    // Read the instances of this service, of the services that it calls, and of those that call it.
     let mut names = vec![&*name];
     for pair in pairs.iter() {
         names.push(&pair.source);
@@ -68,8 +68,9 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     }
     let neighbours = callers.with_services(&api, names, &options).await?;
 
-    // While no server is reachable, a client agent answers each read from its cache, so the results
-    // may differ in age. Report the age and index of the oldest result.
+    // During an outage, a client agent serves `callers` and `neighbours` from its cache, so they
+    // may be older than the data read before them. Make the response headers report the oldest
+    // index and the longest time since contact with the leader.
     let catalog_index = catalog_index_answer.shared().answer().index.0;
     for part in [&callers, &neighbours] {
         let part_meta = api.meta(part.instances.shared(), &options);

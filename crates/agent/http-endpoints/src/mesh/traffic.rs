@@ -110,7 +110,9 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let catalog = neighbours.instances;
     let is_filtered = filter.is_filtered() || list.is_filtered || hides_instances;
 
-    // When proxies or the leader track too many pairs, they count the rest under a wildcard.
+    // Proxies and the leader keep statistics for a limited number of (caller, destination) pairs,
+    // and count all further calls under a wildcard name. Remove those entries, and mark their
+    // destinations as incomplete.
     let uncounted =
         pairs.remove_if(|pair, _| pair.source == WILDCARD || pair.destination == WILDCARD);
     let incomplete: Vec<_> = uncounted.map(|(pair, _)| pair.destination).collect();
@@ -154,8 +156,10 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(mark_filtered(reply, is_filtered))
 }
 
-/// Lists the callers whose calls to the requested service the mesh routes to other services, each
-/// with those services. `via` is keyed by caller. Omits the services that `filter` hides.
+/// Converts `via` to its form in the response, without the services that `filter` hides.
+///
+/// `via` describes calls that are addressed to the requested service, but that the mesh redirects.
+/// It maps each caller to the services that actually receive its calls.
 fn routed_callers(
     via: SortedMap<String, SortedSet<Pair>>,
     filter: &RowFilter<'_>,
@@ -243,7 +247,9 @@ async fn read_reported(
     Ok(Reported { list, span: None })
 }
 
-/// Converts the bare numbers of calls, which are all that an older server provides for a pair.
+/// Converts the traffic statistics of an older server to a `PairCalls`. An older server only counts
+/// the requests, errors and denials from `source` to `destination`, so the other statistics stay
+/// empty.
 fn of_counts((destination, source, calls): (String, String, Calls)) -> PairCalls {
     let Calls {
         requests,

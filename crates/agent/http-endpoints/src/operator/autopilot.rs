@@ -31,7 +31,7 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 /// Returns the autopilot settings. Until the cluster has stored any, this shows the values from the
 /// agent's configuration.
 ///
-/// Source: transcripts status/basic, status/paths.
+/// Source: the recorded responses of Consul in the transcripts status/basic and status/paths.
 pub async fn configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let row = api.read(query::autopilot(), &options).await?;
@@ -291,7 +291,8 @@ impl Diagnosis {
     }
 }
 
-/// A server has a time for which it has been stable only while it is healthy.
+/// Returns true if the server is healthy. `stable_ms` says how long it has been healthy, and is
+/// `None` otherwise.
 fn is_healthy(member: &MemberStatus) -> bool {
     member.stable_ms.is_some()
 }

@@ -66,7 +66,8 @@ pub async fn promote(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     run_promotion(&api, call, is_dry_run).await
 }
 
-/// Reports what a promotion would do, without changing anything.
+/// Reports what would happen if the datacenter in the path were made the primary, without changing
+/// anything.
 pub async fn try_promotion(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let is_dry_run = true;
     run_promotion(&api, call, is_dry_run).await

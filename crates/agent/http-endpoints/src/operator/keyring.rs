@@ -95,8 +95,10 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     })
 }
 
-/// Returns the last line of the error for a failed request, which says where the keyring has
-/// changed. `must_reach_all` is true for a change that no datacenter may miss.
+/// Returns the last line of the error message for a failed keyring operation. The line lists the
+/// gossip pools in which the operation did take effect, or says that nothing has changed.
+///
+/// `must_reach_all` is true if the operation has to be applied in every datacenter.
 fn conclusion_of_failure(
     action: KeyAction,
     outcomes: &[PoolOutcome],
@@ -180,9 +182,11 @@ async fn obstacles(
         return Ok(Vec::new());
     };
     check_leader(&remote_api).await?;
-    // A datacenter that rejects the caller's token does not block the key change. Its LAN keyring
-    // stays as it is. Its servers still get the change through WAN gossip, so they keep the WAN key
-    // that they need to authenticate to other datacenters.
+    // List the remote datacenter's gossip keys, to check that it can apply the keyring operation.
+    //
+    // If it rejects the caller's token, let the operation go ahead anyway. The datacenter's LAN
+    // keyring then stays unchanged. Its servers still get the WAN key through WAN gossip, so they
+    // can keep authenticating to other datacenters.
     let list = KeyringRequest {
         action: KeyAction::List,
         ..request.clone()

@@ -15,7 +15,8 @@ use tribune_http_server::body::too_large;
 /// The limit of a request body, which has the names of a few servers.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
-/// Reports the cluster's mode.
+/// Reports whether the cluster is serving normally, or is in a standby mode in which it refuses
+/// writes.
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let no_change = None;
@@ -26,7 +27,8 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&report(outcome)?, api.layout(&call.params)))
 }
 
-/// Changes the cluster's mode as the body asks, and reports the result.
+/// Switches the cluster between normal service and the standby modes, in which it refuses writes.
+/// The request body names the new mode, and the response reports the result.
 pub async fn change(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let body = call.body.read(BODY_BYTES_MAX, too_large).await?;

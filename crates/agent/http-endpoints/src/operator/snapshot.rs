@@ -136,9 +136,11 @@ async fn origin_warning(api: &Api, report: &RestoreReport) -> Option<String> {
     ))
 }
 
-/// Reads and validates the snapshot archive in a request body. The inner error means that the
-/// archive could not be read, and the outer one that the work could not be run. The returned permit
-/// limits the number of concurrent restores.
+/// Reads and validates the snapshot archive in a request body. The returned permit limits the
+/// number of concurrent restores.
+///
+/// The inner error means that the archive is unreadable or invalid. The outer error means that too
+/// many restores are in progress, or that the task that reads the archive has panicked.
 async fn read_archive(
     api: &Api,
     body: RequestBody,

@@ -202,7 +202,8 @@ fn limit(call: &Call) -> Result<usize, HttpError> {
     }
 }
 
-/// Converts the metadata of a read to the form that the response body repeats it in.
+/// Converts the metadata of a read (index, last contact and so on) to a `QueryMeta`. The JSON
+/// response includes these values in its body as well as in its headers.
 fn meta_for_body(meta: &Meta) -> QueryMeta {
     const NANOS_PER_MS: u64 = 1_000_000;
     QueryMeta {

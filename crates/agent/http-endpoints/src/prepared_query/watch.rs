@@ -23,12 +23,14 @@ use tribune_state::{Index, Query, query};
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The shortest pause between two runs of a query whose result has not changed.
 const UNCHANGED_PAUSE: Duration = Duration::from_millis(50);
-/// The query runs again after this time even if no change was seen, because its stored token or the
-/// nearest datacenters may have changed.
+/// A watched prepared query is run again after this time even if its data has not changed. Its
+/// result also depends on the permissions of the ACL token saved with it, and on which datacenters
+/// are nearest for failover. Neither of those is watched.
 const QUIET_TIME_MAX: Duration = Duration::from_secs(30);
 /// An index has at most this many bits, so that JavaScript can represent it.
 const INDEX_BITS: u32 = 53;
-/// The smallest index of a result, because the indexes 0 and 1 have special meanings.
+/// The index of a result is a hash, raised to at least this value. A client sends index 0 to mean
+/// "do not block", and responses use 1 when they have no real index.
 const INDEX_MIN: u64 = 2;
 
 /// Returns the result of the prepared query and its index, as soon as that index differs from the

@@ -33,7 +33,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
     let audience = audience(&api);
     let request = ask_server(&api, audience, &call.caller);
-    // Only a diagnosis that comes from another machine needs a time limit.
+    // A server lists the problems of its own datacenter in-process. In all other cases the request
+    // goes over the network, and needs a timeout.
     let is_diagnosed_here = api.config.role.server && !audience.is_remote;
     let outcome = if is_diagnosed_here {
         request.await
@@ -56,7 +57,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             let value = value.map_err(|error| HttpError::internal(error.to_string()))?;
             return Ok(Reply::json(&value, layout));
         }
-        // The server is too old to make a diagnosis.
+        // The server runs an older version of Tribune, which cannot list the cluster's problems.
+        // Build a simpler list here, from the failing nodes and services.
         Ok(_) | Err(ClusterError::UnknownRequest) => {
             let rows = if audience.blocks_catalog {
                 FailingRows::default()
@@ -74,8 +76,9 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// Asks a server to diagnose the cluster's problems.
 ///
-/// No tokens exist before the first election, so the request is then repeated without a token. Even
-/// that anonymous diagnosis lists the servers that the cluster is waiting for.
+/// Before the cluster's first election, no ACL tokens exist, so the server rejects the caller's
+/// token. In that case, this asks again without a token. The anonymous answer still lists the
+/// servers that the cluster is waiting for.
 async fn ask_server(
     api: &Api,
     audience: Audience,
@@ -92,8 +95,11 @@ async fn ask_server(
     }
 }
 
-/// Adapts a diagnosis for a cluster that has not yet elected its first leader. A diagnosis that
-/// this version cannot decode is returned unchanged.
+/// Rewrites a server's list of problems to say that the cluster could not be checked because it has
+/// no leader yet. Otherwise the list would blame missing ACL permissions, although no token can
+/// exist before the first election.
+///
+/// JSON that this agent cannot decode is returned unchanged.
 fn before_first_election(outcome: CallOutcome) -> CallOutcome {
     let CallOutcome::Diagnosis(json) = &outcome else {
         return outcome;
@@ -154,15 +160,18 @@ async fn failing_rows(api: &Api, caller: &Caller) -> Result<FailingRows, Cluster
                 _ => {}
             },
             Ok(Err(denial @ ClusterError::Denied(_))) => return Err(denial),
-            // Other errors can be ignored, because the diagnosis already says it is incomplete.
+            // On a timeout or any error except an ACL denial, return the rows found so far. These
+            // rows are only a fallback for older servers, and the response already warns that it is
+            // incomplete.
             Ok(Err(_)) | Err(_) => break,
         }
     }
     Ok(rows)
 }
 
-/// Describes this agent to the server: whether it is in another datacenter than the one that is
-/// asked about, and which kinds of data its `block_endpoints` setting hides.
+/// Returns the facts about this agent that a server needs in order to decide which problems to show
+/// it. They say whether the request is for another datacenter, and which data the `block_endpoints`
+/// setting hides.
 fn audience(api: &Api) -> Audience {
     let blocks_any = |paths: &[&str]| {
         paths

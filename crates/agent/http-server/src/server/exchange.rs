@@ -75,9 +75,9 @@ fn has_unsupported_coding(headers: &HeaderMap) -> bool {
     !first.as_bytes().eq_ignore_ascii_case(b"chunked") || codings.next().is_some()
 }
 
-/// Sets `awaits_answer` until a streamed body ends, so that a client that half-closes its
-/// connection still receives the rest. A complete body does not need this, because hyper takes all
-/// of it at once.
+/// Makes sure that a streamed body is sent in full, even if the client shuts down its sending side
+/// of the connection. This sets `awaits_answer`, and clears it when the stream ends. Other bodies
+/// do not need this, because hyper takes them in one piece.
 fn track_stream(body: ReplyBody, transfer: Arc<Transfer>) -> ReplyBody {
     let is_streamed = matches!(body, Either::Right(_));
     transfer.set_awaits_answer(is_streamed);

@@ -58,12 +58,14 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The lowest limit on the size of request headers that hyper can work with.
 const HEADER_BYTES_FLOOR: usize = 8192;
 
-/// Limits an operator can set. Clones share the permits for all connections.
+/// The limits of an HTTP server that an operator can set. Clones share one limit on the total
+/// number of connections.
 #[derive(Clone, Debug)]
 pub struct ServerLimits {
     /// The maximum size of a request line and its headers together.
     pub header_bytes_max: usize,
-    /// One permit for each connection of any client.
+    /// Limits the total number of open connections across all clients. Each connection holds one
+    /// permit.
     pub connections: Arc<Semaphore>,
 }
 
@@ -284,7 +286,8 @@ async fn refuse(mut stream: impl Stream, response: &str) {
         let _ = stream.shutdown().await;
     };
     let _ = tokio::time::timeout(DRAIN_TIME_MAX, send).await;
-    // A socket that is closed with unread bytes is reset, and the client may not see the reason.
+    // Read and discard the client's remaining input. Closing a socket with unread input sends a TCP
+    // reset, which could make the client lose the response above.
     let mut unread = [0; 1024];
     let discard_input =
         async { while stream.read(&mut unread).await.is_ok_and(|bytes| bytes > 0) {} };

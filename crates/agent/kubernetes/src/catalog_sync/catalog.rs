@@ -95,8 +95,8 @@ impl<'a> Catalog<'a> {
             return Ok(registered);
         }
 
-        // Only the node of an agent has a `serfHealth` check. That agent's anti-entropy would
-        // remove the instances.
+        // Refuse to register services on a node that has an agent, which its `serfHealth` check
+        // reveals. The agent's anti-entropy would remove any service that the agent does not know.
         let checks = self.client.health().node(self.node).await?;
         if checks.iter().any(|check| check.check_id == "serfHealth") {
             return Err(Problem::NodeHasAgent {

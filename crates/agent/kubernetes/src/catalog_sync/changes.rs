@@ -13,8 +13,9 @@ pub(super) struct Changes {
     pub registrations: Vec<Change>,
     /// Instances that this sync has registered, and that are not wanted any more.
     pub removals: Vec<Change>,
-    /// One problem for each unwanted instance from another cluster or from a namespace that this
-    /// sync does not follow. Such an instance is not removed.
+    /// One problem for each leftover catalog instance that this sync must not remove. These
+    /// instances came from another Kubernetes cluster, or from a namespace that this sync is not
+    /// configured to watch.
     pub problems: Vec<Problem>,
 }
 
@@ -45,7 +46,8 @@ impl Changes {
             }
         }
         for instance in registered.values() {
-            // Only a sync marks an instance with the name of a Kubernetes cluster.
+            // An instance without the name of a Kubernetes cluster was not registered from
+            // Kubernetes, so leave it alone.
             let is_from_a_sync = instance.cluster().is_some();
             if !is_from_a_sync || wanted.keeps(instance) {
                 continue;

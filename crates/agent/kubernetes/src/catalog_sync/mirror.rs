@@ -24,9 +24,11 @@ pub(super) type Objects<T> = SortedMap<ObjectName, T>;
 
 pub(super) struct Mirror<'a, T> {
     selection: Selection<'a>,
-    /// `None` while the copy is not known to be current.
+    /// The objects as last received from the Kubernetes API server. `None` while they may be
+    /// outdated: at startup, and after an error until they have been fetched again.
     objects: Mutex<Option<Objects<T>>>,
-    /// Notified after each new list, and after each change to an object.
+    /// Notified whenever `objects` is fetched in full from Kubernetes, and whenever one object
+    /// changes.
     changed: &'a Notify,
 }
 
@@ -55,7 +57,8 @@ impl<'a, T: Object> Mirror<'a, T> {
     /// Keeps this in-memory copy of Kubernetes objects up to date, and never returns. Unlike
     /// `follow`, it retries even if the API server refuses the very first request.
     pub async fn follow_despite_refusals(&self, kubernetes: &Kubernetes) -> KubernetesError {
-        // A refusal is final only in the state `Starting`, so begin in another one.
+        // `follow_from` gives up on a rejected request only while `progress` is `Starting`. Start
+        // with `Failing` instead, so that it always retries.
         let progress = Progress::Failing(String::new());
         self.follow_from(kubernetes, progress).await
     }

@@ -62,8 +62,9 @@ pub struct Options {
 /// Which addresses and ports the instances get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Addresses {
-    /// The user has made no choice. This works like `Pods`, but warns about each service that
-    /// Consul's sync would register differently.
+    /// The user has not chosen which addresses to register, so the addresses of the pods are used.
+    /// A warning is logged for each service for which Consul's Kubernetes sync would use other
+    /// addresses.
     Unset,
     Pods,
     /// As in Consul's sync, a service that has external IPs, a load balancer or node ports is

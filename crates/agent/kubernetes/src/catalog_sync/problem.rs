@@ -89,7 +89,8 @@ pub(super) enum Remark {
 pub(super) struct ProblemLog {
     /// The messages of the problems in the previous report.
     reported: BTreeSet<String>,
-    /// The remarks in the previous report, each with the service that it is about.
+    /// The warnings from the last call of `report_remarks`, each with its Kubernetes service. They
+    /// are remembered so that they are not logged again.
     remarks: SortedSet<(ObjectName, Remark)>,
 }
 

@@ -43,7 +43,8 @@ use crate::list::page_range;
 /// The maximum number of similar names that are suggested for an unknown service.
 const NEAREST_MAX: usize = 3;
 
-/// Responds with the explanation for one service.
+/// Explains, for each instance of a service, whether DNS and `?passing` health queries return it,
+/// and if not, why.
 pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let name = call.name_or(messages::MISSING_SERVICE_NAME)?;
@@ -345,8 +346,8 @@ fn add_zone_notes<'a>(
     let tagged = in_catalog
         .iter()
         .filter(|entry| tags.iter().all(|tag| has_tag(&entry.service, tag)));
-    // If so many instances fail that DNS ignores their health checks, DNS also stops preferring the
-    // caller's availability zone.
+    // If too many instances are unhealthy, DNS falls back to returning instances regardless of
+    // their health and their zone. The notes about zones below would then be wrong, so skip them.
     if consumer.mass_failure(tagged).is_some() {
         return;
     }
@@ -496,7 +497,8 @@ fn removal(local: &Local, permissions: &Permissions, name: &str) -> Option<WhyRe
     })
 }
 
-/// Adds the reasons why DNS cannot return an instance that are unrelated to its checks.
+/// Checks whether the instance's address, service name and node name are usable in DNS, and adds
+/// any problems to `instance.dns`.
 fn add_dns_name_problems(service: &str, instance: &mut WhyInstance) {
     let dns = &mut instance.dns;
     let mut refuse = |why: String| {
