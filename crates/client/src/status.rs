@@ -13,7 +13,8 @@ use crate::call::{Call, Read, Transport, Write, json, list, nothing};
 const PEER: &str = "/v1/operator/raft/peer";
 const FEATURE: &str = "/v1/operator/feature/";
 const AUTOPILOT: &str = "/v1/operator/autopilot/configuration";
-/// For a route whose path does not end with the name of an object.
+/// The `name` argument of `Call::new` for a fixed path such as `/v1/status/leader`, to which
+/// nothing is appended.
 const NO_NAME: &str = "";
 
 /// The status API, which [`crate::Client::status`] returns.

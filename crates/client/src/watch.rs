@@ -47,7 +47,8 @@ pub struct Watch<T> {
     seen: Option<(u16, Bytes)>,
     /// The number of failures in a row.
     failures: u32,
-    /// The earliest time for the next request, during a pause.
+    /// The earliest time for the next request. It is set to back off after a failure, and to avoid
+    /// a busy loop after a response without changes.
     not_before: Option<Instant>,
 }
 

@@ -214,7 +214,8 @@ pub(crate) async fn members(client: &Client) -> Result<Vec<Member>, Failure> {
 /// Checks by a consistent read that the cluster has a leader. Only a leader with a quorum answers
 /// such a read, and only once it knows every committed entry.
 pub(crate) async fn confirm_leader(client: &Client) -> Result<(), Error> {
-    // Any read will do. This one asks for a node named `-`, so that the answer is small.
+    // Only the success of the read matters, not its result. Asking for a node named `-` keeps the
+    // response small.
     client
         .get("/v1/catalog/node/-")
         .consistent()

@@ -98,7 +98,7 @@ fn seconds(time: Duration) -> String {
     format!("{:.2} s", time.as_secs_f64())
 }
 
-/// Returns the time that has passed since `wall_ms`, a wall-clock time such as a journal records.
+/// Returns the time that has passed since `wall_ms`, a Unix time in milliseconds.
 fn since(wall_ms: u64) -> Duration {
     Duration::from_millis(tribune_base::clock::wall_ms().saturating_sub(wall_ms))
 }

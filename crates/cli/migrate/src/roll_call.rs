@@ -16,9 +16,12 @@ use crate::consul;
 /// How many times a server is asked to query all pool members for their gossip keys. One attempt is
 /// not enough, because a packet can get lost, and a member may not have heard of that server yet.
 const ATTEMPTS_MAX: usize = 3;
-/// How many times the keyring query is tried if gossip is not encrypted. Without encryption,
-/// members that run older versions of Tribune do not forward the query. In a small pool, one
-/// attempt therefore misses each member about one time in three.
+/// How many times to send the keyring query, whose replies show which members can reach a server,
+/// if gossip is not encrypted.
+///
+/// More attempts are needed in that case, because older versions of Tribune do not pass the query
+/// on to other members. In a small pool, each attempt then misses a given member about one time in
+/// three.
 const UNENCRYPTED_ATTEMPTS_MAX: usize = 8;
 /// The timeout of one HTTP request to list the gossip keys. If a pool member does not reply, the
 /// server delays its response by a time that grows with the size of the pool.
@@ -71,9 +74,10 @@ struct Answer {
 /// members.
 #[derive(Default)]
 struct Tally {
-    /// The highest number of replies to a single query.
+    /// The most replies that any one of the keyring queries has received so far.
     count_max: usize,
-    /// The members that any query has named as having replied.
+    /// The names of the members that are known to have replied to at least one keyring query. A
+    /// server reveals a member's name only if that member replied with an error.
     names: BTreeSet<String>,
 }
 

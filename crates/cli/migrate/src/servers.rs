@@ -60,7 +60,8 @@ pub(crate) type ServerApis = SortedMap<String, Client>;
 pub(crate) enum Liveness {
     Running,
     Stopped,
-    /// The server neither accepts nor refuses connections.
+    /// The connection attempt timed out, or failed with an error other than a refusal. The server
+    /// may or may not be running.
     Unknown,
 }
 
@@ -117,7 +118,7 @@ pub(crate) async fn probe(
 /// Requests that servers be stopped or started, either by running the operator's shell command or
 /// by printing an instruction for the operator.
 pub(crate) struct Requests {
-    /// The operator's shell command, if one was given.
+    /// The shell command that stops or starts a server, if the operator has given one.
     script: Option<String>,
     /// The word for the action in messages, such as "stop".
     verb: &'static str,
@@ -130,7 +131,7 @@ pub(crate) struct Requests {
 /// One run of the operator's stop or start command.
 struct RunningCommand {
     shell: Child,
-    /// The shell together with all processes that it has started.
+    /// All processes of this stop or start command: `shell`, and everything that it has spawned.
     processes: Processes,
 }
 
@@ -299,8 +300,8 @@ impl Routes {
         if let Some(address) = self.given.get(name) {
             addresses.push(address.clone());
         } else {
-            // The agent that the operator has named may be this server. If not, the server probably
-            // uses the same HTTP port on its own host.
+            // First try the address that the operator gave on the command line, which may be this
+            // very server. Then try the same HTTP port on the server's own host.
             addresses.push(entry.to_owned());
             if let Some(guessed) = on_host(entry, raft) {
                 addresses.push(guessed);

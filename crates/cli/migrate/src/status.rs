@@ -69,7 +69,8 @@ async fn observe(tribune: &Tribune) -> Result<Status, Failure> {
     let mut this_cluster = report.clone();
     let mut foreign = tribune.take_foreign_servers(&mut this_cluster).await?;
     if this_cluster.servers.is_empty() {
-        // The cluster has not formed yet, so any server in the pool may still become part of it.
+        // Tribune's cluster has not formed yet, so its Raft configuration is empty. Any server in
+        // the gossip pool may still join it, so do not report any as belonging to another cluster.
         foreign.clear();
     }
     Ok(group_members(

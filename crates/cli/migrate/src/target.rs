@@ -29,7 +29,7 @@ pub(crate) const FLAG: Flag = Flag::text(
 /// The pause before a request is repeated. A leader election lasts several such pauses.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long to wait for Tribune to announce its servers to Consul's agents, once it accepts writes.
-/// Servers that have not announced themselves by then never will.
+/// A longer delay means that something prevents the announcement, so waiting more would not help.
 const OFFER_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// A client for one of Tribune's servers.
@@ -73,7 +73,7 @@ impl Tribune {
         })
     }
 
-    /// Reads the cluster's mode, and the list of Tribune's servers in the gossip pool.
+    /// Asks Tribune whether it accepts writes, and which servers are in its gossip pool.
     pub async fn report(&self) -> Result<ModeReport, Failure> {
         let address = consul::address(&self.client);
         let report = self.retry(is_transient, async || consul::get(&self.client, PATH).await);
@@ -88,8 +88,10 @@ impl Tribune {
     }
 
     /// Polls `/v1/operator/mode`, which says whether Tribune accepts writes, until `can_believe`
-    /// accepts a response. `can_believe` must accept every response from a server that knows a
-    /// leader, because the timeout error says that the leader is missing.
+    /// accepts a response.
+    ///
+    /// On a timeout, the error message says that the server has no leader. So `can_believe` should
+    /// reject a response only if its server has no leader.
     pub async fn believable_report(
         &self,
         can_believe: impl Fn(&ModeReport) -> bool,
@@ -150,8 +152,8 @@ impl Tribune {
     }
 
     /// Fails if the gossip pool has servers of another Tribune cluster with `serve_consul_agents`
-    /// enabled, because Consul's agents might use that cluster instead. Failed servers count too,
-    /// since their cluster competes for the agents until they are removed from the pool.
+    /// enabled, because Consul's agents might use that cluster instead of this one. Servers that
+    /// gossip lists as failed count too, until they are removed from the pool.
     pub async fn refuse_other_clusters(&self) -> Result<(), Failure> {
         let mut others = self.take_foreign_servers(&mut self.report().await?).await?;
         others.retain(|server| server.serves_consul_agents);

@@ -391,8 +391,11 @@ impl PickedInstance {
         &self.target.instance.address
     }
 
-    /// Reports the result of the request. Report successes too: an instance gets no requests for a
-    /// while if it is unreachable once, or fails five times without a success in between.
+    /// Tells the load balancer how the request went.
+    ///
+    /// An instance gets no requests for a while if it is unreachable once, or fails five times in a
+    /// row. Call this after successful requests too, because a success resets the count of
+    /// failures.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A lookup that takes this long is cached. A working name server responds faster.
+/// The result of a DNS lookup is cached only if the lookup took at least this long. Such a delay
+/// suggests that a name server is down, and that the next lookup would be slow too.
 const SLOW_LOOKUP_TIME: Duration = Duration::from_secs(2);
 /// How long addresses stay cached. This covers the several HTTP requests that one ACL login makes,
 /// but is shorter than the usual TTL of a DNS record.

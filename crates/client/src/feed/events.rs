@@ -33,7 +33,8 @@ pub trait EventStream {
 /// Reads events from a stream, and remembers its position so that it can resume on a new stream.
 #[derive(Debug)]
 pub struct EventReader<S> {
-    /// The id of the last event that had one, or empty if the next stream starts with a snapshot.
+    /// The id of the last event that had one. After a reconnect, the stream resumes from that
+    /// event. If this is empty, the agent starts by sending the full current state.
     pub(super) last_id: String,
     /// The open stream, with the parser that buffers its bytes.
     stream: Option<(S, Parser)>,

@@ -103,9 +103,12 @@ pub(crate) fn transaction(call: &Call) -> Result<Call, Error> {
     }]))
 }
 
-/// Converts the response to a transaction into the response that `call`, the original request for
-/// the key, would have received. A write whose condition was not met yields `false`, and a write
-/// that was refused for another reason keeps the status of the transaction.
+/// A KV request is sent as a transaction if its key cannot be written in a URL path, such as
+/// `a//b`. This converts the transaction's `reply` into the response that the original request,
+/// `call`, would have received.
+///
+/// A write whose condition was not met yields `false`. A write that was refused for another reason
+/// keeps the HTTP status of the transaction.
 ///
 /// # Errors
 /// The response to the transaction cannot be decoded.

@@ -30,7 +30,8 @@ impl History<'_> {
         Read::new(
             self.0,
             Call::new("GET", ROUTE, key).with_bare("history"),
-            // A current key has no `Index` field, so it would be decoded with the index 0.
+            // An agent without history support ignores `?history`, and returns ordinary KV entries.
+            // Those have no `Index` field, so an index of 0 reveals that case.
             |reply| history_rows(reply, |version| version.index > 0),
         )
     }

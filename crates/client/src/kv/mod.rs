@@ -215,9 +215,9 @@ impl Kv<'_> {
         Write::new(self.0, Call::new("PUT", "/v1/kv-undo/", key), json)
     }
 
-    /// For the nodes that mirror the keys under `prefix` into local files, reports which ones have
-    /// caught up with `written`. That is the result of a multi-key write or of an undo. Only
-    /// Tribune serves this route.
+    /// Reports which nodes have applied a write to their local files. It covers the nodes that
+    /// mirror the keys under `prefix` into files. `written` is the value returned by a multi-key
+    /// write or by an undo. Only Tribune serves this route.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {

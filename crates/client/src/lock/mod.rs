@@ -183,7 +183,8 @@ impl Lock {
         let any_index = 1;
         let blocking_query = Kv(&self.transport).get(&self.key).after(any_index).call;
         if !exact::is_clean(&blocking_query.path) {
-            // This is called only for its error: a blocking query can never be a transaction.
+            // The client normally reaches a key like `a//b` through `/v1/txn`, but that endpoint
+            // cannot block. So this conversion always fails, with the error that we want to return.
             exact::transaction(&blocking_query)?;
         }
         Ok(())

@@ -79,12 +79,14 @@ impl LockSession {
         self.alive.id()
     }
 
-    /// Records that the session holds the key, as proved by a request that was sent at `sent`.
-    /// After this call, losing the key also counts as losing the session.
+    /// Records that the session has acquired the lock's key, as proved by a request that was sent
+    /// at `sent`. From then on, the key is watched, and the lock is reported as lost if the session
+    /// stops holding it.
     ///
-    /// A lost session is destroyed in the background, even if the program keeps its `LockGuard`.
-    /// The program may still be working, so the key is not released first. The lock-delay then
-    /// applies, and keeps other programs from acquiring the lock at once.
+    /// After a loss, a background task destroys the session, even if the program keeps its
+    /// `LockGuard`. The task does not release the key, because the program may still be working.
+    /// Destroying a session that holds a key triggers the lock-delay, which keeps other programs
+    /// out for a while.
     pub(super) fn hold(&mut self, sent: Duration) {
         self.alive.confirm(sent);
         let lock = self.lock.clone();
@@ -118,7 +120,8 @@ impl LockSession {
         } else {
             release_key_with_retries(&self.lock, self.id(), time_max).await?
         };
-        // An error is ignored, because the key is already free and the session blocks nobody.
+        // Ignore a failure to destroy the session. The key is already released, so a leftover
+        // session does not keep anyone from acquiring the lock.
         let _ = self.end(time_max).await;
         Ok(was_held)
     }
@@ -269,12 +272,12 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How long to keep retrying a request to destroy a session. After this time, the servers have
 /// expired the session themselves, unless they are down too.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(60 * 60);
-/// How long to wait after a lock is lost before destroying its session. Most programs drop their
-/// `LockGuard` within this time. That releases the key, so the next holder can acquire it at once.
+/// How long to wait after a lock is lost before destroying its session in the background. Most
+/// programs drop their `LockGuard` within this time, which releases the lock without a lock-delay.
 ///
-/// This must be longer than one second, the time that `tribune lock` gives its child process to
-/// stop after a loss. If the key was deleted, the next holder starts as soon as this session ends,
-/// and the child must be gone by then.
+/// This must exceed the one second that `tribune lock` gives its child process to stop. If the
+/// lock's key was deleted, another program can start its work as soon as the session is destroyed,
+/// and must not overlap with that child.
 const STOP_TIME: Duration = Duration::from_secs(2);
 /// The `wait` time of the blocking query with which a lock's holder watches the key. It is short,
 /// so that a dead connection is noticed soon.

@@ -17,15 +17,16 @@ pub(crate) struct Lease {
     ttl: Duration,
     /// How long the lease stays valid after the session was confirmed to be alive.
     span: Duration,
-    /// How long the session counts as alive after a successful renewal if it has no lock-delay, or
-    /// only a negligible one.
+    /// The value to use for `span` if the session has no lock-delay, or only a negligible one.
+    /// Normally, `span` is derived from the lock-delay.
     span_without_delay: Duration,
     /// When the last request that proved the session alive was sent. Using the send time is safe,
     /// because the servers handled the request later than that.
     confirmed_at: Duration,
     /// When to send the next renewal.
     next_renewal_at: Duration,
-    /// True if the lease had already expired when a confirmation arrived. It then stays expired.
+    /// True once the lease has been found to be expired. A renewal that succeeds afterwards does
+    /// not make it valid again.
     was_over: bool,
 }
 
@@ -46,9 +47,11 @@ impl Lease {
         }
     }
 
-    /// Starts tracking how long a session may be assumed to be alive, when its lock-delay is not
-    /// known yet. The default lock-delay is assumed until the first renewal reports the real one.
-    /// If there turns out to be none, each renewal is trusted for the whole TTL.
+    /// Creates the lease for a session whose lock-delay is not known yet.
+    ///
+    /// The length of a lease is derived from the lock-delay, so the default lock-delay is assumed
+    /// until the first renewal reports the real one. If the session turns out to have no
+    /// lock-delay, the lease lasts for the session's TTL.
     pub(crate) fn of_unknown(now: Duration, ttl: Duration) -> Lease {
         let span_without_delay = ttl.max(SPAN_WITHOUT_DELAY);
         Lease {
@@ -97,9 +100,11 @@ impl Lease {
     }
 }
 
-/// Returns how long a program may assume that its session is alive after a successful renewal. This
-/// is slightly less than the lock-delay, or `without_delay` if the lock-delay is negligible. It
-/// never exceeds the TTL, if there is one.
+/// Returns how long a program may rely on its session's locks after a successful renewal.
+///
+/// Even if the session is invalidated right after the renewal, nobody else can acquire its locks
+/// during the lock-delay. So the result is slightly less than the lock-delay, or `without_delay` if
+/// the lock-delay is negligible. It never exceeds the TTL, if there is one.
 fn lease_span(ttl: Duration, lock_delay: Duration, without_delay: Duration) -> Duration {
     let lock_delay = lock_delay.min(LOCK_DELAY_MAX);
     let safe_span = if lock_delay < LOCK_DELAY_MIN {
@@ -120,14 +125,17 @@ fn lease_span(ttl: Duration, lock_delay: Duration, without_delay: Duration) -> D
 /// three, two of them may get lost.
 pub(crate) const RENEWALS: u32 = 3;
 pub(crate) const LOCK_DELAY_DEFAULT: Duration = Duration::from_secs(15);
-/// A lock-delay below this value is treated as no delay. Programs set a tiny value to disable the
-/// delay, and a session could not be renewed several times within so short a period.
+/// A lock-delay below this value is treated as no delay. Programs set a tiny value when they want
+/// to disable the delay. This client renews a session several times per lock-delay, which would be
+/// impractical for so short a period.
 const LOCK_DELAY_MIN: Duration = Duration::from_millis(250);
 /// The servers limit every lock-delay to this value.
 const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
-/// How long a session without a lock-delay counts as alive after a successful renewal. No value is
-/// fully safe, because its locks can be taken as soon as it is invalidated. This one is below the
-/// two seconds that agents need to detect a failed node, which invalidates the node's sessions.
+/// How long a program may rely on a session that has no lock-delay, after each successful renewal.
+///
+/// Without a lock-delay, others can take the session's locks the moment that it is invalidated, so
+/// some risk always remains. One cause of invalidation is a node failure. Agents need two seconds
+/// to detect that, so 1.5 seconds covers this case.
 const SPAN_WITHOUT_DELAY: Duration = Duration::from_millis(1500);
 /// How soon a failed renewal is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);

@@ -84,7 +84,8 @@ pub fn verify(
     now: UnixTime,
 ) -> Result<(), Error> {
     let mut leaf = parse_for_role(leaf, role)?;
-    // Without this extension, webpki accepts a leaf that is marked as a CA.
+    // webpki rejects a leaf certificate that is marked as a CA. We want to accept it, so remove the
+    // extension that carries the mark.
     leaf.extensions
         .retain(|extension| extension.id != BASIC_CONSTRAINTS);
     let others = others.get(..INTERMEDIATES_MAX).unwrap_or(others);

@@ -37,7 +37,8 @@ static WITH_SHORTER_HASH: [&dyn SignatureVerificationAlgorithm; 2] = [
     &Ecdsa::new(ECDSA_P521, ECDSA_SHA384, &SHA384),
 ];
 
-/// Returns ring's provider, with the additional algorithms and the more tolerant key loader.
+/// Returns ring's crypto provider, extended to support P-521, ECDSA with SHA-512, and private keys
+/// that omit their public key.
 pub(super) fn provider() -> CryptoProvider {
     // rustls needs `'static` lists, so they are built and leaked once.
     static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {

@@ -14,7 +14,9 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, Sign
 use super::chain::{self, Role};
 use super::readable;
 
-/// A verifier that asks webpki first, and gives a certificate that webpki refuses a second look.
+/// Verifies a server's certificate with webpki, and falls back on more lenient rules if webpki
+/// rejects it. The fallback accepts a certificate that is itself one of the configured roots, or
+/// whose chain passes `chain::verify`.
 #[derive(Debug)]
 struct ConfiguredRootsVerifier {
     roots: Arc<RootCertStore>,
@@ -72,7 +74,8 @@ impl ServerCertVerifier for ConfiguredRootsVerifier {
         if may_be_root(refusal) && self.is_configured_root(&rewritten) {
             verify_name_of_root(&rewritten, server)?;
         } else {
-            // Verify the original certificate, whose signature is intact.
+            // Verify the chain with the certificate as the server sent it. The signature of
+            // `rewritten` may be invalid.
             chain::verify(certificate, intermediates, &self.roots, Role::Server, now)?;
             verify_server_name(&ParsedCertificate::try_from(&rewritten)?, server)?;
         }
@@ -104,8 +107,11 @@ impl ServerCertVerifier for ConfiguredRootsVerifier {
     }
 }
 
-/// True if a certificate that webpki has refused for this reason is acceptable as long as it is a
-/// configured root. webpki checks the validity period first, so these errors imply valid dates.
+/// Returns true if webpki's error `refusal` may be overridden when the server's certificate is
+/// itself one of the configured roots.
+///
+/// This never lets an expired certificate through. webpki checks the validity period before it can
+/// report any of these errors.
 fn may_be_root(refusal: &CertificateError) -> bool {
     matches!(
         refusal,

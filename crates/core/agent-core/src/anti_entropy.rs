@@ -58,9 +58,11 @@ pub(crate) struct AntiEntropy {
     queue: SortedMap<QueuePosition, Item>,
     /// The inverse of `queue`: the position of each queued item.
     positions: SortedMap<Item, QueuePosition>,
-    /// The position of the newest change. Once it is written, all earlier changes are too.
+    /// The position in `queue` of the most recently queued item. Once that item has been written to
+    /// the catalog, all earlier ones have been too.
     pub last_position: QueuePosition,
-    /// The items of the write under way.
+    /// The services, checks or node that are being written to the catalog at the moment, each with
+    /// the position that it had in `queue`.
     under_way: Vec<(QueuePosition, Item)>,
     /// The read of the catalog that is under way.
     reading: Option<Reading>,
@@ -82,8 +84,10 @@ pub(crate) struct AntiEntropy {
     /// True if the catalog is known to have the current version of the node's own row.
     node_is_synced: bool,
     /// True if the agent must read the catalog before its next write, and write only what differs.
-    /// The catalog may already be up to date, or it may have tags that must be kept because of
-    /// `enable_tag_override`.
+    ///
+    /// For example, this is set after loading configuration files, because most of their services
+    /// are usually in the catalog already. It is also set on registering a service with
+    /// `enable_tag_override`, so that its tags in the catalog are not overwritten.
     pub reads_first: bool,
     /// The address of another live agent that uses this agent's node name, and possibly its node id
     /// too.
@@ -117,7 +121,9 @@ const ENTRY_BYTES_MAX: usize = 512 * 1024;
 /// The wait after the first failed read or write of the catalog. Each further failure doubles it.
 /// Jitter shortens it by up to a quarter.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
-/// The longest wait after a failure. Source: Consul 2.1 documentation, "Anti-entropy".
+/// The longest wait before a failed read or write of the catalog is retried.
+///
+/// Source: Consul 2.1 documentation, "Anti-entropy".
 const RETRY_LONGEST: Duration = Duration::from_secs(15);
 /// How long a conflict over the node name must last before it is reported. After a restart with a
 /// new address, the earlier process holds the name until the gossip pool notices that it is gone.
@@ -226,8 +232,9 @@ pub(crate) fn flush(state: &mut State) {
     if sync.is_comparison_postponed && !is_busy && !sync.is_held && sync.queue.is_empty() {
         return on_full_sync(state);
     }
-    // An agent that replaces a Consul agent takes over the statuses of its checks before it writes.
-    // It reads them from the catalog, or waits for the results of the checks.
+    // After replacing a Consul agent on this node, the agent does not know the statuses of its
+    // checks yet. It must not write to the catalog until it has read them from there, or has run
+    // the checks.
     let awaits_results = matches!(state.inheritance, Inheritance::AwaitsResults(_));
     if is_busy || awaits_results || sync.is_held || sync.queue.is_empty() {
         return;
@@ -241,7 +248,8 @@ pub(crate) fn flush(state: &mut State) {
     begin_write(state);
 }
 
-/// Moves items from the front of the queue to `under_way`, and proposes a command that writes them.
+/// Starts one write to the catalog. It takes the oldest changed services, checks or node from the
+/// queue, and keeps them in `under_way` until the result arrives.
 fn begin_write(state: &mut State) {
     // A write to the catalog carries a single ACL token. So take services and checks from the front
     // of the queue only as long as they use the same token as the first one.
@@ -372,15 +380,16 @@ fn on_denied(state: &mut State, written: Vec<(QueuePosition, Item)>) {
         return catalog_tokens::note_denied(state, item);
     }
 
-    // Return the items to their old positions in the queue.
+    // ACLs denied a write of several services or checks, and we do not know which one caused it.
+    // Put them back at their old queue positions, and retry with half as many.
     sync.items_max = written.len() / 2;
     for (position, item) in written {
         sync.queue_at(position, item);
     }
 }
 
-/// True if a write of these items may also update the node's row. A service's token usually lacks
-/// the permission for that.
+/// Returns true if the catalog write for `items` should also update this agent's node. A write that
+/// uses a service's token leaves the node alone, because such a token usually lacks `node:write`.
 fn writes_node(tokens: &catalog_tokens::SyncTokens, items: &[(QueuePosition, Item)]) -> bool {
     let uses_node_token = tokens.of_write == tokens.of_node() && tokens.retries == 0;
     uses_node_token || items.iter().any(|(_, item)| *item == Item::Node)
@@ -506,8 +515,8 @@ fn node_is_synced(own_node: &NodeRow, in_catalog: &NodeRow) -> bool {
         && own_node.locality == in_catalog.locality
 }
 
-/// Adds each service to `differs` that is not the same locally and in the catalog. A service whose
-/// tags the catalog may override takes the catalog's tags first.
+/// Compares the agent's services with the catalog, and adds those that differ to `differs`. For a
+/// service with `enable_tag_override`, the agent copies the tags from the catalog before comparing.
 fn compare_services(
     state: &mut State,
     snapshot: &CatalogSnapshot,

@@ -89,8 +89,9 @@ fn require_service_write(
     }
 }
 
-/// Requires write permission for the service or node that owns a check id. The ids of `serfHealth`
-/// and of maintenance checks have an owner even while no such check exists.
+/// Requires write permission on the service or node that the check `id` belongs to. `serfHealth`
+/// and the ids of maintenance checks are reserved, so they need that permission even if no such
+/// check is registered.
 fn require_check_write(
     state: &State,
     permissions: &Permissions,

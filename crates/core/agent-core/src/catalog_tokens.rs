@@ -40,8 +40,8 @@ pub(crate) struct SyncTokens {
     /// The services, checks or node whose catalog writes the servers deny for lack of ACL
     /// permissions. The catalog keeps its previous version of them.
     pub denied: SortedSet<Item>,
-    /// The entries of `denied` that are being written again only to test whether their tokens work
-    /// by now, and not because they have changed.
+    /// The subset of `denied` that the agent is retrying unchanged, to find out whether ACLs allow
+    /// the write by now.
     pub repeated: SortedSet<Item>,
     /// Catalog writes that ACLs have denied are retried in batches. This is the last service, check
     /// or node of the previous batch, and the next batch starts after it.
@@ -67,7 +67,8 @@ pub(crate) fn caller_of(state: &State, item: &Item) -> Caller {
         Item::Check(id) => state.checks.get(id).map(|check| check_token(state, check)),
     };
     let token = registered_with.unwrap_or_else(|| {
-        // The item is the node, or it has been removed from the agent.
+        // The node itself and deregistered services or checks have no token of their own. Use
+        // `acl.tokens.agent`, or else the token that was remembered at deregistration.
         let of_removed = state.tokens.of_removed.get(item);
         tokens.agent.or(of_removed.unwrap_or(&Caller::Anonymous))
     });
@@ -111,8 +112,8 @@ fn check_token(state: &State, check: &Check) -> Caller {
 pub struct Registration {
     pub label: String,
     pub caller: Caller,
-    /// The registered service or, if this is a check, the service that it belongs to. `None` for a
-    /// node-level check.
+    /// For a service's registration, that service. For a check's registration, the service that the
+    /// check belongs to, or `None` for a node-level check.
     pub service: Option<Arc<ServiceRow>>,
 }
 
@@ -151,7 +152,8 @@ pub(crate) fn keep_token(state: &mut State, item: Item) {
         of_request,
         ..
     } = &state.tokens;
-    // If `acl.tokens.agent` is set, that token deregisters everything.
+    // If `acl.tokens.agent` is set, the agent uses it for every deregistration from the catalog, so
+    // there is no need to remember another token.
     if !of_agent.agent.is_anonymous() {
         return;
     }
@@ -177,7 +179,8 @@ pub(crate) fn keep_token(state: &mut State, item: Item) {
 /// How soon a full sync with the catalog starts after ACLs first deny a write. Each further denial
 /// doubles the wait, up to the usual interval between full syncs.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
-/// The wait before an early full sync is doubled at most this many times.
+/// When ACLs deny a catalog write, the agent schedules a full sync to retry it. The wait before
+/// that sync doubles with each retry, at most this many times.
 const DOUBLINGS_MAX: u32 = 16;
 /// The pause before catalog writes that ACLs have denied are retried, not counting jitter. The
 /// agent has to poll, because nothing notifies it when an ACL policy is fixed. These retries do not
@@ -207,7 +210,8 @@ pub(crate) fn note_denied(state: &mut State, item: &Item) {
     }
 }
 
-/// Starts the timer for the next batch of denied writes, unless it is already running.
+/// Starts the timer for retrying catalog writes that ACLs have denied, unless it is already
+/// running.
 fn schedule_repeat(state: &mut State) {
     if state.schedule.timers.get(&Timer::RetryDenied).is_none() {
         let due = state.now + REPEAT_PAUSE + state.schedule.random(REPEAT_JITTER);
@@ -271,8 +275,9 @@ pub(crate) fn retry_denied_soon(state: &mut State) {
     }
 }
 
-/// During a full sync with the catalog, adds everything whose write ACLs have denied to `differs`,
-/// so that it is written again. Denied entries that do not need a write any more are forgotten.
+/// Makes a full sync with the catalog retry the writes that were denied by ACLs. It adds the
+/// affected services, checks or node to `differs`, the set that the sync will write. Denied writes
+/// that are not needed any more are forgotten.
 pub(crate) fn retry_denied(state: &mut State, differs: &mut SortedSet<Item>) {
     let mut denied = std::mem::take(&mut state.tokens.denied);
     let has_node_token = !state.tokens.of_node().is_anonymous();

@@ -29,8 +29,10 @@ pub fn changed_fields<T: Serialize + ?Sized>(old: &T, new: &T) -> Vec<ChangedFie
         .collect()
 }
 
-/// Returns all JSON fields of a service's or check's registration. Fields that the servers only
-/// store, and never interpret, are packed into a single string of JSON. This function unpacks them.
+/// Returns the fields of a service's or check's registration as a flat JSON map.
+///
+/// A catalog row stores the fields that Tribune does not interpret as one JSON string, under
+/// `PACKED_FIELDS_KEY`. This function expands that string into ordinary fields.
 fn json_fields<T: Serialize + ?Sized>(registration: &T) -> Map<String, Value> {
     let Ok(Value::Object(mut fields)) = serde_json::to_value(registration) else {
         return Map::new();

@@ -52,7 +52,8 @@ pub(crate) fn declare(state: &mut State, declared: Declarations) -> Result<(), R
     Ok(())
 }
 
-/// The valid declarations, ready to register, and the errors.
+/// The result of validating the services and checks in the configuration files: those that are
+/// ready to register, and the errors for the rest.
 #[derive(Default)]
 struct Validation {
     services: SortedMap<ServiceId, ReadyService>,

@@ -27,7 +27,8 @@ pub(crate) fn of(state: &State, now: Duration, service: &ServiceId) -> BTreeMap<
         .collect_map()
 }
 
-/// Returns the port that a check probes, if its service advertises only other ports.
+/// Returns the port that a check probes, if that is not one of its service's ports. For example, it
+/// returns 8081 if the service is registered with port 8080, but the check connects to 8081.
 fn other_port(state: &State, check: &Check) -> Option<u16> {
     let Run::Probe(probe) = &check.plan.run else {
         return None;

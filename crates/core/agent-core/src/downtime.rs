@@ -16,10 +16,12 @@ use crate::journal::{PersistedState, SavedRegistrations};
 /// How long an agent was not running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Downtime {
-    /// A quick restart. All saved results are kept, so that no check flaps.
+    /// The agent was restarted quickly. It restores all health check results that it had saved to
+    /// disk, so that no check flaps.
     Brief,
-    /// The agent was stopped for more than a minute. Only the results of TTL checks are kept,
-    /// because they carry their own deadline.
+    /// The agent was stopped for more than a minute, so the health check results that it had saved
+    /// to disk are discarded. Results of TTL checks are the exception, because they have their own
+    /// expiry time.
     Long,
     /// The machine has rebooted, and its services have stopped with it. All saved check results are
     /// discarded.
@@ -103,9 +105,9 @@ pub(crate) fn reset_old_results(saved: &mut SavedRegistrations, downtime: Downti
         Downtime::Long => saved.states.retain(|_, state| is_ttl_result(state)),
         Downtime::Reboot => saved.states.retain(|id, _| is_drain(id)),
     }
-    // This agent was stopped for long, so the check statuses in the catalog are outdated too. Do
-    // not copy them to the checks, as the agent otherwise does after it has replaced a Consul
-    // agent.
+    // An agent that replaces a Consul agent normally initializes its checks with their statuses
+    // from the catalog. Skip that here, because those statuses are outdated after a long stop or a
+    // reboot.
     saved.inherits_statuses = false;
     // `saved.checks` holds only checks that applications registered through the API. Those
     // applications may have stopped while the agent was down. So a check without a valid saved

@@ -16,8 +16,9 @@ use crate::registration_file::Save;
 /// An action that `AgentCore` asks its caller to perform, because it does no IO itself.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Make these changes of services and checks visible in the agent's HTTP API. This effect comes
-    /// before any `Reply` in the same list, so that a client can read its own change.
+    /// Update the services and checks that the agent's HTTP API shows. This is always carried out
+    /// before any `Reply` from the same step, so a client that gets a reply can immediately read
+    /// its own change.
     Publish(Vec<Change>),
     /// Run a health check's probe, and pass the result back exactly once as `Input::Probed`.
     Probe(Box<ProbeRequest>),
@@ -48,7 +49,8 @@ pub struct Follow {
     pub after: SeenIndexes,
 }
 
-/// A changed row to publish to readers. The row is `None` if the service or check was removed.
+/// The new version of a service or check, for the agent's HTTP API to show. It is `None` if the
+/// service or check was removed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
     Service(ServiceId, Option<Arc<ServiceRow>>),
@@ -58,8 +60,10 @@ pub enum Change {
 /// An event that the driver writes to the agent's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// A check has changed its status. This is also logged if a new check's first result is not
-    /// passing, because that result gives the reason.
+    /// A check has changed its status.
+    ///
+    /// This event also occurs if a new check's first run fails. The check was critical from the
+    /// start, but the log should show why it failed.
     CheckChanged {
         check: CheckId,
         /// The check's service, or the empty id for a check of the node.
@@ -89,9 +93,10 @@ pub enum Note {
     /// A check was replaced by another one with the same id.
     CheckReplaced {
         check: CheckId,
-        /// The service that the replaced check belonged to. It is empty for a check of the node.
+        /// When a check is replaced by another with the same id, the service of the old check. It
+        /// is empty for a node-level check.
         from: ServiceId,
-        /// The service that the replacing check belongs to. It equals `from` if one service
+        /// The service of the new check. This is the same as the old check's service if one service
         /// definition contains two checks with the same id.
         by: ServiceId,
     },
@@ -106,7 +111,7 @@ pub enum Note {
         check: CheckId,
         /// The interval in the check's definition.
         configured: Duration,
-        /// The interval that the agent uses.
+        /// The minimum check interval, which the agent uses instead of the configured one.
         every: Duration,
     },
     /// The `OutputMaxSize` of a check is above that of the agent.
@@ -135,14 +140,15 @@ pub enum Note {
     /// Another live agent uses this node's name. Nothing is written to the catalog until it is
     /// gone.
     NameTaken {
-        /// The address of the other agent's node.
+        /// The address of the agent that is already using this agent's node name.
         address: String,
     },
-    /// The token of this node, service or check may not write it to the catalog.
+    /// ACLs have denied a write to the catalog. The string names the service, check or node that
+    /// could not be written.
     Denied(String),
     /// The last write to the catalog failed. The agent tries again.
     SyncFailed {
-        /// The number of items that still wait to be written.
+        /// The number of changes to services, checks or the node that are not in the catalog yet.
         waiting: usize,
     },
 }

@@ -54,9 +54,9 @@ fn is_sidecar(instance: &CheckServiceNode) -> bool {
     ProxyKind::Sidecar.to_string() == instance.service.kind
 }
 
-/// Returns the path of a call that a load balancer makes directly into the mesh, using its
-/// `mesh_service` setting. Load balancers ignore service routers, splitters and resolvers, so the
-/// path is computed without any configuration entries.
+/// Works out which targets a load balancer reaches when it calls a service in the mesh directly,
+/// using its `mesh_service` setting. Load balancers ignore service routers, splitters and
+/// resolvers, so no configuration entries are used here.
 pub(super) fn direct_way(catalog: &Catalog, call: Call<'_>) -> Result<CallPath, StepError> {
     let inputs = PlanInputs {
         entries: &EntryTables::default(),
@@ -85,7 +85,7 @@ fn path_without_sidecar(inputs: PlanInputs<'_>, call: Call<'_>) -> Result<CallPa
     let destination_name = call.destination.to_owned();
     let upstream = Upstream {
         destination_name,
-        // Any port will do, because nothing listens on it.
+        // The sidecar is imaginary and never opens this port, so any number will do.
         local_bind_port: 1,
         ..Upstream::default()
     };
@@ -195,7 +195,8 @@ fn ingress(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, Step
     let mut running: Vec<CheckServiceNode> =
         catalog.get("/v1/health/service/", source, &[("passing", "true")])?;
     running.retain(|instance| instance.service.kind == kind::INGRESS);
-    // A missing listener is reported even if no instance runs, so make one up in that case.
+    // If no instance of the gateway is running, use a placeholder instance. That way, the gateway's
+    // listeners can still be computed and checked.
     let unregistered = || NodeService {
         kind: kind::INGRESS.to_owned(),
         service: source.to_owned(),
@@ -256,7 +257,8 @@ fn detour_text(path: &CallPath) -> String {
 }
 
 impl Caller {
-    /// Checks that the path leads to targets that this command can follow, and names them.
+    /// Describes the targets to which the calling service's requests are routed. Fails if a target
+    /// is a prepared query, which this command cannot trace, or is in a peered cluster.
     pub fn way(&self) -> Result<PassedStep<&CallPath>, StepError> {
         let targets = || self.path.choices.iter().flatten();
         if let Some(query) =

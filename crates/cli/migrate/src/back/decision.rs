@@ -16,19 +16,22 @@ use tribune_api::operator::mode::{Mode, ModeReport};
 /// do. It is observed afresh before each step.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Facts {
-    /// The mode of Tribune's cluster.
+    /// Whether Tribune's cluster accepts writes, and whether its servers are hidden from Consul's
+    /// agents.
     pub mode: Mode,
     /// True while Consul's servers and Tribune's gossip pool have not seen each other.
     pub is_apart: bool,
-    /// Whether this process has rehearsed the restore into Consul while Tribune was still serving.
+    /// Whether this process has tested that Consul accepts Tribune's data, by restoring a snapshot
+    /// into Consul before stopping Tribune's writes.
     pub is_rehearsed: bool,
-    /// Whether this process has restored the paused Tribune cluster's snapshot into Consul, and
-    /// Consul still has all of that data. Until Consul's servers join the gossip pool, they cannot
-    /// see the agents, and so eventually remove those nodes and their sessions.
+    /// True if this process has restored Tribune's final snapshot into Consul, and Consul has not
+    /// lost any nodes or sessions since. Consul's servers cannot see the agents before joining the
+    /// gossip pool, so they eventually delete the agents' nodes and sessions.
     pub is_copy_intact: bool,
 }
 
-/// How far `migrate back` has come. The journal stores this, because neither cluster records it.
+/// How far `migrate back` has come. The command saves this in a file, because it cannot find it out
+/// from Consul or Tribune after a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Progress {
     /// `migrate back` has not begun to pause Tribune's writes.
@@ -40,8 +43,9 @@ pub(super) enum Progress {
     /// The snapshot taken after Tribune stopped accepting writes has been restored into Consul at
     /// least once.
     Copied,
-    /// `migrate back -undo` was run after `Copied`, and is stopping Consul's servers. It has found
-    /// that they had not joined the gossip pool yet.
+    /// The operator has cancelled the migration with `migrate back -undo`, which is stopping
+    /// Consul's servers. Those servers have Tribune's data, but had not joined the gossip pool when
+    /// the undo began.
     Undoing,
     /// Consul's servers have received Tribune's data and joined the gossip pool. This state stays
     /// even if they later lose contact with the pool.
@@ -49,8 +53,8 @@ pub(super) enum Progress {
 }
 
 impl Progress {
-    /// True if `migrate back` has come far enough to have joined Consul's servers to the gossip
-    /// pool.
+    /// True if Consul's servers may already be in the gossip pool. `migrate back` joins them to the
+    /// pool only after copying Tribune's data to them.
     pub fn may_be_in_pool(self) -> bool {
         matches!(self, Progress::Copied | Progress::Joined)
     }
@@ -58,8 +62,8 @@ impl Progress {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Restores a trial snapshot into Consul while Tribune still accepts writes, to find problems
-    /// early. Also gives Consul's servers the keys of the agents' gossip pool.
+    /// Tests that Consul accepts Tribune's data, by restoring a snapshot into Consul while Tribune
+    /// still accepts writes. Also gives Consul's servers the agents' gossip encryption keys.
     Rehearse,
     /// Saves `Progress::Pausing` to disk, and then makes Tribune refuse writes.
     Pause,
@@ -120,17 +124,20 @@ pub(super) fn next(facts: Facts, progress: Progress) -> Step {
     }
 }
 
-/// Whether Consul's servers have yet to join the gossip pool. `migrate back` reports how long
-/// writes were unavailable only if it has seen this be true. If it is restarted after the servers
-/// have joined, it cannot know when the outage ended.
+/// Returns true if Consul's servers have not joined the gossip pool yet.
+///
+/// Their join ends the write outage of `migrate back`. A process that starts after the join cannot
+/// know how long the outage lasted, and so does not print its length.
 pub(super) fn is_before_join(facts: Facts, progress: Progress) -> bool {
     facts.is_apart && progress != Progress::Joined
 }
 
-/// Whether `report.mode` can be trusted to be up to date. Once Tribune's data has been restored
-/// into Consul, the next step hides Tribune's servers from the agents (`Mode::Withdrawn`). A server
-/// without a leader may have missed that change, and Consul may by then have newer data than
-/// Tribune.
+/// Returns true if `migrate back` can rely on `report.mode`, the cluster mode that one Tribune
+/// server has reported.
+///
+/// A server without a leader may report an outdated mode. That is dangerous once Tribune's data has
+/// been copied to Consul: the cluster may have moved on to `Mode::Withdrawn`, and Consul may have
+/// taken over and accepted new writes.
 pub(super) fn can_believe(report: &ModeReport, progress: Progress) -> bool {
     let is_before_copy = matches!(progress, Progress::Prepared | Progress::Pausing);
     is_before_copy || report.has_leader || report.mode == Mode::Withdrawn
@@ -140,10 +147,11 @@ pub(super) fn can_believe(report: &ModeReport, progress: Progress) -> bool {
 /// gossip pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Contact {
-    /// Consul's servers answer, and they and Tribune's gossip pool have not seen each other.
+    /// Consul's servers are running, but have had no contact with the members of Tribune's gossip
+    /// pool.
     Apart,
-    /// Consul's servers have seen Tribune's gossip pool, or the pool has seen them. This holds even
-    /// if they have failed since.
+    /// Consul's servers list a member of Tribune's gossip pool, or the pool lists one of Consul's
+    /// servers. A member that is listed as failed counts too.
     Joined,
     /// Consul's servers do not answer, and Tribune's pool does not list them.
     Silent,
@@ -159,8 +167,9 @@ pub(super) fn can_undo(mode: Mode, contact: Contact, progress: Progress) -> bool
         Progress::Copied => match contact {
             Contact::Apart => true,
             Contact::Joined => is_serving,
-            // `migrate back` joins Consul's servers to the gossip pool only after switching Tribune
-            // to `Withdrawn`. Before that, Consul cannot have accepted any writes.
+            // `Mode::Withdrawn` hides Tribune's servers from the agents. Consul's servers join the
+            // gossip pool only after Tribune has entered that mode, so in any other mode they
+            // cannot have accepted writes.
             Contact::Silent => mode != Mode::Withdrawn,
         },
         Progress::Undoing => match contact {

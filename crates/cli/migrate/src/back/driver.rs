@@ -37,10 +37,11 @@ use crate::{interruptible, seconds, since};
 /// at once, and the others learn of them by gossip.
 const JOINS_MAX: usize = 32;
 const JOIN_TIME_MAX: Duration = Duration::from_secs(1);
-/// How many times Tribune's data is restored into Consul before giving up. Until Consul's servers
-/// join the gossip pool, their leader removes the nodes that it cannot see, and another restore
-/// brings them back. If nodes are missing after every restore, more attempts would end the same
-/// way.
+/// How many times to restore Tribune's data into Consul before giving up.
+///
+/// Before Consul's servers join the gossip pool, they cannot see the agents, and may delete the
+/// agents' nodes from the catalog. The restore is then repeated. This limit prevents an endless
+/// loop if that happens every time.
 const COPIES_MAX: u32 = 3;
 /// How long to wait after the old servers stopped before the new ones join. Consul 1.8.7 refuses a
 /// new port for a member until 30 s after that member has failed.
@@ -52,7 +53,7 @@ const NODES_PATH: &str = "/v1/catalog/nodes";
 const SESSIONS_PATH: &str = "/v1/session/list";
 
 struct Driver {
-    /// The directory that holds the journal.
+    /// The directory with the file in which `migrate back` saves its progress.
     directory: Directory,
     journal: Journal,
     tribune: Tribune,
@@ -66,7 +67,7 @@ struct Driver {
     is_rehearsed: bool,
     /// How many nodes and sessions Tribune had when its data was last restored into Consul.
     copied: Option<Counts>,
-    /// How many times this process has begun to restore the paused Tribune's data into Consul.
+    /// How many times this process has tried to restore Tribune's final snapshot into Consul.
     copy_attempts: u32,
 }
 
@@ -76,7 +77,8 @@ struct Counts {
     sessions: usize,
 }
 
-/// Checks both clusters, and then takes the steps that remain according to `journal`.
+/// Checks that the Tribune cluster and the Consul cluster are ready for `migrate back`, and then
+/// carries out the remaining steps. `journal` holds the progress that earlier runs have saved.
 pub(super) async fn run(
     console: &mut Console,
     flags: &Parsed,
@@ -95,7 +97,8 @@ pub(super) async fn run(
     let is_manual = false;
     let time_max = crate::timeout(flags, is_manual)?;
     let tribune = tribune.with_retries(time_max);
-    // An `-undo` was begun after the copy, but not finished. Continue from the copy.
+    // An earlier `migrate back -undo` was interrupted. Tribune's data had already been restored
+    // into Consul by then, so resume the migration from that stage.
     if journal.progress == Progress::Undoing {
         journal.progress = Progress::Copied;
         directory.store(JOURNAL, &journal)?;
@@ -139,9 +142,11 @@ pub(super) async fn run(
     outcome.map_err(|error| incomplete_failure(error, driver.journal.progress))
 }
 
-/// Chooses the agents through which Consul's servers will join the gossip pool, and prefers
-/// Consul's client agents. A Tribune server may still advertise itself as a server at that point,
-/// and Consul's leader would then add it to its own Raft configuration.
+/// Chooses the agents that Consul's servers will contact to join the gossip pool.
+///
+/// Consul's client agents are preferred. A Tribune server may still have the gossip tags of a
+/// server during the join, and Consul's leader would add it to Consul's Raft configuration on
+/// seeing those tags.
 fn agents_to_join(members: &[Member]) -> Vec<SocketAddr> {
     let mut alive: Vec<_> = members.iter().filter(|member| member.is_alive()).collect();
     let is_consul_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
@@ -190,8 +195,9 @@ async fn check_consul_servers(
     Ok(version)
 }
 
-/// Cleans up after a successful `migrate back`. It deletes the command's progress file, and the
-/// prepared query that marked Consul's servers as having Tribune's data.
+/// Cleans up after a successful `migrate back`. It deletes the command's progress file. It also
+/// deletes the prepared query that the command had created in Consul to recognize the restored
+/// cluster.
 pub(super) async fn conclude(
     console: &mut Console,
     directory: &Directory,
@@ -246,13 +252,15 @@ fn incomplete_failure(error: WayBackError, progress: Progress) -> Failure {
 impl Driver {
     async fn step_until_done(&mut self, console: &mut Console) -> Result<(), WayBackError> {
         let mut first_join_at = None;
-        // The length of the gap is printed only if this process saw the state before the join.
+        // Writes fail until Consul's servers join the gossip pool. If they joined before this
+        // process started, the length of that outage is unknown, and is not printed.
         let mut has_seen_gap = false;
         loop {
             let facts = self.observe().await?;
             let step = decision::next(facts, self.journal.progress);
             has_seen_gap |= decision::is_before_join(facts, self.journal.progress);
-            // Consul's servers may already be in the pool although the journal does not say so.
+            // An earlier run may have been killed after Consul's servers joined the gossip pool,
+            // but before it saved that fact to disk. Save it here.
             if !facts.is_apart && matches!(step, Step::Withdraw | Step::Join) {
                 self.record_join()?;
             }
@@ -300,7 +308,9 @@ impl Driver {
         })
     }
 
-    /// True if Consul still has as many nodes and sessions as this process has restored into it.
+    /// Returns true if Consul has not lost any nodes or sessions since this process restored
+    /// Tribune's snapshot into it. Only the counts are compared. Returns false if there has been no
+    /// restore yet.
     async fn is_copy_intact(&self) -> Result<bool, Failure> {
         let Some(wanted) = self.copied else {
             return Ok(false);
@@ -312,10 +322,12 @@ impl Driver {
         Ok(nodes >= wanted.nodes && sessions >= wanted.sessions)
     }
 
-    /// Restores a trial snapshot into Consul while Tribune still accepts writes. If Consul rejects
-    /// the data, or the operator's token lacks a permission, the command then fails before it
-    /// causes an outage. The permissions are tested after the restore, because only then does the
-    /// token have its real policies in Consul.
+    /// Tries out the migration by restoring a snapshot into Consul while Tribune still accepts
+    /// writes. If Consul rejects the data, or the operator's token lacks a permission, the command
+    /// fails without causing an outage.
+    ///
+    /// The token's permissions are tested after the restore, because its ACL policies are part of
+    /// the snapshot.
     async fn rehearse(&mut self, console: &mut Console) -> Result<(), Failure> {
         let converted = self.convert(self.tribune.snapshot().await?).await?;
         super::show_losses(console, &converted.losses);
@@ -353,7 +365,9 @@ impl Driver {
         Ok(())
     }
 
-    /// Restores a snapshot of the paused Tribune into Consul, and creates the marker there.
+    /// Restores Tribune's final snapshot into Consul, after Tribune has stopped accepting writes.
+    /// Then creates a prepared query in Consul, by which a later run can tell that these servers
+    /// have the data.
     async fn copy(&mut self, console: &mut Console) -> Result<(), Failure> {
         self.copy_attempts += 1;
         if self.copy_attempts > COPIES_MAX {
@@ -383,10 +397,11 @@ impl Driver {
         self.directory.store(JOURNAL, &self.journal)
     }
 
-    /// Saves to disk that Consul's servers lack the prepared query that marks them as having
-    /// Tribune's data. Call this before each restore, which removes that query. Otherwise, if this
-    /// command is killed and run again, it would miss the query and conclude that the servers were
-    /// replaced.
+    /// Sets `is_marked` to false in the progress file. Call this before each restore into Consul.
+    ///
+    /// `is_marked` means that Consul has the prepared query by which this command recognizes the
+    /// restored cluster. A restore deletes that query. If the flag stayed set, a restarted command
+    /// would look for the query in vain, and conclude that Consul's servers had been replaced.
     fn forget_marker(&mut self) -> Result<(), Failure> {
         if self.journal.is_marked {
             self.journal.is_marked = false;
@@ -418,12 +433,12 @@ impl Driver {
             .map_err(failed("Cannot restore into Consul"))
     }
 
-    /// Gives Consul's servers the keys of the agents' gossip pool, in place of the temporary key
-    /// that they were started with to keep them out of it. Afterwards, only their different gossip
-    /// port keeps them out.
+    /// Replaces the temporary gossip key of Consul's servers with the keys that the agents use. The
+    /// temporary key kept the servers out of the agents' gossip pool. Afterwards, the servers stay
+    /// out only because no agent knows their gossip port.
     ///
-    /// Listing the keys needs a reply from every agent, so this is done before writes are paused if
-    /// possible.
+    /// Listing the keys needs a reply from every agent, so this is done before Tribune stops
+    /// accepting writes, if possible.
     async fn adopt_pool_keys(&self) -> Result<(), Failure> {
         let Some(temporary) = &self.journal.temporary_key else {
             return Ok(());
@@ -447,10 +462,12 @@ impl Driver {
         Ok(())
     }
 
-    /// Hides Tribune's servers from Consul's agents, and returns as soon as that change of mode is
-    /// committed. It does not wait for Tribune's response, which comes only once the servers have
-    /// rejoined the gossip pool as client agents. Waiting would leave the agents without a server
-    /// for longer.
+    /// Hides Tribune's servers from Consul's agents by setting `Mode::Withdrawn`, and returns as
+    /// soon as the new mode is committed.
+    ///
+    /// Tribune responds to the request only later, when its servers have changed their gossip role
+    /// from server to client. Waiting for that response would leave the agents without a server for
+    /// longer.
     async fn withdraw(&self) -> Result<(), Failure> {
         let committed = async {
             while self.tribune.report().await?.mode != Mode::Withdrawn {
@@ -469,11 +486,11 @@ impl Driver {
         self.directory.store(JOURNAL, &self.journal)
     }
 
-    /// Makes Consul's servers join the gossip pool through `self.agents`, and returns the time of
-    /// the last successful join.
+    /// Makes Consul's servers join the gossip pool by contacting each of `self.agents`. Returns the
+    /// wall-clock time at which the last of those requests succeeded, or `None` if all failed.
     ///
-    /// It does not retry. While Consul's servers are outside the pool, they may remove restored
-    /// nodes and sessions, so the caller must check that data before it tries again.
+    /// It does not retry, because Consul's servers may delete nodes and sessions while they are
+    /// outside the pool. Before another attempt, the caller must check that none are missing.
     async fn join(&self) -> Option<u64> {
         let joins = self.agents.iter().map(async |address| {
             let join = self.consul.put(&format!("/v1/agent/join/{address}"), "");
@@ -482,12 +499,12 @@ impl Driver {
         join_some(joins).await.into_iter().max()
     }
 
-    /// Removes the traces of Tribune's servers from Consul, checks that agents reach Consul's
-    /// servers, and deletes the journal.
+    /// Removes Tribune's servers from Consul's Raft configuration and catalog. Then checks that the
+    /// agents can reach Consul's servers, and deletes the progress file of `migrate back`.
     async fn finish(&mut self, console: &mut Console) -> Result<(), Failure> {
         console.line("Cleaning up");
-        // If Tribune's servers still advertise themselves as servers to Consul's agents, set the
-        // mode again. That request returns only once they have stopped doing so.
+        // If Tribune's servers still advertise themselves as servers to Consul's agents, request
+        // `Mode::Withdrawn` again. The request returns only once they have stopped doing so.
         if target::is_offered(&self.tribune.report().await?) {
             self.tribune.set(Mode::Withdrawn, Vec::new()).await?;
         }

@@ -30,7 +30,8 @@ use crate::servers::{self, Liveness, POLL_INTERVAL, Servers};
 /// A KV key that reserves the newly started Consul servers for one migration. Only the `migrate
 /// back` that creates the key may restore a snapshot into them. The restore removes the key.
 const CLAIM_PATH: &str = "/v1/kv/tribune-migrate-back";
-/// The argument of `servers::probe` if the operator has not declared any server to be switched off.
+/// An empty list, for calls to `servers::probe`. That function takes the names of the servers whose
+/// machines are known to be powered off.
 const NONE_SWITCHED_OFF: &[String] = &[];
 
 const STATUS_FORBIDDEN: u16 = 403;
@@ -43,7 +44,8 @@ pub(super) async fn is_apart(consul: &Client, report: &ModeReport) -> Result<boo
     Ok(!sees_pool(consul).await? && servers::alive_in_pool(report).is_empty())
 }
 
-/// Whether the agent `consul` knows any member that is not a Consul server.
+/// Returns true if the Consul server behind `consul` has had contact with the agents' gossip pool.
+/// That is the case if its member list contains a client agent or a Tribune node.
 async fn sees_pool(consul: &Client) -> Result<bool, Failure> {
     let is_foreign = |member: &Member| !member.is_server() || member.has_tribune_tag();
     Ok(consul::members(consul).await?.iter().any(is_foreign))
@@ -101,9 +103,10 @@ pub(super) async fn warning_of_absent(new_servers: &Servers) -> Option<String> {
 
 /// Waits until Consul's cluster is healthy and accepts the operator's token.
 ///
-/// Once Consul's servers have joined the gossip pool, having a leader is enough. That leader may
-/// have added Tribune's servers to Raft, which makes the cluster unhealthy until `migrate back`
-/// removes them at its end.
+/// If Consul's servers have already joined the gossip pool, an unhealthy cluster is accepted too,
+/// provided that it has a leader. Consul may have added Tribune's servers to its Raft
+/// configuration, and then reports itself as unhealthy until `migrate back` removes them in its
+/// last step.
 pub(super) async fn await_ready(
     consul: &Client,
     directory: &Directory,
@@ -136,7 +139,7 @@ pub(super) async fn await_ready(
     }
 }
 
-/// Returns true if Consul refuses the operator's token, which must then be added to its cluster.
+/// Returns true if Consul refuses the operator's token. The token then has to be created in Consul.
 async fn needs_token(consul: &Client) -> bool {
     consul
         .get("/v1/acl/policies")
@@ -175,9 +178,9 @@ async fn add_token(
             directory.store(JOURNAL, journal)?;
             token.secret
         }
-        // Consul has refused the bootstrap, but by now accepts the operator's token, so there is
-        // nothing to add. A newly elected leader may just have created that token from the
-        // management token in its configuration.
+        // The request to bootstrap ACLs failed, but Consul has meanwhile begun to accept the
+        // operator's token, so we need not create the token. This happens when a newly elected
+        // leader creates it from the management token in its configuration.
         Err(error) if error.status() == Some(STATUS_FORBIDDEN) && !needs_token(consul).await => {
             return Ok(error.to_string());
         }
@@ -213,9 +216,10 @@ async fn add_token(
     Ok("it does not accept your token yet".to_owned())
 }
 
-/// Records Consul's servers in `journal`, the saved progress of `migrate back`, and returns the
-/// oldest Consul version among them. Fails unless they are the servers that were recorded before,
-/// or new servers without any data.
+/// Checks the Consul servers that are to take over from Tribune, and records them in `journal`, the
+/// saved progress of `migrate back`. Returns the oldest Consul version among them.
+///
+/// Servers that are not in `journal` yet must be empty, or this fails.
 pub(super) async fn adopt(
     consul: &Client,
     tribune: &AgentInfo,
@@ -321,16 +325,18 @@ async fn check_settings(
     Ok(())
 }
 
-/// Returns true if Consul's servers still have the data that `migrate back` restored into them from
-/// Tribune. It also returns true if a restore was interrupted and can simply be repeated.
+/// Returns true if `migrate back` can continue with these Consul servers. Either they have the data
+/// that was restored into them from Tribune, or a restore was interrupted and can safely be
+/// repeated.
 async fn have_data(
     consul: &Client,
     report: &ModeReport,
     journal: &Journal,
 ) -> Result<bool, Failure> {
-    // Each restore removes the prepared query that marks the servers as having Tribune's data. So
-    // the query is missing if a repeated restore was interrupted. That is fine while the servers
-    // are outside the gossip pool, because the restore will run again.
+    // After each restore, `migrate back` creates a prepared query in Consul as proof that the data
+    // is there. The next restore deletes the query, so it may be missing if the command was killed
+    // at that point. That is harmless if Consul's servers have not joined the gossip pool, because
+    // the restore will then run again.
     let awaits_copy = !journal.is_marked && journal.progress == Progress::Copied;
     if awaits_copy && is_apart(consul, report).await? {
         return Ok(true);
@@ -363,9 +369,11 @@ fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result
     )))
 }
 
-/// Whether an entry in a Consul server's `retry_join` may lead to an agent in Tribune's gossip
-/// pool. An entry without a port cannot. Consul 1.8.7 then uses the server's own gossip port, and
-/// `migrate back` has chosen that port to differ from every agent's.
+/// Returns true if `entry`, an address in a Consul server's `retry_join`, might belong to an agent
+/// in Tribune's gossip pool.
+///
+/// An address without a port is harmless. Consul 1.8.7 completes it with the server's own gossip
+/// port, and `migrate back` has chosen a port that no agent uses.
 fn may_reach_pool(entry: &str, own_hosts: &[&str], own_port: u16) -> bool {
     let Some((host, port)) = entry.rsplit_once(':') else {
         return false;
@@ -413,8 +421,9 @@ async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<()
         )));
     }
 
-    // With `cas=0`, Consul writes the key only if it does not exist. So the first migration wins,
-    // and reading the key back tells which one that was.
+    // Two runs of `migrate back` could try to reserve these servers at once. With `cas=0`, Consul
+    // writes the key only if it does not exist. Reading the key back then shows which run
+    // succeeded.
     let cannot = "Cannot write to Consul";
     consul
         .put(CLAIM_PATH, id.to_owned())

@@ -113,8 +113,8 @@ struct Journal {
     /// The gossip key with which Consul's servers start. `None` if the pool has no encryption.
     temporary_key: Option<String>,
     gossip_port: u16,
-    /// The wall-clock time since which all agents have known that the original Consul servers,
-    /// which Tribune replaced, are stopped.
+    /// The wall-clock time at which the agents were told that the original Consul servers had
+    /// stopped. These are the servers that Tribune replaced.
     stopped_ms: u64,
     /// The ACL bootstrap token of the new Consul cluster, if this command has bootstrapped its ACL
     /// system.
@@ -125,9 +125,9 @@ struct Journal {
     /// The Raft ids of the new Consul servers. This stays empty until they are known to have no
     /// data of their own.
     server_ids: Vec<String>,
-    /// True if `migrate back` has restored Tribune's data into Consul's servers, and has marked
-    /// them with a prepared query. It is reset before each further restore, which removes that
-    /// query.
+    /// True if Consul's servers should have the prepared query that `migrate back` creates after
+    /// each restore, as proof that Tribune's data is there. This is set to false before a restore,
+    /// because restoring deletes the query.
     #[serde(default)]
     is_marked: bool,
     /// True once `migrate back` has verified that the agents reach Consul's servers. Only the
@@ -167,9 +167,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 let tribune = tribune.with_retries(crate::timeout(flags, is_manual)?);
                 undo(console, flags, &directory, journal, &tribune, &consul).await
             }
-            // An earlier run has verified the migration, so only the cleanup is left.
-            // `has_returned` guards against Consul servers whose data was erased since then,
-            // because they would not be in the gossip pool.
+            // An earlier run has verified the migration, so only the cleanup is left. That is not
+            // enough if Consul's servers have lost their data since. They would then be missing
+            // from the gossip pool, and `has_returned` would be false.
             Some(journal) if journal.is_verified && has_returned => {
                 driver::conclude(console, &directory, &journal, &consul).await
             }
@@ -224,10 +224,11 @@ impl WayBackError {
 const NO_CONSUL_LEADER: &str = "No way back is under way in this directory, and Consul's leader \
     does not answer. To give up an unfinished move, use `migrate run -undo`";
 
-/// Returns the error message for a Tribune cluster that refuses writes. If the cluster is hidden
-/// from Consul's agents (`Mode::Withdrawn`) and no Consul server is alive, the message has extra
-/// advice. Servers that were reinstalled without data and have `start_in_standby` begin in that
-/// mode, although no migration is under way.
+/// Returns the error message for a Tribune cluster that refuses writes.
+///
+/// The cause is usually an unfinished migration. But Tribune servers with `start_in_standby` also
+/// refuse writes after being reinstalled without data. If the cluster looks like that (it is in
+/// `Mode::Withdrawn`, and no Consul server is alive), the message adds how to recover.
 fn not_serving(report: &ModeReport) -> String {
     let halt = Halt::NotServing;
     if report.mode != Mode::Withdrawn || !servers::alive_in_pool(report).is_empty() {
@@ -271,7 +272,9 @@ pub(crate) async fn forget_if_joined(
     }
 }
 
-/// Asks Tribune for its mode until the answer is reliable enough for this stage of the migration.
+/// Asks Tribune whether it accepts writes, and which servers are in its gossip pool. A server
+/// without a leader may give an outdated answer. If that would be dangerous at the stage
+/// `progress`, this waits until the server has a leader.
 async fn report(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Failure> {
     tribune
         .believable_report(|report| decision::can_believe(report, progress))
@@ -283,7 +286,8 @@ async fn refuse_tribune_clients(tribune: &Tribune, report: &ModeReport) -> Resul
     let mut clients: SortedSet<_> = report.tribune_agents.iter().collect();
     clients.retain(|name| report.servers.iter().all(|server| server.name != **name));
     if !clients.is_empty() {
-        // `report.servers` omits servers that were replaced, so recognize those by their role.
+        // Some of these names may belong to former Tribune servers, which `report.servers` does not
+        // list. They are not client agents, so remove every member whose gossip role is server.
         for member in consul::members(&tribune.client).await? {
             if member.is_server() {
                 clients.remove(&member.name);
@@ -333,8 +337,9 @@ fn show_losses(console: &mut Console, losses: &[String]) {
     }
 }
 
-/// `migrate back -prepare`: checks that the migration can begin, lists the data that it would lose,
-/// and writes the journal and the configuration file for Consul's servers.
+/// Runs `migrate back -prepare`, the first step of returning from Tribune to Consul. It checks that
+/// the migration can begin, and lists the data that Consul cannot store. It then writes the
+/// command's progress file, and a configuration file for Consul's servers.
 async fn prepare(
     console: &mut Console,
     flags: &Parsed,
@@ -377,7 +382,8 @@ async fn prepare(
         .chain(members.iter().map(|member| member.port))
         .collect_set();
     let gossip_port = choose_port(flags.given("gossip-port"), &used_ports)?;
-    // The keyring file is switched on only if gossip is encrypted, and otherwise not mentioned.
+    // If gossip is encrypted, write `disable_keyring_file = false` into the configuration of
+    // Consul's servers. Otherwise, leave that setting out.
     let disable_keyring_file = temporary_key.is_some().then_some(false);
     let settings = Settings {
         data_dir,
@@ -441,9 +447,9 @@ fn choose_port(given: Option<&str>, used: &BTreeSet<u16>) -> Result<u16, Failure
     let port = match given {
         Some(text) => text.parse().ok().filter(is_new),
         None => {
-            // If an earlier `migrate back` has picked a port, search upwards from the highest one
-            // in `used`. A lower port may look free, but still be named in some agent's
-            // `retry_join`.
+            // Earlier runs of `migrate back` picked their gossip ports from this range. Search
+            // upwards from the highest port of the range that is in `used`. A lower port may look
+            // free, but still be named in some agent's `retry_join`.
             let last = used
                 .range(GOSSIP_PORT_MIN..=GOSSIP_PORT_USUAL_MAX)
                 .next_back();
@@ -485,7 +491,8 @@ const MAY_HAVE_WRITES: &str = "Consul's servers have joined the pool or do not a
     have accepted writes. Start them, and finish the way back without -undo. If they are lost, add \
     -force: Tribune then serves without those writes";
 
-/// Judges from Tribune's gossip pool alone whether Consul's new servers have joined it.
+/// Returns whether the Consul servers that were started for `migrate back` have joined Tribune's
+/// gossip pool. It looks only at Tribune's member list, without asking those servers.
 fn contact_in_pool(report: &ModeReport, new_servers: &Servers) -> Contact {
     let mut servers_in_pool = report.consul_servers.iter();
     if servers_in_pool.any(|server| server.alive || new_servers.contains_key(&server.name)) {
@@ -529,9 +536,12 @@ async fn undo(
     if report.mode != Mode::Serving && journal.progress == Progress::Prepared {
         return Err(Failure::text(Halt::NotServing.to_string()));
     }
-    // In `Mode::Withdrawn`, Consul's agents do not know this cluster's servers, and could end up
-    // with another Tribune cluster in the gossip pool. In the other modes they still know them, so
-    // failing here would only prolong the outage.
+    // In `Mode::Withdrawn`, this cluster's servers are hidden from Consul's agents. If the gossip
+    // pool has a second Tribune cluster, the agents could end up using that one, so fail in that
+    // case.
+    //
+    // Skip the check if the servers are not hidden. The agents then already use this cluster, and
+    // an error would only delay the return of writes.
     if report.mode == Mode::Withdrawn {
         tribune.refuse_other_clusters().await?;
     }
@@ -554,9 +564,11 @@ async fn undo(
         let found = fresh::find(consul, directory, &report, journal.gossip_port).await?;
         journal.servers.extend(found);
     }
-    // The undo fails if a server in `watched` appears in the gossip pool while it is being stopped.
-    // Leave out the names that the pool already lists. Such an entry may belong to a failed, older
-    // server with the same name, so it does not show that the new server has joined.
+    // `watched` lists the Consul servers that must stay out of the gossip pool while we stop them.
+    // If one of them appears there, `migrate back -undo` fails.
+    //
+    // Names that the pool already lists are left out. They may belong to older, failed servers with
+    // the same names, and would cause a false alarm.
     let mut watched = journal.servers.clone();
     watched.retain(|name, _| {
         report
@@ -581,9 +593,9 @@ async fn undo(
     Ok(())
 }
 
-/// Has the Consul servers in `journal` stopped, and waits until none of them runs. Fails if one in
-/// `watched` joins the gossip pool meanwhile. Returns the stop commands, which may still be
-/// running.
+/// Requests that the Consul servers in `journal` be stopped, and waits until none of them runs.
+/// Fails if a server in `watched` joins the gossip pool meanwhile. Returns the operator's stop
+/// commands, which may still be running.
 async fn stop_consul_servers(
     console: &mut Console,
     flags: &Parsed,
@@ -605,9 +617,9 @@ async fn stop_consul_servers(
             let still_running = stops
                 .ask_for_rest(console, &journal.servers, flags.list("stopped"), is_stopped)
                 .await?;
-            // Check on every iteration that Consul cannot have accepted writes. Once its servers
-            // have the gossip key of the agents' pool, any agent can join them to that pool for as
-            // long as they are running.
+            // Returning to Tribune's data would lose any write that Consul has accepted. Until
+            // Consul's servers have stopped, an agent could still pull them into the gossip pool
+            // and send them writes. So check on every iteration that they have not joined.
             let report = self::report(tribune, journal.progress).await?;
             let contact = contact_in_pool(&report, watched);
             check_undo(flags, report.mode, contact, journal.progress)?;

@@ -53,8 +53,9 @@ pub(super) async fn check_from_here(consul: &Client, port: u16) -> Result<(), Fa
     )))
 }
 
-/// Tests whether the token has the permission to join Consul's servers to the pool. It joins one of
-/// the new servers to another, or to itself, which changes nothing.
+/// Tests whether the operator's token may use Consul's join endpoint, which `migrate back` needs
+/// later. The test asks one Consul server to join a server of its own cluster, which changes
+/// nothing.
 pub(super) async fn rehearse_join(consul: &Client, port: u16) -> Result<(), Failure> {
     let members = consul::members(consul).await?;
     let mut new_servers = members
@@ -114,12 +115,12 @@ impl JoinedServers<'_> {
         )))
     }
 
-    /// Waits until the gossip pool lists all of Consul's servers as alive. Returns the members that
-    /// respond to gossip, as seen by the Tribune server `self.observer`.
+    /// Waits until the gossip pool lists all of Consul's servers as alive. Returns the live
+    /// members, according to the Tribune server `self.observer`.
     ///
-    /// Consul's servers may reuse the names of servers that left the pool earlier, so gossip may
-    /// wrongly mark them as leaving. That is accepted in the member list of the Tribune server,
-    /// because agents can still use Consul's servers.
+    /// A Consul server also counts as alive if `self.observer` lists it as leaving. Gossip may
+    /// wrongly give that status to a server that reuses the name of a former member, and agents can
+    /// use the server anyway.
     async fn await_alive(&self) -> Result<Vec<Member>, Failure> {
         let began = Instant::now();
         while began.elapsed() < SETTLE_TIME_MAX {
@@ -143,8 +144,11 @@ impl JoinedServers<'_> {
         ))
     }
 
-    /// Has a Consul server call on all `members`, and counts their replies, which come by UDP.
-    /// Fails if at least as many stay silent as there are Consul client agents.
+    /// Checks that `members` can reach a Consul server by UDP. The server sends a keyring query to
+    /// the gossip pool, and this counts the replies.
+    ///
+    /// A few missing replies cause only a warning. The check fails if their number reaches the
+    /// number of Consul client agents, because then possibly no client can reach the server.
     async fn check_udp(&self, console: &mut Console, members: &[Member]) -> Result<(), Failure> {
         let is_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
         let total = members.len();

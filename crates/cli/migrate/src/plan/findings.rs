@@ -304,7 +304,9 @@ pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
     found
 }
 
-/// Reports what a trial restore of Consul's snapshot would lose or wrongly keep.
+/// Lists the problems found by a trial restore of Consul's snapshot into Tribune. Examples are data
+/// that Tribune cannot import, and tokens that Consul lacks but that would remain in Tribune after
+/// the restore.
 pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
     let mut found = Vec::new();
     for (what, left_out) in &report.left_out {
@@ -367,7 +369,8 @@ pub(super) fn of_gap(usage: &Usage, gap: Duration) -> Vec<Finding> {
     found
 }
 
-/// Reports the data in Consul's snapshot that needs attention before the move.
+/// Reports the data in Consul's snapshot that the operator must look at before migrating to
+/// Tribune.
 pub(crate) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
     let mut found = Vec::new();
     if !usage.invalid_keys.is_empty() {
@@ -383,7 +386,8 @@ pub(crate) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
             "{names}: {reason}. Stop using this feature first."
         )));
     }
-    // What is registered on the nodes of Consul's servers ends when those servers stop.
+    // The migration stops Consul's servers, so anything registered on their nodes, such as a
+    // service, will be lost.
     let mut on_servers = SortedSet::new();
     for server in &survey.raft.servers {
         if let Some(of_node) = usage.by_node.get(&server.node) {

@@ -245,7 +245,8 @@ fn show_rehearsal(console: &mut Console, rehearsal: &Rehearsal) {
     ));
 }
 
-/// Prints the findings, and whether the datacenter can move.
+/// Prints the problems and notes that `migrate plan` has collected, and says whether the datacenter
+/// is ready to migrate to Tribune.
 fn conclude(console: &mut Console, all_findings: &[Finding]) -> Result<(), Failure> {
     console.print(&findings::text(all_findings));
     let has = |severity| {

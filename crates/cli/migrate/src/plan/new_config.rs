@@ -54,8 +54,8 @@ const LEFT_OUT: &[&str] = &[
     "tagged_addresses",
     "ui_config.dir",
 ];
-/// Configuration keys that are dropped because they describe the old node. Unlike the prefixes in
-/// `LEFT_OUT`, they must match exactly.
+/// Configuration keys that are not copied to Tribune's servers, because they are specific to the
+/// node of the Consul server. These are whole keys, whereas `LEFT_OUT` holds prefixes.
 const OLD_NODE_KEYS: &[&str] = &[
     "check", "checks", "serf_lan", "serf_wan", "service", "services", "watches",
 ];
@@ -243,7 +243,8 @@ fn nested(settings: SortedMap<&'static str, Json>) -> Json {
     root
 }
 
-/// What the operator must know about the written files.
+/// Returns notes for the operator about the configuration files generated for Tribune's servers,
+/// such as which of Consul's settings they leave out.
 pub(super) fn findings(old: &OldConfig) -> Vec<Finding> {
     let left_out: Vec<_> = old
         .rows()

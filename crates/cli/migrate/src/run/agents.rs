@@ -119,9 +119,9 @@ fn at_address(entry: &Client, address: &str, server_name: Option<String>) -> Opt
     config.address = address.to_owned();
     config.token = None;
     config.basic_auth = None;
-    // If the operator has set a TLS server name, it matches the certificates of Consul's servers,
-    // so replace it with the name for client agents. If the operator has set none, the certificates
-    // contain the agents' addresses, and no name is needed.
+    // A TLS server name that the operator has configured is meant for Consul's servers. Here we
+    // connect to a client agent, whose certificate has a different name, so use that name instead.
+    // If the operator has configured no name, certificates are checked against the address.
     if server_name.is_some() && config.tls_files.server_name.is_some() {
         config.tls_files.server_name = server_name;
     }
@@ -132,7 +132,7 @@ fn at_address(entry: &Client, address: &str, server_name: Option<String>) -> Opt
 async fn is_reachable(api: &Client) -> bool {
     match api.get("/").timeout(CONNECT_TIME_MAX).await {
         Ok(_) => true,
-        // An error with an HTTP status is an answer too.
+        // An HTTP error status also proves that the agent is reachable.
         Err(error) => error.status().is_some(),
     }
 }

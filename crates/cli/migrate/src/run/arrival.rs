@@ -27,15 +27,17 @@ use crate::target::Tribune;
 /// The base time to wait for all agents to reach the new servers. An idle agent sends its network
 /// coordinate at least every 30 seconds, and the servers store coordinates in batches.
 const ARRIVAL_TIME_BASE: Duration = Duration::from_secs(40);
-/// How much each agent adds to the time allowed for all agents to reach Tribune's servers. A
-/// coordinate update proves that an agent has reached them. In a large pool, each member lengthens
-/// the interval between these updates by up to this much.
+/// Extra waiting time, per agent in the pool, for all agents to reach Tribune's servers.
+///
+/// We detect that an agent has reached them by its next network coordinate update. Agents send
+/// these updates less often in a large pool: each member lengthens the interval by up to this much.
 const ARRIVAL_TIME_PER_AGENT: Duration = Duration::from_millis(32);
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
 /// The route that lists the addresses of the Consul agents whose calls a server has answered.
 const SERVED_PATH: &str = "/v1/operator/consul-agents";
 
-/// An agent that must reach the new servers.
+/// A Consul client agent that must reach Tribune's servers before the migration counts as
+/// successful.
 #[derive(Debug)]
 struct ExpectedAgent {
     name: String,
@@ -77,9 +79,11 @@ enum RequestError {
     NoServer(Error),
 }
 
-/// Waits until every Consul client agent has made a successful request to the new servers.
-/// `alive_before` names the client agents that were alive before the first server was stopped.
-/// `entry` is the client for the agent at `-http-addr`.
+/// At the end of a migration, waits until every Consul client agent has made a successful request
+/// to Tribune's servers.
+///
+/// `alive_before` names the client agents that were alive before the migration began to stop
+/// Consul's servers. `entry` is the client for the agent at `-http-addr`.
 pub(super) async fn verify(
     console: &mut Console,
     flags: &Parsed,

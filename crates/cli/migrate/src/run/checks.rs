@@ -237,8 +237,9 @@ async fn check_old_servers(servers: &Servers, survey: &Survey) -> Result<(), Fai
     )))
 }
 
-/// Fails if a Consul server that has failed in the pool may still be running. Tribune would refuse
-/// to serve in that case, and it is better to find that out before writes are interrupted.
+/// Fails if gossip lists a Consul server as failed, but that server may still be running. Tribune
+/// would later refuse to take over because of that server. It is better to find that out before the
+/// migration interrupts writes.
 async fn check_failed_servers(report: &ModeReport, switched_off: &[String]) -> Result<(), Failure> {
     let mut maybe_running = servers::probe(&servers::failed_in_pool(report), switched_off).await;
     maybe_running.retain(|_, liveness| *liveness != Liveness::Stopped);

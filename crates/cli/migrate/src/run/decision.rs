@@ -29,7 +29,8 @@ pub(super) struct Facts {
     pub restored_index: Option<u64>,
     /// Consul's servers, by their names.
     pub servers: SortedMap<String, Liveness>,
-    /// Stopped servers that agents may still call.
+    /// The Consul servers that have stopped, but whose stop has not been announced by gossip yet.
+    /// Client agents might still send requests to them.
     pub lingering: Vec<String>,
     /// The Raft state of Consul's leader, or of its last leader if it has none now. `None` if that
     /// server does not answer.
@@ -63,14 +64,15 @@ pub(super) struct Progress {
     pub saved: Option<Saved>,
 }
 
-/// A leader that was confirmed by a quorum.
+/// Consul's leader, as recorded before the migration stops its followers. A consistent read has
+/// confirmed that this server was the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Lead {
     pub server: String,
     pub term: u64,
-    /// The leader's commit index when it was recorded. If it later reports a lower one, it has
-    /// restarted and forgotten what is committed.
+    /// The leader's commit index at the time of recording. If the same server later reports a lower
+    /// commit index, the server has restarted and forgotten what is committed.
     pub commit_index: u64,
 }
 
@@ -90,18 +92,20 @@ pub(super) struct Saved {
 pub(super) enum Step {
     /// Stops a server that Consul does not need for its quorum.
     StopSpare(String),
-    /// Tells the agents about stopped servers.
+    /// Announces by gossip that these Consul servers have stopped, so that client agents stop
+    /// sending requests to them.
     Announce(Vec<String>),
     /// Records on disk which server leads Consul, before it loses its quorum.
     RecordLead(Lead),
-    /// Stops all of Consul's followers that are still running. Consul loses its quorum, so writes
-    /// fail from this step on.
+    /// Stops Consul's remaining followers, so that only the leader is left running. Consul loses
+    /// its quorum, and writes fail from this step on.
     StopFollowers(Vec<String>),
     /// Takes a snapshot from Consul's leader, and saves it on disk.
     Save(Saved),
-    /// Discards the saved snapshot, because it may lack writes.
+    /// Discards the snapshot that was saved from Consul, because Consul may have committed more
+    /// writes since it was taken.
     Discard,
-    /// Restores the saved snapshot in Tribune.
+    /// Loads the snapshot that was saved from Consul into Tribune's cluster.
     Restore,
     /// Records on disk that Consul's saved snapshot has every acknowledged write, and then stops
     /// Consul's leader.
@@ -313,7 +317,8 @@ fn before_freeze(
     // The leader votes too.
     let votes = voting_followers.count() + 1;
     let quorum = raft.voters.len() / 2 + 1;
-    // If the recorded leader has already lost its quorum, the freeze only needs to be completed.
+    // The leader saved in `progress` has already lost its quorum, so Consul accepts no more writes.
+    // Go on and stop the remaining followers.
     if votes < quorum && progress.is_last_leader(raft) {
         return Step::StopFollowers(followers);
     }
@@ -340,7 +345,8 @@ fn before_freeze(
     Step::StopFollowers(followers)
 }
 
-/// Chooses the next step while only one Consul server runs, which cannot commit anything.
+/// Chooses the next step once Consul is down to a single running server. That server has no quorum,
+/// so its data cannot change.
 fn while_frozen(facts: &Facts, raft: &RaftState, progress: &Progress) -> Step {
     if !progress.is_last_leader(raft) {
         return Step::Halt(Halt::NotLastLeader(raft.server.clone()));
@@ -393,9 +399,11 @@ impl RaftState {
 }
 
 impl Progress {
-    /// Whether `raft` comes from the Consul leader that is recorded in `self.lead`, and that
-    /// server's log is still authoritative. Its last entry must be from the recorded term. Its
-    /// commit index must not have dropped, as it does after a restart.
+    /// Returns true if `raft` comes from the Consul leader that is recorded in `self.lead`, and a
+    /// snapshot of that server would still have every acknowledged write.
+    ///
+    /// For that, the server's last log entry must be from the recorded term. Also, its commit index
+    /// must not have dropped, as it does after a restart.
     fn is_last_leader(&self, raft: &RaftState) -> bool {
         self.lead.as_ref().is_some_and(|lead| {
             lead.server == raft.server

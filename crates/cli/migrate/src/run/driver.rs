@@ -37,9 +37,11 @@ pub(super) struct Driver<'a> {
     stops: Requests,
     /// The servers that the operator has declared as stopped, with the flag `-stopped`.
     switched_off: Vec<String>,
-    /// True if `-trust-snapshot` was given, or if this process has verified the snapshot itself.
+    /// True if the snapshot saved from Consul may be assumed to contain every acknowledged write.
+    /// Either this process has verified that, or the operator has passed `-trust-snapshot`.
     trusts_snapshot: bool,
-    /// How long the same step may be repeated before the move fails.
+    /// How long one step of the migration, such as stopping a server, may be retried before the
+    /// command fails.
     time_max: Duration,
     /// The Consul servers whose stop has already been announced to the agents.
     announced: BTreeSet<String>,
@@ -186,7 +188,8 @@ impl<'a> Driver<'a> {
             }
             Step::RecordLead(lead) => self.record_leader(lead).await,
             Step::StopFollowers(names) => {
-                // The gap is measured from the last time at which Consul had a quorum.
+                // Writes fail once Consul loses its quorum. Note when it last had one, so that the
+                // length of the outage can be reported.
                 let has_quorum = facts.raft.as_ref().is_some_and(|raft| raft.is_leader);
                 if has_quorum {
                     self.journal.quorum_ms = wall_ms();
@@ -208,8 +211,9 @@ impl<'a> Driver<'a> {
             }
             Step::Serve => {
                 self.set_stage(Stage::Switching)?;
-                // Report the servers from `-stopped` too, since that flag may name one that had
-                // already failed before the migration.
+                // Tribune needs to be told which Consul servers are stopped. Include those that the
+                // operator has named with `-stopped`. They may have failed before the migration
+                // began, and would then be missing from `facts`.
                 let stopped = [facts.with(Liveness::Stopped), self.switched_off.clone()].concat();
                 self.tribune.set(Mode::Serving, stopped).await.map(drop)
             }
@@ -241,7 +245,8 @@ impl<'a> Driver<'a> {
         self.directory.store(JOURNAL, &self.journal)
     }
 
-    /// Restores the saved snapshot into Tribune. If its file is missing, forgets the snapshot.
+    /// Restores the snapshot that was saved from Consul into Tribune. If the snapshot file is
+    /// missing, this only updates the saved progress to say that there is no snapshot.
     async fn restore(&mut self) -> Result<(), Failure> {
         let archive = self.directory.read(SNAPSHOT)?;
         let saved = self.journal.progress.saved.clone();

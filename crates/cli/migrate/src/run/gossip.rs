@@ -14,7 +14,8 @@ use crate::roll_call::{self, Replies};
 use crate::servers::{ServerApis, Servers};
 use crate::{consul, listed};
 
-/// Whether the members of the pool answer one new server.
+/// The result of testing whether all members of the gossip pool can reach one Tribune server by
+/// UDP.
 enum TestResult {
     AllAnswer,
     SomeAreSilent {
@@ -25,7 +26,8 @@ enum TestResult {
     Untested,
 }
 
-/// Tests all new servers at once, and reports those that have failed or could not be tested.
+/// Tests whether every member of the gossip pool can reach the gossip port of each Tribune server.
+/// Reports the servers that some members cannot reach, and those that could not be tested.
 pub(super) async fn check(
     consul_leader: &Client,
     new_servers: &Servers,
@@ -69,7 +71,8 @@ async fn test_server(consul_leader: &Client, api: Option<&Client>) -> Result<Tes
     let Ok(Replies::WithKeys(answered)) = roll_call::repeat_until(api, is_decided).await else {
         return Ok(TestResult::Untested);
     };
-    // Count the members again, since an agent that had just stopped may be listed as failed by now.
+    // An agent that stopped just before the test was counted as alive, but could not reply. Gossip
+    // may have noticed its failure by now, so count again to avoid a false alarm.
     let alive = count_alive(consul_leader).await?.min(alive_before);
     if answered >= alive {
         return Ok(TestResult::AllAnswer);

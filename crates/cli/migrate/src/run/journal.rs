@@ -13,9 +13,9 @@ pub(super) const SNAPSHOT: &str = "consul.snap";
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Journal {
-    /// The index at which Tribune's mode (whether it accepts writes) had last changed when this
-    /// migration began. If Tribune reports a different index, this saved progress belongs to an
-    /// earlier migration.
+    /// Ties this saved progress to one migration. It is the index of the last change to Tribune's
+    /// mode (whether it accepts writes), as read at the start of the migration. If Tribune reports
+    /// a different index, the saved progress is from an earlier migration.
     pub mode_index: u64,
     pub stage: Stage,
     pub servers: Servers,

@@ -89,7 +89,8 @@ If the command is interrupted, run it again to continue, or add -undo.
     ..Command::FOR_AGENT
 };
 
-/// An empty list of the servers that a probe may assume to be switched off if they do not answer.
+/// An empty list, for functions that check whether servers are running. They take the names of the
+/// servers whose machines are known to be powered off.
 const NONE_SWITCHED_OFF: &[String] = &[];
 
 /// The data directory that Consul's leader had before the last migration to Tribune.
@@ -253,7 +254,8 @@ async fn undo(
     tribune: &Tribune,
     routes: &Routes,
 ) -> Result<(), Failure> {
-    // The undo may be possible although Tribune does not answer, so its error is only printed.
+    // Going back to Consul may be possible even if Tribune is unreachable. So if this request
+    // fails, print the error and continue.
     let report = tribune.report().await;
     if let Err(failure) = &report
         && let Some(message) = &failure.text
@@ -262,9 +264,9 @@ async fn undo(
     }
     decision::check_undo(journal.stage, journal.mode_index, report.ok().as_ref())
         .map_err(|halt| Failure::text(halt.to_string()))?;
-    // Make sure that Tribune has not taken over from Consul. The mode that it reported above may be
-    // stale if the answering server has only just found its leader. A consistent read is reliable,
-    // because Tribune refuses it until it has taken over.
+    // Consul must not be restarted if Tribune has begun to accept writes. `report` could be stale
+    // on that point, if its server has only just found the leader. So also try a consistent read,
+    // which Tribune answers only once it accepts writes.
     if journal.stage == Stage::Switching && consul::confirm_leader(&tribune.client).await.is_ok() {
         return Err(Failure::text(Halt::HasServed.to_string()));
     }
@@ -292,8 +294,8 @@ async fn undo(
     Ok(())
 }
 
-/// Has `servers` started, except those named with `-stopped`. Waits until they run, and until
-/// `consul_agent` confirms that Consul has a leader.
+/// Requests the start of each of `servers`, except those named with `-stopped`. Then waits until
+/// they run, and until `consul_agent` confirms that Consul has a leader.
 async fn start_consul_servers(
     console: &mut Console,
     flags: &Parsed,

@@ -26,8 +26,9 @@ use crate::servers::Servers;
 /// The timeout of a join request. It is longer than Consul's own 10-second timeout for opening a
 /// connection.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(15);
-/// How long a new token gets to reach Consul's followers before it is used. An agent may ask any
-/// server about a token, and caches a refusal, so a token that was refused has to be replaced.
+/// How long to wait after creating an ACL token before using it, so that it can replicate to
+/// Consul's followers. If it is used too early, a follower may reject it. The agent caches that
+/// rejection, so we would have to create another token.
 const TOKEN_SPREAD_TIME: Duration = Duration::from_millis(250);
 const TOKEN_ATTEMPTS_MAX: u32 = 3;
 
@@ -38,10 +39,11 @@ pub(super) type Ports = SortedMap<SocketAddr, String>;
 /// servers, by agent name.
 #[derive(Debug, Default)]
 pub(super) struct PortTests {
-    /// The tests that the agents have run themselves, at a request to their HTTP API.
+    /// The results from the agents that we asked, through their HTTP API, to connect to Tribune's
+    /// ports.
     by_agents: SortedMap<String, Result<PortTest, TestError>>,
-    /// For each agent on this machine, the server ports that this command could not reach from that
-    /// agent's address.
+    /// For each agent on this machine, the ports of Tribune's servers that were unreachable. This
+    /// process tests them itself, using the agent's IP address as the source of its connections.
     by_this_command: HashMap<String, Vec<SocketAddr>>,
 }
 
@@ -141,8 +143,9 @@ impl PortTests {
     }
 
     /// Returns the problems to show to the operator, such as ports that agents cannot connect to.
-    /// If `needs_one` is set, it is also a problem if no agent could try the ports. An operator who
-    /// names agents with `-agent-addr` expects them to be tested.
+    ///
+    /// `needs_one` requires that at least one agent has run the connection test. It is set if the
+    /// operator has passed `-agent-addr`.
     pub fn findings(&self, agents: &[Member], ports: &Ports, needs_one: bool) -> Vec<Finding> {
         let names = || agents.iter().map(|agent| agent.name.as_str());
         let mut findings = Vec::new();
@@ -207,7 +210,8 @@ impl PortTests {
     }
 }
 
-/// Has the agent `name` try each of the ports, through its HTTP API `api`.
+/// Tests whether the Consul agent `name` can connect to each of the `ports` of Tribune's servers.
+/// For each port, it sends a join request to the agent's HTTP API, `api`.
 async fn try_agent(
     name: &str,
     api: &Client,
@@ -277,7 +281,8 @@ async fn join(api: &Client, port: SocketAddr) -> Result<JoinResult, Error> {
 const JOIN_FAILED: &str = "Failed to join";
 /// The cause of a failed join contains this if Consul could not open the connection.
 const NOT_CONNECTED: &str = "dial tcp";
-/// The cause of a failed join contains one of these if Consul's connection failed after it opened.
+/// If Consul's error for a failed join contains one of these strings, the TCP connection was opened
+/// and broke only afterwards.
 const CONNECTION_ENDED: [&str; 3] = ["read tcp", "write tcp", "EOF"];
 
 /// Interprets the error of a join. Returns `None` if it does not say whether the agent connected.

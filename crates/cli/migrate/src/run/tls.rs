@@ -116,7 +116,9 @@ pub(super) async fn check(
     join_some(checks).await
 }
 
-/// Compares a new server's certificate and trusted CAs with the certificate of Consul's leader.
+/// Checks that agents will be able to use TLS with the Tribune server `name`. Its certificate `new`
+/// must be a valid replacement for `old`, the certificate of Consul's leader. The server must also
+/// trust the CA that issued `old`.
 async fn check_server(
     name: &str,
     old: &ServerCertificate,
@@ -124,8 +126,8 @@ async fn check_server(
     api: Option<&Client>,
 ) -> Option<Finding> {
     let trusted = trusted_cas(api).await;
-    // Compare the Tribune server's certificate with that of Consul's leader, even if the list of
-    // CAs that the Tribune server trusts could not be read.
+    // If we could not read which CAs the Tribune server trusts, pass an empty list. `compare` then
+    // skips the trust check, but still checks the server's own certificate.
     if let Err(mismatch) = compare(old, new, trusted.as_deref().unwrap_or(&[])) {
         return Some(unusable(name, &mismatch));
     }

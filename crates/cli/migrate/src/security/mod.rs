@@ -192,8 +192,8 @@ fn token_difference(old: &DefaultToken, new: &DefaultToken) -> Option<Difference
     })
 }
 
-/// Reports the servers that cannot be read at all, and the settings that the others do not reveal.
-/// Servers that hide the same settings share one finding.
+/// Reports the servers whose security settings could not be read, either entirely or in part.
+/// Servers for which the same settings are missing are reported together.
 fn unreadable_findings(servers: &ServerSettings) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut names_by_keys = SortedMap::<Vec<&str>, Vec<&str>>::new();

@@ -27,8 +27,9 @@ pub(super) struct Setting {
     pub form: Form,
     /// The first Consul version that has the setting. Earlier versions behave like its default.
     pub since: ConsulVersion,
-    /// The JSON pointer to a prerequisite. The setting has no effect on an agent whose value there
-    /// is missing, empty or `false`.
+    /// A JSON pointer to another value in `DebugConfig` that this setting depends on. For example,
+    /// `acl.down_policy` has no effect unless ACLs are enabled. A value that is missing, empty or
+    /// `false` counts as disabled.
     pub needs: Option<&'static str>,
 }
 
@@ -49,7 +50,8 @@ pub(super) enum Form {
     List,
     /// A list of IP networks.
     Networks,
-    /// A minimum TLS version. All versions below 1.3 count as equal.
+    /// A minimum TLS version. Consul's and Tribune's servers only have to agree on whether they
+    /// require TLS 1.3.
     TlsVersion,
     /// The mode of rate limiting: disabled, permissive or enforcing.
     RateMode,

@@ -32,7 +32,8 @@ pub(super) struct AgentSelf {
 pub(crate) struct SecuritySettings {
     /// The value of each setting by key, worded for the operator. Unreadable settings are absent.
     pub(super) values: HashMap<&'static str, String>,
-    /// The keys that have no effect on this server.
+    /// The names of the settings that have no effect because the server has their feature turned
+    /// off, such as the ACL settings if ACLs are disabled.
     pub(super) without_effect: BTreeSet<&'static str>,
     pub(super) default_token: DefaultToken,
 }
@@ -56,8 +57,8 @@ impl SecuritySettings {
         let version = ConsulVersion::of(&agent.config.version);
         let mut config = Json::Object(agent.debug_config);
         if let Some(key) = config.pointer_mut(GOSSIP_KEY) {
-            // An agent shows its gossip key as `hidden` whether or not it has one, so the value is
-            // taken from its statistics instead.
+            // We need to know whether gossip is encrypted. The agent's configuration shows the
+            // gossip key as `hidden` even if there is none, so look at its statistics instead.
             *key = agent.stats.is_gossip_encrypted().into();
         }
         let mut settings = SecuritySettings::default();
@@ -77,7 +78,8 @@ impl SecuritySettings {
                     .values
                     .insert(setting.key(), describe(setting.form, &reported));
             } else if version.is_some_and(|version| version < setting.since) {
-                // This version does not have the setting yet, and behaves like its default.
+                // The server's Consul version predates this setting, so assume the setting's
+                // default value.
                 settings.values.insert(
                     setting.key(),
                     describe_in_files(setting, &default_settings()),
@@ -179,7 +181,8 @@ fn describe(form: Form, values: &[Json]) -> String {
         Form::List => describe_list(items.map(str::to_owned).collect()),
         Form::Networks => describe_list(items.map(network).collect()),
         Form::TlsVersion if ["TLSv1_3", "tls13"].contains(&text) => "TLSv1_3".to_owned(),
-        // Tribune supports nothing below TLS 1.2, so all lower minimum versions count as equal.
+        // Treat a minimum of TLS 1.0, 1.1 or 1.2 as the same value. Tribune does not support
+        // versions below 1.2, so it could never match a lower minimum exactly.
         Form::TlsVersion => "below TLSv1_3".to_owned(),
         Form::RateMode => match first.as_u64() {
             Some(0) => "disabled".to_owned(),

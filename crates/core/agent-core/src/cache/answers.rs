@@ -5,7 +5,8 @@ use tribune_state::cache::Cache;
 
 use crate::views::Confirmation;
 
-/// The maximum size of the answers with their queries, in bytes.
+/// The maximum size of the cache in bytes, counting both the answers and the queries that are their
+/// keys.
 const ANSWERS_BYTES_MAX: usize = 16 << 20;
 
 /// The number of bytes that each cached answer is charged in addition to its size. Without it, the

@@ -8,8 +8,8 @@ use crate::views::Confirmation;
 /// How long a stale read waits for a server before the agent falls back on cached data.
 pub(super) const STALE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Cached data is not used if no server has confirmed it for this long, although a server was
-/// reachable.
+/// Cached data expires if no server has confirmed it for this long. An outage of the servers does
+/// not make it expire: its age is measured only up to the last message from a server.
 const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The current time, and the state of the agent's contact with the servers.
@@ -21,8 +21,9 @@ pub struct CacheContext {
     pub wall_ms: u64,
     /// When the last message from a server arrived, and how old that server's data was at the time.
     pub heard: Confirmation,
-    /// The Raft log position of the newest data that a client of this agent may have seen. The
-    /// agent's local copy of any data counts as current only if it has reached this position.
+    /// The highest Raft log position whose data a client of this agent may have seen. Cached data
+    /// from an earlier position is not treated as current, because the client could then see time
+    /// go backwards.
     pub shown_at: u64,
     pub is_connected: bool,
     /// True if the agent is connected, or has the address of a server.
@@ -37,9 +38,10 @@ impl CacheContext {
         since.saturating_add(UNCONFIRMED_TIME_MAX) < self.heard.at
     }
 
-    /// How long a stale read waits for a server. If the agent knows no server, reads wait only
-    /// until one second after the agent's start. That is enough time to discover servers that are
-    /// running.
+    /// Returns how long a stale read waits for a server before it falls back on cached data.
+    ///
+    /// If the agent knows of no server, waiting is pointless. The exception is the first second
+    /// after startup, in which the agent may still be discovering the servers.
     pub(super) fn stale_wait(&self) -> Duration {
         if self.knows_server {
             STALE_WAIT_MAX

@@ -15,7 +15,8 @@ use tribune_state::{Answer, Body, Caller, Index, Permissions, Query};
 use super::{CacheContext, ClientCache};
 use crate::views::{Found, TokenId};
 
-/// The maximum number of DNS lookups whose cached answers are kept up to date by blocking queries.
+/// The maximum number of DNS answers that the agent keeps up to date. Each one needs a blocking
+/// query of its own.
 const FOLLOWED_MAX: usize = 1024;
 /// If nobody has used a cached answer for this long, the agent stops keeping it up to date.
 const IDLE_MAX: Duration = Duration::from_secs(300);
@@ -29,11 +30,13 @@ pub const RETRY_TIME: Duration = Duration::from_secs(1);
 
 /// Cluster data in the agent's memory from which a DNS query can be answered.
 pub enum CachedDnsAnswer {
-    /// An answer from a local copy that the servers' stream of changes keeps up to date.
+    /// An answer from catalog data that the agent mirrors in memory. The servers stream their
+    /// changes to the agent to keep that data up to date.
     View(Found),
-    /// An answer that a blocking query keeps up to date, and the time when it arrived. The time
-    /// identifies the answer, since changed permissions can give a different answer at the same
-    /// index.
+    /// An answer that a blocking query keeps up to date, and the time when it arrived.
+    ///
+    /// To tell whether the answer has changed, compare the arrival time rather than the index. A
+    /// change of ACL permissions can alter the answer without changing its index.
     Followed(Arc<Body>, Duration),
 }
 
@@ -92,10 +95,13 @@ impl<Task> DnsMemory<Task> {
         ))
     }
 
-    /// Handles a cache miss. If the same query was answered before, this starts keeping its result
-    /// up to date. It subscribes to the servers' stream of changes if possible, and otherwise uses
-    /// a blocking query. `follow` spawns the task for that blocking query, and is given its maximum
-    /// wait.
+    /// Called when a DNS query could not be answered from up-to-date data in memory. If the query
+    /// is a repeat, the agent starts keeping its result up to date, so that it need not ask a
+    /// server next time.
+    ///
+    /// The agent subscribes to the servers' stream of changes if possible. Otherwise, it calls
+    /// `follow` to spawn a task that repeats a blocking query. The argument of `follow` is the
+    /// `wait` time for that query.
     pub fn note_miss(
         &mut self,
         cache: &mut ClientCache,
@@ -103,8 +109,8 @@ impl<Task> DnsMemory<Task> {
         key: (Query, Caller),
         follow: impl FnOnce(Duration) -> Task,
     ) {
-        // Keep a result up to date only if the query has been answered before. A first-time query,
-        // such as one for a name that does not exist, may never come again.
+        // Ignore a query that has never been answered before. It may be a one-off, such as a lookup
+        // of a mistyped name, and would not be worth a subscription or a blocking query.
         let (query, caller) = &key;
         if cache.answers.find(&encode_query(query, caller)).is_none() {
             return;
@@ -121,7 +127,8 @@ impl<Task> DnsMemory<Task> {
             return;
         }
 
-        // Return from each blocking query before the token's cached permissions expire.
+        // The token's permissions are looked up again each time the blocking query returns. Limit
+        // its wait to half of their cache TTL, so that this happens before they expire.
         let wait = cache.permissions.ttl().map_or(WAIT_TIME, |ttl| ttl / 2);
         let followed = FollowedQuery {
             answer: None,
@@ -146,8 +153,8 @@ impl<Task> DnsMemory<Task> {
         permissions: Option<Permissions>,
     ) -> Option<Index> {
         let followed = self.queries.get_mut(key)?;
-        // If the servers did not answer, the old answer stays as long as the token may still see
-        // it.
+        // If no server could be reached, keep serving the old answer, provided that the token's
+        // permissions are unchanged or `acl.down_policy` is `allow`.
         let is_unanswered = answer.is_none() && !is_denied;
         let keeps_old_answer = is_unanswered
             && cache
@@ -190,8 +197,11 @@ impl<Task> DnsMemory<Task> {
     }
 }
 
-/// Returns what the agent must subscribe to in the servers' stream of changes to answer `query`
-/// locally. Returns `None` if the stream does not cover the query, or if subscribing is paused.
+/// Returns the topic to subscribe to, so that the servers stream the data for `query` to this
+/// agent.
+///
+/// Returns `None` if this kind of query has no topic. It also does so for a while after the topic's
+/// data proved too large, or a server refused to stream it.
 fn view_topic(cache: &ClientCache, query: &Query) -> Option<FeedTopic> {
     FeedTopic::of(query).filter(|topic| !cache.views.is_paused(topic))
 }

@@ -45,9 +45,11 @@ pub struct ClientCache {
 }
 
 impl ClientCache {
-    /// Forgets the cached answer to a read that a server has denied. `key` is the encoded query. If
-    /// the server does not know the token, this also drops the token's cached permissions and its
-    /// access to the agent's local copies of data.
+    /// Called when a server has denied a read. Removes the cached answer for `key`, the encoded
+    /// query.
+    ///
+    /// If the server does not know the token at all, this also drops the token's cached
+    /// permissions, and stops serving it any data that the agent mirrors from the servers.
     pub fn deny(&mut self, key: &Bytes, caller: &Caller, denial: &Denial) {
         self.answers.forget(key);
         if denial.is_unknown_token() {
@@ -64,9 +66,12 @@ impl ClientCache {
         self.views.revoke(topic, caller);
     }
 
-    /// If `batch`, an update from a server, says that a token's permissions have changed, this
-    /// drops the cached ones and returns true. The code that calls this must then fetch them again.
-    /// They are needed during an outage, to filter the service instances that other agents supply.
+    /// Drops a token's cached permissions if `batch`, an update from a server, says that they have
+    /// changed.
+    ///
+    /// Returns true in that case, and the calling code must then fetch the new permissions. The
+    /// agent needs them ahead of an outage, when it has to filter service instances by ACL without
+    /// a server.
     pub fn forget_changed_permissions(&mut self, caller: &Caller, batch: &Batch) -> bool {
         let have_changed = matches!(batch.snapshot, Some((ResetCause::Permissions, _)));
         if have_changed {
@@ -75,9 +80,12 @@ impl ClientCache {
         have_changed
     }
 
-    /// True if the cached answer to the query `key` was not computed from `found`, the current
-    /// version of the agent's local copy of the data. The answer must then be replaced, because it
-    /// may still be served after the local copy is dropped.
+    /// Returns true if the cached answer to the query `key` needs refreshing, because it was not
+    /// computed from `found`. `found` is the current version of the data that the agent mirrors
+    /// from the servers.
+    ///
+    /// The cached answer is the fallback for when the agent stops mirroring that data, so it must
+    /// not fall behind.
     pub fn is_outdated(&mut self, key: &Bytes, found: &Found) -> bool {
         self.answers
             .find(key)
@@ -123,9 +131,10 @@ impl ClientCache {
         context: &CacheContext,
         caller: &Caller,
     ) -> impl FnOnce() -> Vec<KnownService> + use<> {
-        // Unless this agent's default ACL policy is to deny, it cannot tell what the servers would
-        // hide from a token. A caller then sees only the data that was fetched with its own token,
-        // which a server has already filtered.
+        // The agent filters cached services by the caller's permissions only if its own default ACL
+        // policy is `deny`. With any other setting, it might reveal services that the servers would
+        // hide. In that case, use only the data that a server has already filtered for the caller's
+        // token.
         let last_permissions = self.permissions.last(context, caller);
         let permissions = if self.permissions.denies_by_default() {
             last_permissions
@@ -141,8 +150,8 @@ impl ClientCache {
             .views
             .services(context.now, context.wall_ms, only_token.as_ref());
         let permissions = permissions.unwrap_or(Permissions::All);
-        // A copy that a server keeps current has no age of its own. It is as old as the last news
-        // from a server.
+        // `age` is `None` for a service whose changes a server is streaming to this agent. Its data
+        // is as fresh as the last message from a server, so use that message's age.
         let server_age = context.heard.age(context.now);
         views.retain(|(_, age)| self.may_answer(age.unwrap_or(server_age)));
 
@@ -183,7 +192,8 @@ impl ClientCache {
     }
 }
 
-/// Sorts services by name, and keeps one copy of each: the newest of those with the most instances.
+/// Sorts `services` by name, and removes duplicates. Among entries with the same name, it keeps the
+/// one with the most instances, and breaks a tie in favor of the newest.
 fn keep_best_copies(services: &mut Vec<KnownService>) {
     services.order_by_cached_key(|service| {
         let counts = &service.instances;

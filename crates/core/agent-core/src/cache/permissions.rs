@@ -21,7 +21,8 @@ const RENEWAL_TIME: Duration = Duration::from_secs(2);
 /// Decides a token's permissions when its cache entry has expired and no server answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DownPolicy {
-    /// Allow by default, as for a token without policies.
+    /// While no server can resolve a token, treat it as a token without policies under a default
+    /// policy of `allow`.
     Allow,
     /// Deny everything.
     Deny,
@@ -166,8 +167,9 @@ impl PermissionCache {
         self.entries.remove(caller);
     }
 
-    /// Caches the rules that an earlier process saved for a caller, marked as outdated. Does
-    /// nothing if permissions for the caller are already cached.
+    /// Loads a token's ACL rules that the agent saved before it restarted. They enter the cache as
+    /// already expired, so the agent still tries to fetch current ones from a server. Does nothing
+    /// if the token's permissions are already cached.
     pub fn recall(&mut self, caller: &Caller, rules: TokenRules) {
         let is_cached = self.entries.find(caller, |_| Some(())).is_some();
         if !is_cached {

@@ -29,7 +29,8 @@ const ASK_SERVER_WITHOUT_LIMIT: ReadStep = ReadStep::AskServer(None);
 
 #[derive(Clone, Copy, Debug)]
 pub struct ReadMode {
-    /// True for a stale or cached read.
+    /// True if the request allows the agent to answer from cached data, as stale reads and cached
+    /// reads do.
     pub accepts_copy: bool,
     pub is_blocking: bool,
     /// True if the agent makes the read for its own purposes, and not for a client.
@@ -51,12 +52,13 @@ pub struct KeeperAccess {
 #[derive(Debug)]
 pub enum ReadInput {
     Start,
-    /// A server has brought the agent's local copy of the data up to date.
+    /// A server has sent any changes that the agent had missed, so the agent's cached data for this
+    /// query is up to date.
     ViewConfirmed,
     /// No server has confirmed in time that the agent's local copy of the data is up to date.
     ViewUnconfirmed,
-    /// The agent's local copy of the data cannot be used. Either a server refused to bring it up to
-    /// date, or it cannot answer this query.
+    /// The data that the agent mirrors from the servers cannot be used for this read. Either a
+    /// server refused to update the data, or the query cannot be answered from it.
     ViewUnusable,
     /// No server has answered. `is_pending` is true if one still may.
     NoServer {
@@ -85,11 +87,13 @@ pub enum ReadStep {
     /// Bring the agent's local copy of the data up to date: send this query for missed changes to a
     /// server, and apply the result. The duration is the timeout.
     ConfirmView(FeedQuery, Duration),
-    /// Send the read to a server unless it is already pending, and wait at most this long. If the
-    /// server answers, the read is complete.
+    /// Send the read to a server, and wait at most this long for the answer. If an earlier step has
+    /// already sent it, keep waiting for that request instead. An answer from the server completes
+    /// the read.
     AskServer(Option<Duration>),
     AskKeepers(ServiceName),
-    /// Get the permissions of the caller, as [`super::PermissionCache::resolve`] says.
+    /// Look up the ACL permissions of the caller's token. [`super::PermissionCache::resolve`]
+    /// decides whether to use cached permissions or to ask a server.
     ResolvePermissions,
     Refuse(Refusal),
 }
@@ -121,12 +125,12 @@ pub struct ClientRead<'a> {
     /// The encoded query, including the token. It is the key under which the answer is cached.
     key: &'a Bytes,
     mode: ReadMode,
-    /// Identifies the agent's local copy of the data for this query, by what the copy contains and
-    /// by the token that reads it. `None` if this kind of query cannot be answered from a local
-    /// copy.
+    /// The key for finding this query's data among the data that the agent mirrors from the
+    /// servers. It consists of the data's topic and the caller's token. `None` if the agent cannot
+    /// mirror the data for this kind of query.
     view: Option<(FeedTopic, TokenId)>,
-    /// How far the agent's local copy of the data had got in the servers' stream of changes when
-    /// this blocking query began to wait.
+    /// The agent mirrors data by following the servers' stream of changes. This is the stream
+    /// position that the query's data had reached when this blocking query began to wait.
     waits_from: Option<Position>,
     /// True if the read was sent to a server that has not answered yet, but still may.
     is_server_pending: bool,
@@ -169,7 +173,9 @@ impl<'a> ClientRead<'a> {
             ..
         }) = cache.view(context, topic, token)
         else {
-            // If the local copy has disappeared during the wait, the wait ends.
+            // The agent has no usable cached data for this blocking query. If the query was already
+            // waiting for cached data to change, that data is gone, so stop waiting. Otherwise,
+            // send the query to a server.
             let has_waited_on_view = self.waits_from.is_some();
             return if has_waited_on_view {
                 WaitStep::Done
@@ -178,8 +184,9 @@ impl<'a> ClientRead<'a> {
             };
         };
         let start = *self.waits_from.get_or_insert(content.position);
-        // The copy was replaced if it is now from another cluster, was read with other permissions,
-        // or has gone back to an earlier index.
+        // Detect whether the agent's cached data for this query was reloaded while the query
+        // waited. The signs are a different scope (another cluster, or other ACL permissions), or
+        // an index that has gone backwards.
         let is_replaced =
             start.scope != content.position.scope || start.index > content.position.index;
         let has_changed = content.index.index > index;
@@ -187,16 +194,18 @@ impl<'a> ClientRead<'a> {
         if is_replaced || view_can_answer {
             WaitStep::Done
         } else if has_changed || !is_followed {
-            // The local copy cannot answer: either the read needs a server's answer, or the copy
-            // gets no updates. Asking a server is cheap if the data has already changed, because it
-            // answers at once, and identical reads share one request.
+            // Send the blocking query to a server in two cases: the data has changed but the
+            // request does not accept cached data, or the agent's cache receives no updates. The
+            // first case is cheap, because the server answers at once, and identical reads share
+            // one request.
             WaitStep::OnServer
         } else {
             WaitStep::OnView(topic.clone())
         }
     }
 
-    /// Returns the next action, given the outcome of the previous one.
+    /// Advances this read by one step. `input` is the result of carrying out the previous
+    /// `ReadStep`, or `ReadInput::Start` on the first call. Returns the step to carry out next.
     pub fn step(
         &mut self,
         cache: &mut ClientCache,
@@ -210,7 +219,8 @@ impl<'a> ClientRead<'a> {
             };
         }
 
-        // The wait is limited, because a server whose machine has failed stays silent for a while.
+        // Ask the server with a timeout. If its machine has crashed, the connection gives no error
+        // for a while, and the read should fall back on cached data instead of hanging.
         let ask_server = ReadStep::AskServer(Some(context.stale_wait()));
         match input {
             ReadInput::Start | ReadInput::ViewConfirmed | ReadInput::ViewUnconfirmed => {
@@ -246,8 +256,9 @@ impl<'a> ClientRead<'a> {
         let Some((topic, _)) = &self.view else {
             return;
         };
-        // A read of keys, or of a service that does not exist, may never come again. The agent
-        // keeps a local copy of that data only if the read is a blocking query or is repeated.
+        // Mirroring a query's data on the agent pays off only if the query recurs. Reads of KV
+        // keys, and of services without instances, are often one-offs. So mirror their data only
+        // for a blocking query, or once the same read has been seen before.
         let is_commonly_repeated = match body {
             Body::Catalog(CatalogBody::Instances(rows)) => !rows.is_empty(),
             Body::Catalog(CatalogBody::InstanceStatuses(rows)) => !rows.is_empty(),
@@ -354,7 +365,9 @@ impl<'a> ClientRead<'a> {
         }
     }
 
-    /// Repeats the last answer to this query, if the caller's current permissions allow that.
+    /// Falls back on the cached previous answer to this query, when no server has answered. It
+    /// refuses if the caller's ACL permissions are unknown. It also refuses if they have changed
+    /// since the answer was cached, unless `acl.down_policy` is `allow`.
     fn use_last_answer(
         &mut self,
         cache: &ClientCache,

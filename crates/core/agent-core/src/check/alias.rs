@@ -23,9 +23,10 @@ const ROUNDS: usize = 2;
 
 /// Recomputes each alias check whose target service has changed.
 ///
-/// A critical alias check whose target does not exist is skipped while it waits to be written to
-/// the catalog. So a new check appears there exactly as it was registered, as in Consul. The output
-/// that names the missing service follows in a later write.
+/// As in Consul, a new alias check must first appear in the catalog exactly as it was registered.
+/// Recomputing it would change its output if the target service does not exist. So for a critical
+/// check with a missing target, recomputing is postponed until the check has been written to the
+/// catalog.
 ///
 /// Source: recordings random/agent1, random/agent8.
 pub(crate) fn follow(state: &mut State) {

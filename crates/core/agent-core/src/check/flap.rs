@@ -109,14 +109,15 @@ fn decayed(millipoints: u64, elapsed: Duration, half_life: Duration) -> u64 {
 fn time_until(mut millipoints: u64, goal: u64, half_life: Duration) -> Duration {
     let half_life_ms = half_life.as_millis().max(1);
     let mut time_ms = 0;
-    // Count the whole half-lives that do not take the penalty below the goal.
+    // Add one half-life for each time that `millipoints` can be halved without falling below
+    // `goal`.
     while millipoints > goal && millipoints / 2 >= goal && millipoints > 1 {
         millipoints /= 2;
         time_ms += half_life_ms;
     }
     if millipoints > goal {
-        // Less than one half-life remains. Within a half-life, the penalty falls linearly to half
-        // its value.
+        // `millipoints` will reach `goal` in less than one more half-life. Within a half-life, the
+        // decay is approximated by a straight line down to half the value.
         let excess = u128::from(millipoints - goal);
         time_ms += (2 * half_life_ms * excess).div_ceil(u128::from(millipoints));
     }

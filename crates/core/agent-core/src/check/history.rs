@@ -12,12 +12,13 @@ use crate::input::SeenIndexes;
 /// The history of a check's runs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
-    /// Whether the check runs now.
+    /// Whether the check is idle, waiting for its turn, or being run at this moment.
     pub run_state: RunState,
     /// The number of results since the registration.
     pub results: u64,
     pub last: Option<LastRun>,
-    /// The number of consecutive successes, counted independently of the thresholds.
+    /// The number of consecutive successful results. This is only a statistic, and is separate from
+    /// the count for `success_before_passing`.
     pub successes: u32,
     /// The number of consecutive failures, counted independently of the thresholds.
     pub failures: u32,
@@ -31,7 +32,8 @@ pub(crate) struct History {
     pub had_note: bool,
 }
 
-/// Whether a check runs. `due` is the time for which the run was scheduled.
+/// Whether a health check is being run at this moment. In the variants below, the field `due` is
+/// the time for which the run was scheduled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum RunState {
     #[default]
@@ -42,15 +44,17 @@ pub(crate) enum RunState {
     Running { due: Duration, began: Duration },
 }
 
-/// The progress of taking over check statuses from a Consul agent that this agent replaces. Each
-/// set holds the checks whose status is still unknown. See `inherit.rs`.
+/// When this agent replaces a Consul agent on a node, it takes over the last statuses of the health
+/// checks. This enum tracks how far that has come. A variant's check ids are those whose status is
+/// still unknown. See `inherit.rs`.
 #[derive(Debug, Default)]
 pub(crate) enum Inheritance {
     #[default]
     Complete,
     /// The agent waits for its first read of the catalog, which has the checks' last statuses.
     AwaitsCatalog(SortedSet<CheckId>),
-    /// The catalog had no status for these checks, so the agent waits until they have run.
+    /// The catalog had no status for these checks. The agent postpones its writes to the catalog
+    /// until each of them has run once.
     AwaitsResults(SortedSet<CheckId>),
 }
 

@@ -28,10 +28,11 @@ const RESULTS_WAIT_MAX: Duration = Duration::from_secs(10);
 /// check may target one of the agent's own ports, which may not be open yet.
 const FIRST_RUN_AT: Duration = INTERVAL_MIN;
 
-/// Starts to take over check statuses from the Consul agent that this agent replaces, by listing
-/// the checks whose status must be looked up in the catalog.
+/// Called when this agent replaces a Consul agent. Lists the checks whose last status must be
+/// looked up in the catalog.
 ///
-/// `saved` holds the checks whose status was found on disk. TTL checks among them need no lookup.
+/// These are the checks that run a probe or mirror another node, and the TTL checks whose status
+/// was not found on disk. `saved` holds the ids of the checks with a status on disk.
 pub(crate) fn begin(state: &mut State, saved: &SortedSet<CheckId>) {
     let mut unknown = SortedSet::new();
     for (id, check) in state.checks.by_id() {
@@ -81,8 +82,9 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     state.inheritance = Inheritance::AwaitsResults(unknown);
 }
 
-/// Makes each alias check of another node among `ids` read that node again immediately. The first
-/// attempt may have failed only because the agent knew no server yet.
+/// An alias check can mirror the health of another node, which it reads from the catalog. For each
+/// check of that kind in `ids`, this retries the read immediately. The first attempt may have
+/// failed only because the agent knew no server yet.
 fn retry_remote_aliases(state: &mut State, ids: &SortedSet<CheckId>) {
     let is_remote_alias = |check: &Check| matches!(check.plan.run, Run::Follow(..));
     for id in ids {
@@ -105,14 +107,16 @@ fn run_soon(state: &mut State, ids: &SortedSet<CheckId>) {
     }
 }
 
-/// Resumes writes to the catalog once every check has a real status. After replacing a Consul
-/// agent, this agent pauses its writes, so that it does not report checks as critical merely
-/// because they have not run yet.
+/// Resumes writes to the catalog once every check with an unknown status has produced a result.
+///
+/// After replacing a Consul agent, this agent pauses those writes. Otherwise, it would report
+/// checks as critical merely because they have not run yet.
 pub(crate) fn count_results(state: &mut State) {
     let Inheritance::AwaitsResults(unknown) = &mut state.inheritance else {
         return;
     };
-    // Stop at the first check that still lacks a result. A later call will look at the others.
+    // Remove the checks that have run from the front of `unknown`. We only need to know whether the
+    // set becomes empty, so stop at the first check that has not run yet.
     while let Some(id) = unknown.first()
         && !state.checks.get(id).is_some_and(lacks_result)
     {
@@ -123,7 +127,8 @@ pub(crate) fn count_results(state: &mut State) {
     }
 }
 
-/// Ends the takeover of statuses, so that the agent writes to the catalog again.
+/// Stops waiting to learn the check statuses of the Consul agent that this agent has replaced.
+/// Writes to the catalog, which were paused meanwhile, can resume.
 pub(crate) fn complete(state: &mut State) {
     state.inheritance = Inheritance::Complete;
     state.journal.put(&Line::InheritsStatuses(false));

@@ -74,7 +74,9 @@ fn remove_listener(state: &mut State, id: &CheckId) {
     set_listener(state, id, None);
 }
 
-/// Changes a check's listener, updates the exposed port in its catalog row, and restarts it.
+/// Sets or removes the listener through which a mesh proxy exposes the check `id`. The agent probes
+/// that listener instead of the service. This also updates the check's `ExposedPort` in the
+/// catalog, and restarts the check.
 fn set_listener(state: &mut State, id: &CheckId, listener: Option<Listener>) {
     let Some(check) = state.checks.get_mut(id) else {
         return;
@@ -82,7 +84,8 @@ fn set_listener(state: &mut State, id: &CheckId, listener: Option<Listener>) {
     if check.listener == listener {
         return;
     }
-    // The row has no field for the exposed port, so the port is stored among its other fields.
+    // A check's catalog row has no dedicated field for `ExposedPort`. It goes into `other`, which
+    // holds the fields that the servers store without interpreting them.
     let other_fields = listener.as_ref().map(|listener| {
         let exposed_port = listener.port.into();
         OtherFields::of(&HealthCheck {

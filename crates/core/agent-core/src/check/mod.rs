@@ -81,11 +81,11 @@ pub(crate) struct PersistedCheck {
 pub(crate) enum Stage {
     /// The check has not run yet.
     New,
-    /// The first phase of a check that names nothing to probe, and so connects to its service's own
-    /// port. The service may not be listening yet, so the check is retried rapidly, and failures do
-    /// not deregister the service.
+    /// The initial phase of a check that has no URL, address or script, and so connects to its
+    /// service's own port. The service may not be listening yet, so the check is retried rapidly,
+    /// and failures do not deregister the service.
     Starting {
-        /// The end of this phase.
+        /// The time at which the rapid retries for a starting service end.
         until: Duration,
     },
     /// The check runs at its configured interval.

@@ -18,7 +18,8 @@ use crate::check::thresholds::Thresholds;
 use crate::effect::Note;
 use crate::error::RequestError;
 
-/// What a check is and how it runs. Checks with equal plans are the same.
+/// The validated definition of a health check, with defaults filled in. Plans are compared to tell
+/// whether registering a check again has changed it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CheckPlan {
     pub name: String,
@@ -58,9 +59,9 @@ pub(crate) struct ProbePlan {
     pub spec: Arc<ProbeSpec>,
     pub every: Duration,
     pub timeout: Duration,
-    /// True if the definition names nothing to probe, so that the check connects to its service's
-    /// own address. The check then runs immediately after registration, and is retried rapidly
-    /// until it succeeds or one interval has passed.
+    /// True if the check's definition has no URL, address or script. A check like that tests
+    /// whether its service's own port accepts connections. It runs immediately after registration,
+    /// and is retried rapidly until it succeeds or one interval has passed.
     pub eager: bool,
 }
 
@@ -77,7 +78,8 @@ pub(crate) struct CheckScope<'a> {
 /// The limits that the agent's configuration sets for checks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckLimits {
-    /// The error for scripts, if the agent does not allow them.
+    /// The error message with which script and Docker checks are refused, or `None` if the agent
+    /// allows them.
     pub scripts_refused: Option<&'static str>,
     pub output_bytes_max: usize,
     pub remove_after_min: Duration,
@@ -87,10 +89,13 @@ pub(crate) struct CheckLimits {
 pub(crate) const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The default timeout of probes. Source: Consul 2.1 documentation, "Health checks".
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The default timeout of programs. Source: Consul 2.1 documentation, "Health checks".
+/// The default timeout of script and Docker checks.
+///
+/// Source: Consul 2.1 documentation, "Health checks".
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The kinds of checks. If a definition has several, the first one counts.
+/// The kinds of health checks. If a definition sets the fields of several kinds, the kind that
+/// comes first in this enum wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CheckKind {
     Grpc,
@@ -238,7 +243,9 @@ pub(crate) fn adjustments(id: &CheckId, given: &CheckDefinition, plan: &CheckPla
 fn refuse_contradictions(check: &CheckDefinition, has_kind: bool) -> Result<(), RequestError> {
     let has_interval = check.interval > GoDuration::ZERO;
     let has_ttl = check.ttl > GoDuration::ZERO;
-    // A TTL would hide the kinds that `CheckKind::of` tests after it, so look at the rest alone.
+    // A definition with both `TTL` and `TCP`, for example, counts as a TTL check in
+    // `CheckKind::of`. Clear the TTL to find out whether the definition also asks for a probe,
+    // which needs an interval.
     let without_ttl = CheckDefinition {
         ttl: GoDuration::ZERO,
         ..check.clone()

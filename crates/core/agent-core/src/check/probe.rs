@@ -103,7 +103,7 @@ pub struct HttpProbe {
     pub tls: TlsProbe,
 }
 
-/// A TCP connection.
+/// The settings of a health check that tests whether a TCP connection can be opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TcpProbe {
     /// Host and port.

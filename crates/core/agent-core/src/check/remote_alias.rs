@@ -24,8 +24,8 @@ use crate::state::State;
 /// The shortest time between two reads of one node. Without it, a node whose checks change often
 /// would be read again after every change.
 const READ_INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// How long an alias check waits before it retries a failed read of the other node. The value is
-/// taken from the maximum age that Consul allows for a cached answer.
+/// How long an alias check waits before it retries a failed read of the node whose health it
+/// mirrors. The value was chosen to equal the maximum age that Consul allows for a cached answer.
 const RETRY_PAUSE: Duration = Duration::from_secs(15);
 
 /// Requests a catalog read of the node whose health the alias check `id` mirrors, unless a read is

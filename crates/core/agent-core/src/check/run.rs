@@ -27,8 +27,9 @@ use crate::schedule::probe_limiter::{ProbeClass, SLOW};
 use crate::schedule::timer_queue::{Timer, pausing};
 use crate::state::State;
 
-/// The interval of a check whose service may not listen yet: short enough to see the service within
-/// a second of its start, long enough to cost nothing.
+/// How often a newly registered check retries connecting to its service's port, while the service
+/// is still starting. This detects the service well within a second of its start, at negligible
+/// cost.
 const START_STEP: Duration = Duration::from_millis(250);
 /// The longest wait before a check's first run, however long its interval is. A new check is
 /// critical until it has run, and so is its service or the whole node.
@@ -53,7 +54,8 @@ pub(crate) fn begin(state: &mut State, id: &CheckId) {
     };
     check.is_last_chance = false;
     match &check.plan.run {
-        // An eager check connects to its service's own address, and runs at once.
+        // This check has no target of its own, and tests its service's port instead. Run it at
+        // once, and retry it rapidly for up to one interval while the service starts.
         Run::Probe(probe) if probe.eager => {
             check.stage = Stage::Starting {
                 until: state.now + probe.every,
@@ -332,7 +334,8 @@ pub(crate) fn on_report(state: &mut State, id: &CheckId, status: CheckStatus, ou
         });
     }
     let is_critical = status == CheckStatus::Critical;
-    // Thresholds do not apply to a report, so the result and the status are the same.
+    // This status comes from a TTL or alias check, not from a probe. Thresholds such as
+    // `failures_before_critical` do not apply, so the check takes the status unchanged.
     let found = status.clone();
     on_judged(state, id, &found, status, output);
     if is_critical {
@@ -367,9 +370,9 @@ pub(crate) fn on_suspended(state: &mut State, span: Duration) {
         state.schedule.timers.set(timer, at);
     }
     for check in state.checks.values_mut() {
-        // A check in `Stage::Starting` gives its service until `until` to begin listening. Add the
-        // time for which the machine was suspended. Skip deadlines that had already passed, because
-        // those checks only wait for their last probe to return.
+        // A check in `Stage::Starting` is retried rapidly until the deadline `until`, while its
+        // service starts. Extend the deadline by the length of the suspension, unless it had
+        // already passed.
         if let Stage::Starting { until } = &mut check.stage
             && *until > state.now
         {
@@ -414,7 +417,8 @@ pub(crate) fn watch_for_suspend(state: &mut State) {
     }
 }
 
-/// Starts the removal timer, unless it runs already.
+/// Starts the timer that deregisters a critical check's service after
+/// `deregister_critical_service_after`. Does nothing if the timer is already running.
 fn arm_removal(state: &mut State, id: &CheckId) {
     let Some(check) = state.checks.get(id) else {
         return;

@@ -17,7 +17,8 @@ pub(crate) struct CheckTable {
     /// Indexes the checks by their service. Checks of the node are under the empty service id.
     by_service: SortedSet<(ServiceId, CheckId)>,
     pub aliases: Aliases,
-    /// The mesh proxies that make checks reachable through a port of their own.
+    /// The mesh proxies that expose their service's health checks, and the port that a proxy opens
+    /// for each exposed check.
     pub exposes: Exposes,
     /// The number that `next_generation` has returned last.
     last_generation: u64,
@@ -93,7 +94,8 @@ pub(crate) fn checks_of(
     index: &SortedSet<(ServiceId, CheckId)>,
     service: &ServiceId,
 ) -> Vec<CheckId> {
-    // The empty check id sorts first, so the pairs of `service` begin here.
+    // `index` is sorted by service, and then by check id. The empty check id sorts first, so this
+    // key comes before all entries for `service`.
     let first = (service.clone(), CheckId::default());
     let of_service = index
         .iter_from(Included(&first))

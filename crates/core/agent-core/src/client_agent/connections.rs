@@ -73,7 +73,7 @@ pub(super) struct Connections {
     pub is_remote: bool,
 }
 
-/// The role that a connection had when it closed.
+/// Whether a closed connection was the one on which the agent was sending new requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClosedConnection {
     Current,

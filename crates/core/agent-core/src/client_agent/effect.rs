@@ -17,8 +17,8 @@ pub enum RequestKind {
     Write,
     /// A read, or another request that is safe to repeat, such as the renewal of a session.
     Read,
-    /// A request that is never sent twice, such as a login, whose provider accepts a code only
-    /// once.
+    /// A request that is never sent twice. An example is an OIDC login, because the identity
+    /// provider accepts an authorization code only once.
     Once,
     /// A write that the agent retries on its own later. It fails immediately if no server is
     /// reachable, instead of waiting for one.
@@ -28,8 +28,9 @@ pub enum RequestKind {
     Stale,
     /// A query that waits for a change. Identical ones share one request.
     Wait,
-    /// A request with many answers. It fails when its connection is lost, because only its caller
-    /// knows where to resume.
+    /// A request to which the server responds with a stream of messages. It fails if its connection
+    /// is lost, instead of being resent, because only the caller knows where the stream should
+    /// resume.
     Stream,
 }
 
@@ -86,7 +87,8 @@ pub enum Failure {
     Lost,
 }
 
-/// The callers of an answered request.
+/// Says who is waiting for the response that has just arrived from a server. There can be several
+/// callers, because identical blocking queries share one request.
 #[derive(Debug)]
 pub struct AnsweredRequest<W> {
     /// All callers that share the request.

@@ -27,7 +27,8 @@ pub use self::effect::{
 };
 use self::watch::{ServerState, ServerWatch};
 
-/// Identifies a caller of a request.
+/// A handle that a caller gets when it starts a request to the servers. Several callers may share
+/// one request, so it identifies both the request and the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
     /// The number of the request.
@@ -55,7 +56,8 @@ pub struct ServerRequests<W> {
     blocking_queries: BTreeMap<Bytes, u64>,
     /// The numbers of the writes that have not been answered yet.
     writes: BTreeSet<u64>,
-    /// The number that was last given to a request, a caller or a status request.
+    /// The last id that was handed out. One counter provides the ids for requests, for the callers
+    /// that wait on them, and for the agent's polls of the server's status.
     last_number: u64,
     /// The total size of the bodies in `requests`.
     bytes: usize,
@@ -80,8 +82,8 @@ struct Request<W> {
     /// How often the request was sent. An attempt is not counted if its server replied that it did
     /// not carry out the request.
     sends: u32,
-    /// How many times a connection has closed and left this request outstanding on no server. The
-    /// request fails when this reaches `LOSSES_MAX`.
+    /// How many times this request has lost the only connection on which it was awaiting an answer.
+    /// The request fails when this reaches `LOSSES_MAX`.
     losses: u32,
     deadline: Option<Duration>,
 }
@@ -103,9 +105,9 @@ impl<W> ServerRequests<W> {
         }
     }
 
-    /// Configures this value for talking to the servers of another datacenter. If all of those
-    /// servers are unreachable, requests fail immediately instead of waiting, so that their callers
-    /// can fail over elsewhere.
+    /// Marks the servers as belonging to another datacenter. If all of them are unreachable,
+    /// requests then fail immediately instead of waiting, so that their callers can fail over
+    /// elsewhere.
     #[must_use]
     pub fn to_remote(mut self) -> ServerRequests<W> {
         self.connections.is_remote = true;
@@ -287,10 +289,9 @@ impl<W> ServerRequests<W> {
     /// status must be ignored because it is not from the agent's current server. A previous server
     /// may be cut off from the leader.
     ///
-    /// A status that names the same leader as before postpones the agent's next status request. A
-    /// status with a new leader does not, because all agents of the server receive it together.
-    /// Resetting their timers would make them all poll, and look for another server, at the same
-    /// moment.
+    /// Normally, the status postpones the agent's next status poll. It does not if the leader has
+    /// changed, because a server announces that to all of its agents at once. Their timers would
+    /// fall into step, and they would all poll and switch servers at the same moment.
     pub fn reported_status(
         &mut self,
         now: Duration,
@@ -343,8 +344,10 @@ impl<W> ServerRequests<W> {
         })
     }
 
-    /// Handles a request that a server has refused or could not finish. This acts like
-    /// [`ServerRequests::answered`], unless another server is still working on the request.
+    /// Handles a request that a server has refused or could not finish.
+    ///
+    /// If the request was also sent to another server that has not replied yet, this returns
+    /// `None`, and the request keeps waiting. Otherwise, it acts like [`ServerRequests::answered`].
     pub fn refused(&mut self, connection: ConnectionId, number: u64) -> Option<AnsweredRequest<W>> {
         let request = self.requests.get_mut(&number)?;
         if request.sent_to.len() > 1 {
@@ -358,8 +361,10 @@ impl<W> ServerRequests<W> {
     }
 
     /// Like [`ServerRequests::refused`], for a server that has certainly not carried out the
-    /// request and never will. This attempt is not counted when deciding whether a failed request
-    /// may have taken effect anyway.
+    /// request and never will.
+    ///
+    /// A request that was sent to two servers normally has an uncertain outcome if it fails. A
+    /// server that has declined it cannot have applied it, so it does not count as one of the two.
     pub fn declined(
         &mut self,
         connection: ConnectionId,
@@ -392,7 +397,8 @@ impl<W> ServerRequests<W> {
     pub fn connected(&mut self, now: Duration, connection: ConnectionId) {
         let was_suspected = self.connections.is_suspected();
         let Some(replaced) = self.connections.connected(now, connection) else {
-            // The agent no longer waits for this connection.
+            // The agent has abandoned this connection attempt in the meantime, so close the
+            // connection.
             self.effects.push(ServerEffect::Close(connection));
             return;
         };
@@ -406,9 +412,9 @@ impl<W> ServerRequests<W> {
             if request.kind == RequestKind::Wait {
                 request.sent_to.clear();
             }
-            // Other requests may finish on the previous server. But if the agent switched because
-            // that server seemed unhealthy, they are also sent to the new one, provided that they
-            // are safe to send twice.
+            // Requests other than blocking queries are left to finish on the previous server. But
+            // if that server seemed unhealthy, send them to the new one as well, unless they must
+            // never be sent twice.
             let needs_copy = was_suspected && request.kind != RequestKind::Once;
             if needs_copy || request.sent_to.is_empty() {
                 to_send.push(*number);
@@ -441,8 +447,9 @@ impl<W> ServerRequests<W> {
         self.tick(now);
     }
 
-    /// Removes a closed connection from all requests. A request that is then outstanding on no
-    /// server gets a new deadline, which is due at once if the request must not be sent again.
+    /// Removes a closed connection from all requests. A request that was waiting only on this
+    /// connection gets a deadline by which it must be sent again. If resending is not allowed, the
+    /// deadline is `now`, so that the request fails at once.
     fn detach_requests(&mut self, now: Duration, connection: ConnectionId) {
         let mut new_deadlines = Vec::new();
         let answer_wait = self.answer_wait();
@@ -621,7 +628,8 @@ impl<W> ServerRequests<W> {
         let Some(connection) = self.connections.current() else {
             return;
         };
-        // Tells the server that the agent needs no answer to any write up to this number.
+        // Writes are numbered in order. All writes up to and including this number are finished, so
+        // the server is told that the agent will not ask for their results again.
         let answered = self
             .writes
             .first()

@@ -18,19 +18,22 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) const SLOW_AFTER: Duration = Duration::from_millis(500);
 /// A server that is silent for this long after a status request may be gone, so another is tried.
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(1);
-/// A server that is silent for this long is given up, even if no other server is available.
+/// If a server stays silent for this long after a status request, the agent closes the connection,
+/// even if no other server is available.
 pub(super) const GONE_AFTER: Duration = Duration::from_secs(3);
 /// If a request has had no answer for this long, the agent tries another server, even if the
 /// current one replies to status requests. If the request still gets no answer, all servers may be
 /// busy, so the wait doubles before each further switch.
 pub(super) const UNFINISHED_FIRST: Duration = Duration::from_millis(2_500);
-/// The longest wait between two switches of server that an unanswered request causes.
+/// While a request stays unanswered, the agent keeps trying other servers, and doubles the wait
+/// between attempts. This is the upper limit of that wait.
 const UNFINISHED_LONGEST: Duration = Duration::from_secs(60);
 
 /// The apparent health of the current server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ServerState {
-    /// The server has shown no new sign of failure, so the agent need not act.
+    /// The agent need not act. Either the server seems healthy, or its problem has already been
+    /// reported as `Suspect`.
     Works,
     /// The server is silent, or has left a request unanswered for too long. The agent connects to
     /// another server, and sends the outstanding requests there too.
@@ -49,17 +52,18 @@ pub(super) struct ServerWatch {
     pending: Option<StatusRequest>,
     /// The earliest time at which an unanswered request may make the agent switch servers again.
     backoff_ends_at: Duration,
-    /// The backoff between switches of server that an unanswered request causes. It doubles as long
-    /// as switching does not get the request answered.
+    /// While a request stays unanswered, the agent keeps trying other servers. This is how long it
+    /// will wait after the next switch before switching again. It doubles with each switch.
     next_backoff: Duration,
 }
 
 /// A status request that the server has not answered yet.
 #[derive(Debug)]
 struct StatusRequest {
-    /// The id that the reply repeats.
+    /// The id of this status request. The server includes it in its reply.
     number: u64,
-    /// When the request was sent, or when the server last sent anything since then.
+    /// The start of the server's silence. This is the time when the status request was sent, and it
+    /// moves forward whenever any message arrives from the server.
     heard_at: Duration,
     /// True once the server's silence has made the agent try another server.
     is_suspected: bool,
@@ -152,8 +156,11 @@ impl ServerWatch {
         oldest_began_at.map(|began_at| (began_at + UNFINISHED_FIRST).max(self.backoff_ends_at))
     }
 
-    /// Decides whether the server has failed. Each reason for suspicion is reported only once: a
-    /// silence once per status request, and an unanswered request once per backoff.
+    /// Decides whether the agent should keep using its current server.
+    ///
+    /// It does not return `Suspect` on every call while a problem lasts. A server that ignores a
+    /// status request is reported once. Any other request that stays unanswered is reported again
+    /// only after a backoff.
     pub fn judge(&mut self, now: Duration, oldest_began_at: Option<Duration>) -> ServerState {
         if let Some(pending) = &mut self.pending {
             if pending.heard_at + GONE_AFTER <= now {
@@ -168,8 +175,9 @@ impl ServerWatch {
             .switch_due(oldest_began_at)
             .is_some_and(|due| due <= now)
         {
-            // If every request that began before the end of the last backoff has finished, the last
-            // switch of servers has helped, so the backoff is reset.
+            // Reset the backoff if this is a new problem. That is the case if the oldest unanswered
+            // request began after the previous backoff had ended, so that all earlier requests have
+            // finished.
             let has_helped =
                 oldest_began_at.is_some_and(|began_at| began_at >= self.backoff_ends_at);
             let wait = if has_helped {
@@ -184,7 +192,8 @@ impl ServerWatch {
         ServerState::Works
     }
 
-    /// The next time at which `ask` or `judge` has something to do.
+    /// Returns the next time at which the agent may have to poll the server's status (`ask`), or
+    /// check whether the server has failed (`judge`).
     pub fn next_deadline(&self, oldest_began_at: Option<Duration>) -> Duration {
         let next = match &self.pending {
             None => self.ask_due(oldest_began_at),
