@@ -209,7 +209,8 @@ impl Observer {
         }
     }
 
-    /// Returns a message if the route asks an authentication service that has no usable instance.
+    /// A route can have each request approved by an external authentication service. Returns an
+    /// error message if `route` does so and that service has no usable instance.
     fn missing_auth_server(&self, route: &Route) -> Option<String> {
         let mut servers = route.steps.iter().filter_map(Step::backend);
         let missing = servers.find(|key| !self.edge.instances(key).iter().any(may_get_requests))?;
