@@ -67,15 +67,15 @@ struct Queue {
     dropped: u64,
     /// Whether the last attempt to write lines or to reserve disk space failed.
     is_failing: bool,
-    /// Whether writing to the file fails altogether. This is false if the disk is full but lines
-    /// still fit into the space that was preallocated for the file.
+    /// True if the last attempt to open the file or to write lines to it failed. Unlike
+    /// `is_failing`, this stays false if only the reservation of more disk space failed.
     is_stuck: bool,
 }
 
 /// A file to which all queued lines have been written.
 struct WrittenFile {
     file: LogFile,
-    /// Whether disk space could be reserved before the lines were written.
+    /// True if the attempt to reserve disk space beyond the end of the file succeeded.
     is_reserved: bool,
 }
 
@@ -220,8 +220,8 @@ impl Sink {
     }
 
     /// Opens the file if necessary, tries to reserve disk space, and writes the queued lines. The
-    /// lines are written even if no more space can be reserved, since they fit into the earlier
-    /// reservation.
+    /// lines are written even if the disk is full, because a previous call has already reserved
+    /// space for them.
     fn write_queued(&self, file: Option<LogFile>) -> io::Result<WrittenFile> {
         let mut file = match file {
             Some(file) => file,

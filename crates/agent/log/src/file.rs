@@ -127,8 +127,8 @@ impl LogFile {
     /// If the disk is full, or the file has been deleted.
     pub fn reserve(&mut self, bytes: u64) -> io::Result<()> {
         if self.is_stream {
-            // Disk space cannot be reserved for a pipe or a device. Write zero bytes instead, which
-            // at least detects a device that rejects all writes.
+            // Disk space cannot be reserved for a pipe or a device. Make an empty write instead,
+            // which at least detects a device that rejects all writes.
             return self.file.write(&[]).map(drop);
         }
         let metadata = self.file.metadata()?;

@@ -84,7 +84,7 @@ enum Request {
     Flush(SyncSender<()>),
 }
 
-/// The handle through which lines are queued for the thread.
+/// A handle for queueing log lines, which a background thread then writes out.
 #[derive(Debug)]
 pub(super) struct Writer {
     queue: mpsc::Sender<Request>,

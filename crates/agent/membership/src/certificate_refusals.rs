@@ -21,9 +21,11 @@ pub(crate) const AGENT_SHOWN_FOR: Duration = Duration::from_secs(120);
 /// The maximum number of refused Consul agents that a server names in one gossip tag, because the
 /// size of tags is limited. The server's log still mentions every refused agent.
 pub(crate) const NAMES_MAX: usize = 32;
-/// The maximum number of agents for which a server remembers that their certificate works. It
-/// equals the number of connections that a server accepts. Beyond that, a repaired agent stays
-/// listed as lacking a certificate until `AGENT_SHOWN_FOR` has passed.
+/// The maximum number of Consul agents that a server remembers as having a valid certificate. It
+/// equals the number of connections that a server accepts.
+///
+/// When the limit is reached, the server may not notice that an agent has fixed its certificate. It
+/// then keeps reporting that agent until `AGENT_SHOWN_FOR` has passed.
 const PROOFS_MAX: usize = 8192;
 
 /// Evidence that a Consul agent has a valid certificate. It lets the servers stop reporting an
@@ -57,15 +59,17 @@ pub(crate) struct CertificateRefusals {
     /// The latest evidence that each agent has a valid certificate. The key is the agent's address,
     /// because looking up its name in the gossip pool for every connection would take too long.
     proofs: HashMap<IpAddr, StoredProof>,
-    /// The agents that this server currently lists in its gossip tag `CERTIFIED_AGENT`, to tell the
-    /// other servers that their certificates work again.
+    /// The agents that another server reports as lacking a valid certificate, but that have shown a
+    /// valid one to this server. This server lists them in its gossip tag `CERTIFIED_AGENT`, so
+    /// that the other server stops reporting them.
     announced: HashSet<IpAddr>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct LastRefusal {
     at: Instant,
-    /// What the refused agent must do to count as repaired.
+    /// The evidence that this server needs before it stops reporting the agent as lacking a valid
+    /// certificate.
     needs: Proof,
 }
 
@@ -89,8 +93,9 @@ impl CertificateRefusals {
         self.refused.is_empty() && self.proofs.is_empty() && self.announced.is_empty()
     }
 
-    /// Records that this server has refused an agent, which counts as broken until it shows
-    /// `needs`.
+    /// Records that this server has refused a Consul agent's certificate or signing request. The
+    /// server then reports the agent as lacking a valid certificate. `needs` is the evidence that
+    /// ends the report, such as a successful connection.
     pub fn refuse(&mut self, name: &str, address: IpAddr, needs: Proof, now: Instant) {
         self.proofs.remove(&address);
         if self.refused.len() < NAMES_MAX || self.refused.contains_key(name) {
@@ -110,9 +115,10 @@ impl CertificateRefusals {
         }
     }
 
-    /// Stops reporting the agents whose certificate works again, or that this server has not
-    /// refused recently. Returns the gossip tags that this server should publish. `own_name` is
-    /// this server's name.
+    /// Returns the gossip tags in which this server lists the Consul agents with certificate
+    /// problems, and those whose problem is solved. An agent stops counting as a problem once its
+    /// certificate works, or if this server has not refused it recently. `own_name` is this
+    /// server's name.
     pub fn update(&mut self, members: &Members, own_name: &str, now: Instant) -> CertificateTags {
         self.proofs.retain(|_, stored| is_recent(stored.at, now));
         self.drop_settled_refusals(members, own_name, now);
@@ -123,7 +129,9 @@ impl CertificateRefusals {
         }
     }
 
-    /// Forgets each refusal that is old, or whose agent is gone or repaired.
+    /// Removes agents from the list of those that lack a valid certificate. An agent is removed if
+    /// this server has not refused it recently, if it is missing from the gossip pool, or if any
+    /// server has seen its certificate work again.
     fn drop_settled_refusals(&mut self, members: &Members, own_name: &str, now: Instant) {
         let announced_by_others = lines_of_others(members, own_name, CERTIFIED_AGENT);
         self.refused.retain(|name, refusal| {
@@ -142,8 +150,9 @@ impl CertificateRefusals {
         });
     }
 
-    /// Returns a line of the tag `CERTIFIED_AGENT` for each agent that another server reports as
-    /// broken, but whose certificate has worked at this server.
+    /// Finds the agents that another server reports as lacking a valid certificate, but whose
+    /// certificate has worked at this server. Returns one line per agent for the gossip tag
+    /// `CERTIFIED_AGENT`, which tells the other server to stop reporting them.
     fn announce_repairs(&mut self, members: &Members, own_name: &str) -> Vec<String> {
         let mut certified = Vec::new();
         let mut announced = HashSet::new();
@@ -155,9 +164,9 @@ impl CertificateRefusals {
                 announced.insert(address);
             }
         }
-        // Once no other server reports an agent as broken any more, forget that its certificate
-        // worked. If another server refuses the agent later, the old evidence would wrongly mark it
-        // as repaired.
+        // Once the other servers have stopped reporting an agent's certificate as invalid, forget
+        // that the certificate worked here. Otherwise, if it became invalid again, this server
+        // would wrongly tell them that it works.
         for address in self.announced.difference(&announced) {
             self.proofs.remove(address);
         }

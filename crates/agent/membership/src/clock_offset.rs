@@ -8,7 +8,8 @@ use tribune_replica::agents::CLOCK_OFFSET;
 
 use crate::LanPool;
 
-/// Keeps the clock offset tag up to date, until this agent leaves the pool or its server stops.
+/// Publishes in a gossip tag by how many seconds this server's clock differs from the leader's.
+/// Keeps the tag up to date until this agent leaves the pool or its server stops.
 pub async fn announce(pool: Arc<LanPool>, mut offsets_s: watch::Receiver<i64>) {
     loop {
         let offset_s = *offsets_s.borrow_and_update();

@@ -44,16 +44,17 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// `follow_pool` sleeps this many times as long as it took to examine the members, which limits its
 /// CPU use in a large pool that changes constantly.
 const REST_FACTOR: u32 = 9;
-/// The timeout of the blocking query that waits for a change of the cluster's mode.
+/// The timeout of the blocking query that watches the cluster's mode. The mode says whether the
+/// cluster serves normally, rejects writes, or also hides from Consul's agents.
 const MODE_WAIT_MAX: Duration = Duration::from_secs(600);
 /// How long a client agent waits before it reports that the pool has only Consul's servers, because
 /// it may find Tribune's servers a moment later.
 const WARNING_DELAY: Duration = Duration::from_secs(5);
 /// The time that gossip needs to tell the whole pool that a server has returned.
 const SPREAD_TIME: Duration = Duration::from_secs(1);
-/// When a Consul server rejoins the gossip pool after it had left, this server tells all members
-/// that it is back. The message is sent this many times, because some agents may hear of the rejoin
-/// late.
+/// How many times this server announces to the gossip pool that a Consul server has rejoined after
+/// leaving. Some agents hear of the rejoin late, so a single announcement could reach them too
+/// early.
 const CONFIRMATIONS: usize = 3;
 /// How long after startup this server waits before it looks for Consul servers in its gossip pool.
 /// The agents in `retry_join` are assumed to answer within this time, if they are running.
@@ -162,11 +163,13 @@ async fn follow_pool(
     let mut members = gossip.watch();
     let mut knows_pool = gossip.knows_pool();
     let mut is_offered = false;
-    // True only in the round right after a member has sent this server its complete member list.
+    // True only during the loop iteration right after this server has fetched the complete member
+    // list from another gossip member.
     let mut has_fresh_list = false;
     let mut exchange_attempts = 0;
     let mut logged_policy = ServingPolicy::default();
-    // If several Tribune clusters share the pool, they compete for Consul's agents with claims.
+    // If several Tribune clusters share the gossip pool, only the one with the highest priority may
+    // serve Consul's agents. `claim_tracker` maintains this cluster's priority.
     let mut claim_tracker = has_own_tag(pool, SERVES_CONSUL).then(|| ClaimTracker::new(pool));
     loop {
         let began = Instant::now();
@@ -210,9 +213,10 @@ async fn follow_pool(
         let may_offer = !yields_to_other_cluster && !is_undecided && !awaits_cluster_id;
         let should_offer = may_offer && candidate.offers_itself(&census);
         // Before this server advertises itself to Consul's agents, it must be sure that it has not
-        // overlooked a Consul server. If `mode` is set, the cluster has already met Consul's
-        // servers, so a complete member list is enough. Otherwise it may be joining them right now,
-        // and must first fetch a fresh list from another member.
+        // overlooked a Consul server in the gossip pool. A cluster that has a `mode` has already
+        // met Consul's servers, so any complete member list is enough. A cluster without one may be
+        // joining Consul's pool right now, so the server must first fetch a fresh list from another
+        // member.
         let trusts_member_list = candidate.mode.is_some() && is_list_complete;
         let is_sure = has_fresh_list || trusts_member_list;
         if should_offer != is_offered {
@@ -267,11 +271,11 @@ fn publish(sender: &watch::Sender<bool>, value: bool) {
 }
 
 /// Records, in a gossip tag and on disk, that this server has seen another cluster's servers in the
-/// pool. The first leader of a new cluster then makes it reject writes, because data may have to be
-/// migrated first.
+/// pool. Data may have to be migrated from those servers. So the first leader of a new cluster
+/// reads the tag, and puts its own cluster in standby, where writes are rejected.
 ///
-/// The leader cannot rely on what it sees itself. By the time it is elected, the other cluster's
-/// servers may have stopped, and this server may have restarted.
+/// The leader cannot simply look for the other cluster's servers itself. By the time it is elected,
+/// they may have stopped, and this server may have restarted.
 async fn note_other_servers(
     pool: &LanPool,
     server: &Server,
@@ -281,7 +285,8 @@ async fn note_other_servers(
     let is_new_cluster = !matches!(*server.watch_cluster().borrow(), ClusterTag::Of(_));
     let sees_others = others.lists_consul_server || !others.preferred.is_empty();
     let has_met = match mode {
-        // Once the cluster has a mode, the leader has decided, and the record is removed.
+        // The tag `MET_SERVERS` only helps the leader choose the cluster's first mode (whether to
+        // accept writes). A mode is already set, so remove the tag.
         Some(_) => false,
         None if is_new_cluster && sees_others => true,
         None => return Ok(()),
@@ -289,20 +294,20 @@ async fn note_other_servers(
     if has_own_tag(pool, MET_SERVERS) == has_met {
         return Ok(());
     }
-    // Save this on disk only if the other servers run Consul. If they run Tribune, this server may
-    // restart and join their cluster. The saved file could then wrongly make that cluster reject
-    // writes.
+    // The marker file `MET_CONSUL` makes this server ask its cluster to reject writes, even after a
+    // restart. Create it only if the other servers run Consul. If they run Tribune, this server may
+    // restart and join their cluster, which must keep accepting writes.
     let has_met_consul = has_met && others.lists_consul_server;
     pool_marks::note(pool.data_dir.as_deref(), MET_CONSUL, has_met_consul).await;
     pool.set_tags([(MET_SERVERS, has_met.then_some("1"))]).await
 }
 
-/// Removes the gossip tags that ask the leader to put a new cluster in standby (rejecting writes),
-/// once this server's cluster is established.
+/// Once this server's cluster is established, removes the gossip tags in which the server asks the
+/// leader to start the cluster in standby (rejecting writes).
 ///
-/// The leader ignores the request if the cluster is already in use. If the tags stayed, the servers
-/// would wait forever for its decision, and never advertise themselves to Consul's agents. Call
-/// this only after the server has caught up with the leader.
+/// Servers do not advertise themselves to Consul's agents while this request is open. The leader
+/// never answers it if the cluster is already in use, so they would wait forever if the tags
+/// stayed. Call this only after the server has caught up with the leader.
 async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), Stopped> {
     let mut cluster = server.watch_cluster();
     cluster
@@ -346,12 +351,13 @@ fn sees_all_peers(pool: &LanPool, server: &Server, datacenter: &str) -> bool {
         })
 }
 
-/// Runs the `retry_join` attempts in `joins`. They are paused while this cluster has taken over
-/// from Consul's servers and this server sees all its Raft peers alive.
+/// Runs `joins`, which makes the `retry_join` attempts. Pauses them while `pool.is_settled` is
+/// true, which means that the migration from Consul is complete and all of this server's Raft peers
+/// are alive.
 ///
-/// After a migration, `retry_join` may still list the machines of the old Consul servers. A
-/// rollback starts Consul there with empty data directories. Joining would pull those servers into
-/// the gossip pool before their data is restored.
+/// The pause matters because `retry_join` may still list the machines of the old Consul servers. If
+/// the migration is rolled back, Consul starts on those machines with empty data directories. A
+/// join would pull them into the gossip pool before their data is restored.
 pub(crate) async fn join_until_settled<F: Future>(pool: &LanPool, joins: impl Fn() -> F) {
     let mut settled = pool.is_settled.subscribe();
     // `wait_for` cannot fail, because the pool owns the sender.
@@ -495,7 +501,8 @@ pub(crate) async fn await_no_consul_server(pool: &LanPool, datacenter: &str) {
 /// Explains why this agent finds no server, if the only other servers in its pool are Consul's.
 pub(crate) fn why_only_consul(members: &Members, own_name: &str) -> Option<String> {
     let own_tags = &members.get(own_name)?.tags;
-    // Only an agent in a pool that Consul's agents can join has this tag.
+    // Agents set the tag `TRIBUNE_ROLE` only if their pool has no gossip label. Consul's servers
+    // cannot join a pool with a label, so there is nothing to explain if the tag is missing.
     own_tags.get(TRIBUNE_ROLE)?;
     let datacenter = own_tags.get("dc")?;
     if agents::has_server(members, datacenter, own_name) {

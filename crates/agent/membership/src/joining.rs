@@ -81,7 +81,8 @@ pub async fn keep_joining_agent(
     let cloud = CloudJoin::parse(agent).ok();
     let agent = &CloudJoin::shown(agent);
     let mut members = gossip.watch();
-    // How long to wait for the needed members after a join, before joining again.
+    // After a join, how long to wait for `is_complete` to accept the member list before joining
+    // again.
     let mut members_timeout = if cloud.is_some() {
         CLOUD_DELAY_MIN
     } else {
@@ -140,7 +141,8 @@ async fn join_until_answered(
             return Ok(joined.reached);
         }
         let Some((_, error)) = joined.failures.first() else {
-            // Nobody answered and nothing failed, so the address is this agent's own.
+            // A join of this agent's own address counts as neither a success nor a failure. Both
+            // lists are empty, so the address is its own, and there is nobody to join.
             return Ok(joined.reached);
         };
         if !has_warned && Instant::now() >= warn_at {
@@ -180,7 +182,9 @@ async fn join_through_cloud(
                     return Ok(joined.reached);
                 }
                 let Some((agent, reason)) = joined.failures.iter().min() else {
-                    // Nobody answered and nothing failed, so the cloud named only this agent.
+                    // A join of this agent's own address counts as neither a success nor a failure.
+                    // Both lists are empty, so the cloud provider returned no address but this
+                    // agent's own.
                     return Ok(joined.reached);
                 };
                 let error = format!("none of the addresses answers, such as {agent}: {reason}");

@@ -28,7 +28,8 @@ use crate::LanPool;
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct Successor {
-    /// The cluster to join after the restart.
+    /// The established cluster that this server found in the gossip pool. The server restarts
+    /// itself in order to join it.
     pub cluster: ClusterId,
     /// The message that explains why the server stopped.
     pub text: String,

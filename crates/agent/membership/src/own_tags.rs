@@ -30,12 +30,14 @@ pub(crate) struct OwnTags {
     /// All gossip tags that this agent wants to publish, including any that are left out because of
     /// the 512-byte limit on tags.
     wanted: BTreeMap<String, String>,
-    /// The tags that did not fit at the last change, so that a warning is not repeated.
+    /// The tags that exceeded gossip's size limit when this agent last changed its tags. They are
+    /// remembered so that the same warning is not logged twice.
     last_shortage: Option<Shortage>,
 }
 
 impl OwnTags {
-    /// Starts from the tags that the pool already has for this agent.
+    /// Creates the set of tags. `wanted` must be the initial tags with which this agent's gossip
+    /// was started, because they count as already published.
     pub fn new(wanted: BTreeMap<String, String>) -> OwnTags {
         OwnTags {
             wanted,
@@ -82,9 +84,10 @@ pub(crate) struct TagUpdate {
 /// Says which tags do not fit within the size limit of gossip.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Shortage {
-    /// Not even the required tags fit.
+    /// The required tags alone exceed gossip's size limit of 512 bytes.
     Required,
-    /// The names of the optional tags that were left out.
+    /// The names of the optional tags that are not published, because they would exceed gossip's
+    /// size limit.
     Optional(Vec<&'static str>),
 }
 

@@ -40,7 +40,7 @@ fn set_marker(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
         return Ok(());
     }
     let result = if is_set {
-        // The content does not matter, so the file holds an empty list.
+        // Only the existence of a marker file matters, so write an empty list as its content.
         known_agents::write::<()>(dir, mark, &[]).map_err(|error| error.to_string())
     } else {
         std::fs::remove_file(&file).map_err(|error| error.to_string())
@@ -48,9 +48,11 @@ fn set_marker(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
     result.map_err(|error| format!("cannot change {file:?}: {error}").into())
 }
 
-/// Runs [`check_label`] at startup, and then records on disk whether `serve_consul_agents` is set.
-/// The next start can then detect that the setting has changed, which changes the default of
-/// `gossip_label`.
+/// Runs [`check_label`] at startup, and then records on disk whether `serve_consul_agents` is set,
+/// for the same check at the next start.
+///
+/// Changing `serve_consul_agents` also changes the default of `gossip_label`. With a different
+/// label, this agent would be cut off from its gossip pool.
 ///
 /// # Errors
 /// If [`check_label`] fails, or the marker file cannot be changed.

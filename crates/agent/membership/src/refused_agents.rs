@@ -20,7 +20,8 @@ use crate::certificate_refusals::{
     AGENT_SHOWN_FOR, CertificateRefusals, CertificateTags, NAMES_MAX, Proof,
 };
 
-/// The minimum time between two updates of a tag, because each one is sent to the whole pool.
+/// The minimum time between two updates of a gossip tag that lists refused Consul agents. Updates
+/// are limited because each one is sent to the whole pool.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The Consul agents whose requests this server has refused recently. Either they tried to use
@@ -61,7 +62,8 @@ impl RefusedAgents {
     }
 
     /// Records that this server refused to renew an agent's certificate. The agent may still
-    /// connect with its old one, so it counts as repaired only when it gets a new certificate.
+    /// connect with its old certificate, so a successful connection does not clear this record.
+    /// Getting a new certificate does.
     pub fn note_unrenewed(&self, address: IpAddr) {
         self.refuse(address, Proof::Signed);
     }
@@ -78,7 +80,9 @@ impl RefusedAgents {
             .send_modify(|agents| agents.prove(address, Proof::Signed, Instant::now()));
     }
 
-    /// Lists the agent at `address` as lacking a certificate, until it gives `needed_proof`.
+    /// Adds the Consul agent at `address` to the agents that this server reports, in a gossip tag,
+    /// as lacking a valid certificate. `needed_proof` is the event that ends the report: a
+    /// successful connection, or a newly signed certificate.
     fn refuse(&self, address: IpAddr, needed_proof: Proof) {
         if let Some(name) = self.agent_at(address) {
             self.uncertified

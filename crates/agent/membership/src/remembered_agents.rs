@@ -42,8 +42,9 @@ pub(crate) async fn record(
     let on_disk = use_disk(data_dir.clone(), |dir| known_agents::read(dir, LAN)).await;
     let mut on_disk = on_disk.unwrap_or_default();
     while members.changed().await.is_ok() {
-        // If no agents are on disk yet, save them without delay. At the next start, `check_label`
-        // guards against a changed gossip label only if the file shows that this agent knew others.
+        // Save the first list of agents without delay, in case this agent restarts soon. Without a
+        // saved list, the next start would assume that the agent has no pool, and would not refuse
+        // an accidental change of the gossip label (see `check_label`).
         if !on_disk.is_empty() {
             sleep(RECORD_DELAY).await;
         }

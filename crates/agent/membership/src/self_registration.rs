@@ -36,7 +36,8 @@ impl Build {
         let _ = BUILD.set(self);
     }
 
-    /// Returns the build information that was installed, or one with an unknown commit.
+    /// Returns the build information that was passed to `install`. If `install` has not been
+    /// called, the result has an empty `revision`.
     pub fn of_process() -> Build {
         *BUILD.get_or_init(|| Build {
             revision: "",

@@ -16,8 +16,9 @@ use crate::remembered_agents::use_disk;
 
 const FILE: &str = "claim-to-consul-agents.json";
 
-/// Reads from disk the priority that this server's cluster had, before the restart, for acting as
-/// the servers of Consul's agents. The server announces it in its initial gossip tags.
+/// Reads the priority of this server's cluster that was saved on disk before the restart. If
+/// several Tribune clusters share a gossip pool, the one with the highest priority serves Consul's
+/// agents. The server announces the priority in its initial gossip tags.
 pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
     let stored = data_dir.and_then(|dir| known_agents::read_list::<String>(dir, FILE).ok());
     ClaimTag::parse(&stored.unwrap_or_default().concat())
@@ -28,10 +29,11 @@ pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
 /// whether another cluster has precedence.
 pub(crate) struct ClaimTracker<'a> {
     pool: &'a LanPool,
-    /// The priority, and the cluster that has precedence, as they were last saved on disk.
+    /// The values that were last saved on disk: this cluster's priority for serving Consul's
+    /// agents, and the id of the cluster that serves them instead, if any.
     stored: ClaimTag,
-    /// The `serving` argument of the previous call to `update`. It is `None` if this server had not
-    /// yet caught up with the Raft log then.
+    /// Whether and how this server was serving Consul's agents at the previous call to `update`. It
+    /// is `None` if the server had not yet caught up with the Raft log.
     last_serving: Option<ServingState>,
 }
 
@@ -58,9 +60,11 @@ impl<'a> ClaimTracker<'a> {
         }
     }
 
-    /// Recomputes this cluster's priority for acting as the servers of Consul's agents, announces
-    /// it in a gossip tag, and saves it on disk. `serving` is `None` until this server has caught
-    /// up with the Raft log, and the priority then stays as it is.
+    /// Recomputes this cluster's priority, announces it in a gossip tag, and saves it on disk. The
+    /// priority decides which Tribune cluster in the pool serves Consul's agents.
+    ///
+    /// `serving` describes whether this server currently serves them. It is `None` until the server
+    /// has caught up with the Raft log, and the priority then stays unchanged.
     pub async fn update(
         &mut self,
         others: &OtherServers,
@@ -70,9 +74,9 @@ impl<'a> ClaimTracker<'a> {
             Some(serving) => others.own_claim.next(serving, wall_ms()),
             None => self.stored.claim,
         };
-        // After a restart, this server may be waiting to hear from another cluster that Consul's
-        // agents used before. An operator can end that wait with `tribune operator mode
-        // -set=serving`.
+        // If another Tribune cluster served Consul's agents before this server restarted, this
+        // server does not take over from it, even while that cluster is missing from the gossip
+        // pool. An operator can override this with `tribune operator mode -set=serving`.
         let is_ordered_to_serve = match (self.last_serving, serving) {
             (Some(before), Some(now)) => {
                 before.policy.mode != Some(Mode::Serving) && now.policy.mode == Some(Mode::Serving)
@@ -92,7 +96,8 @@ impl<'a> ClaimTracker<'a> {
             .set_tags([(SERVES_CONSUL, Some(&announced.to_string()))])
             .await?;
 
-        // After a restart, this server must wait for the cluster that has precedence now.
+        // If another cluster currently serves Consul's agents, save its id too. After a restart,
+        // this server then knows that it must not take over those agents.
         let to_store = ClaimTag {
             claim,
             awaited: others.winner,

@@ -29,7 +29,8 @@ const CONFIRM_TIME: Duration = Duration::from_secs(3);
 /// How long a server may take to accept a connection before it counts as not running.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Publishes this server's WAN tags and warns of name conflicts, until it stops or leaves the pool.
+/// Publishes this server's tags in the WAN gossip pool, and warns if several clusters use the same
+/// datacenter name. Runs until the server stops or leaves the pool.
 pub(crate) async fn run(
     gossip: &Gossip,
     cluster: watch::Receiver<ClusterTag>,

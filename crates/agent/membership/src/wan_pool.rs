@@ -43,7 +43,8 @@ pub struct WanPool {
     data_dir: Option<PathBuf>,
     /// The servers of other datacenters that were read from disk at startup.
     saved_servers: Vec<KnownServer>,
-    /// The datacenters that this server has seen vanish.
+    /// The datacenters whose servers have all disappeared from the WAN pool. This server lists them
+    /// in a gossip tag, to inform the servers that were down at the time.
     removed: watch::Sender<Vec<String>>,
 }
 
@@ -224,8 +225,8 @@ impl WanPool {
         .await;
     }
 
-    /// Returns the task that publishes this server's cluster and primary datacenter, and warns if
-    /// several clusters share a datacenter name.
+    /// Returns a task that announces this server's cluster id and primary datacenter in its WAN
+    /// gossip tags. The task also warns if several clusters share a datacenter name.
     pub fn describe(self: Arc<Self>, server: Server) -> Task {
         Box::pin(async move {
             if let Some(gossip) = &self.gossip {

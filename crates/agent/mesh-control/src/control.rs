@@ -81,7 +81,7 @@ pub struct MeshMemory {
 #[derive(Clone, Copy)]
 struct CachedStatus {
     status: ServerStatus,
-    /// When a server was last asked, whether or not it answered.
+    /// When the agent last asked a server for `status`, even if it got no answer.
     checked_at: Instant,
 }
 
@@ -135,8 +135,8 @@ impl MeshControl {
         Ok(!self.settings.denies_by_default && !self.server_status().await?.denies_by_default)
     }
 
-    /// Returns the servers' mesh settings, from the cache if it is recent. If no server answers,
-    /// the cached settings count as recent again.
+    /// Returns the servers' mesh settings, which are cached for `STATUS_AGE_MAX`. If no server
+    /// answers after that time, the cached settings are used for another `STATUS_AGE_MAX`.
     pub(crate) async fn server_status(&self) -> Result<ServerStatus, ControlError> {
         let cached = *self.memory.lock_status();
         if let Some(cached) = cached
@@ -190,7 +190,9 @@ impl MeshControl {
         boxed(async { drop(next.await) })
     }
 
-    /// Like [`MeshControl::change`], but returns the answer if it has a higher index.
+    /// Runs `query` as a blocking query, like [`MeshControl::change`], but also yields its result.
+    /// Yields `None` if the query fails, or if the result's index is not higher than that of
+    /// `known`.
     pub(crate) fn next_answer(
         &self,
         caller: &Caller,
@@ -230,7 +232,8 @@ impl MeshControl {
     }
 
     /// Like [`MeshControl::permissions`], but asks a server if the cached permissions are not
-    /// sufficient. So a token that was just repaired works at once, and not after `acl.token_ttl`.
+    /// sufficient. A permission that was just added to the token therefore works at once, without
+    /// waiting for `acl.token_ttl` to expire.
     pub(crate) async fn permissions_renewed_unless(
         &self,
         caller: &Caller,

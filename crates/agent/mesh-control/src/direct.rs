@@ -19,7 +19,8 @@ pub struct Readable {
     permissions: Permissions,
     /// The service names in the catalog, or `None` if the client has not asked for the list.
     pub services: Option<Vec<String>>,
-    /// Waits for a change, and then reads the permissions and the services again.
+    /// A future that yields the next `Readable`, once the client's ACL permissions or the list of
+    /// services in the catalog may have changed.
     next: Task<Result<Readable, ControlError>>,
 }
 
@@ -33,9 +34,9 @@ impl Readable {
         Ok(self.permissions.require(Resource::Service.read(service))?)
     }
 
-    /// Returns a future that waits until the client's permissions or the list of services may have
-    /// changed, and then reads both again. Call this only once: a second call returns a future that
-    /// never completes.
+    /// Returns a future that yields an updated `Readable`, once the xDS client's ACL permissions or
+    /// the list of services may have changed. Call this only once: a second call returns a future
+    /// that never completes.
     pub fn take_next(&mut self) -> Task<Result<Readable, ControlError>> {
         std::mem::replace(&mut self.next, boxed(pending()))
     }
@@ -51,8 +52,9 @@ pub fn readable(
     lists_services: bool,
 ) -> Task<Result<Readable, ControlError>> {
     boxed(async move {
-        // Refresh the cached permissions, because a client that was refused comes back with a new
-        // stream, perhaps after its token was fixed.
+        // Fetch the token's permissions from a server instead of trusting the cache. The client may
+        // be retrying after a denial, and its token may have been given the missing permission
+        // since.
         control.renew_permissions(&caller).await;
         read_with_cached_permissions(control, caller, lists_services).await
     })
@@ -71,7 +73,8 @@ fn read_with_cached_permissions(
             }
         }
         let mut services = None;
-        // Never completes, unless the client lists services.
+        // If the client has not asked for the list of services, changes to that list do not matter,
+        // so use a future that never completes.
         let mut services_changed = boxed(pending());
         if lists_services {
             let listed = control.read(&caller, query::services()).await?;

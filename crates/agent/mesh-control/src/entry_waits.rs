@@ -37,7 +37,8 @@ pub(crate) struct EntryWaits(Mutex<Cache<WaitKey, Weak<SharedWait>, WAITS_BYTES_
 
 /// One blocking query, for whose answer several proxies may be waiting.
 struct SharedWait {
-    /// The rows, with their index, that the first proxy had when the query began.
+    /// The configuration entries, with their index, that were known when this blocking query
+    /// started. The query waits for them to change.
     initial_rows: EntryRows,
     /// The result of the blocking query that several proxies share. The task of one proxy runs the
     /// query. If that task is cancelled, the task of another proxy takes over.
@@ -45,9 +46,11 @@ struct SharedWait {
 }
 
 impl EntryWaits {
-    /// Waits until the `known` rows may have changed. `ask` starts a blocking query above their
-    /// index, and runs only if no other proxy is already waiting for the same rows. The
-    /// returned answer is never older than `known`.
+    /// Waits until the configuration entries in `known` may have changed, and returns the new query
+    /// result if there is one. That result is never older than `known`.
+    ///
+    /// If another proxy already runs a blocking query for the same entries, this call shares it.
+    /// Otherwise it calls `ask` to start one.
     pub async fn next(
         &self,
         key: WaitKey,
@@ -60,7 +63,9 @@ impl EntryWaits {
             .filter(|next| next.answer().index >= index(&known))
     }
 
-    /// Returns a running wait that a proxy with the `known` rows can share, or else a new one.
+    /// Returns the blocking query with which a proxy waits for a change of the configuration
+    /// entries in `known`. This is another proxy's running query if that can be shared, and
+    /// otherwise a new one.
     fn join_or_create(&self, key: WaitKey, known: &EntryRows) -> Arc<SharedWait> {
         let new_wait = || {
             Arc::new(SharedWait {
@@ -73,11 +78,12 @@ impl EntryWaits {
             .find(&key, |wait| wait.upgrade())
             .filter(|wait| !wait.answer.initialized());
         match running {
-            // The running blocking query started from a newer index than this caller has, so the
-            // servers will answer the caller at once. Give the caller a query of its own, and leave
-            // the running one in the table for others to share.
+            // The caller's index is older than that of the running blocking query, so a query with
+            // the caller's index will return at once. Give the caller a query of its own. The
+            // running one stays in `waits` for other proxies to share.
             Some(wait) if index(&wait.initial_rows) > index(known) => new_wait(),
-            // The rows are equal, even if their indexes differ.
+            // The running query waits for a change of the same entries that the caller has. The
+            // caller can share it, even if the query started at an older index.
             Some(wait) if *wait.initial_rows == **known => wait,
             _ => {
                 let wait = new_wait();

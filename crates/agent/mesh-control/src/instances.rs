@@ -30,9 +30,12 @@ const QUERY_INTERVAL: Duration = Duration::from_secs(5);
 /// After an update, the next read waits this many times as long as the update took to compute, but
 /// at most for a second. This limits the CPU time that a large, busy service costs.
 const PAUSE_FACTOR: u32 = 20;
-/// When a service has no healthy instance left, the agent checks whether the nodes that ran it
-/// before have left the cluster. A proxy keeps using the instances on such nodes. At most this many
-/// nodes are checked, because one usable instance is enough to keep the service reachable.
+/// The maximum number of nodes that the agent looks up when a service has lost its last healthy
+/// instance.
+///
+/// The lookups show which of the service's nodes have left the cluster. Their agents may only be
+/// restarting, so a proxy keeps using their instances for a while. A few nodes are enough, because
+/// one usable instance keeps the service reachable.
 const LOOKUPS_MAX: usize = 16;
 
 /// The result of looking up a service or running a prepared query.
@@ -61,18 +64,18 @@ struct Listing {
 /// Access to the servers of the datacenter from which a service's instances are read. This may be
 /// the agent's own datacenter or a remote one.
 struct Origin {
-    /// The agent's handle, with its `cluster` set to the servers of that datacenter.
+    /// A `MeshControl` whose requests go to the datacenter from which the instances are read.
     control: MeshControl,
-    /// The token to use in that datacenter.
+    /// The ACL token for reading the instances, which must be valid in their datacenter.
     caller: Caller,
     is_remote: bool,
 }
 
 /// Reads the instances of the service or prepared query that `source` names.
 ///
-/// `earlier_nodes` holds some of the nodes that had instances at the previous call. If no healthy
-/// instance remains, the result says which of them have left the cluster. This function then
-/// refills `earlier_nodes` for the next call.
+/// `earlier_nodes` carries state between calls: each call stores in it the nodes of up to
+/// `LOOKUPS_MAX` instances. If the next call finds no healthy instance, it reports which of those
+/// nodes have left the cluster.
 pub(crate) async fn read(
     control: &MeshControl,
     caller: &Caller,
@@ -285,9 +288,9 @@ impl Origin {
         missing
     }
 
-    /// Runs the prepared query that `source` names. The query may fail over to any datacenter. To
-    /// read more about the instances that it finds there, this function needs `home` and `caller`:
-    /// the handle and the token for the agent's own datacenter.
+    /// Runs the prepared query that `source` names. The query may fail over to any datacenter, from
+    /// which more data about the instances may then have to be read. That read starts from `home`
+    /// and `caller`, which are the connection and the ACL token for the agent's own datacenter.
     async fn execute(
         &self,
         source: &Source,
@@ -333,9 +336,12 @@ impl Origin {
     }
 }
 
-/// Reads the service behind the proxies that a prepared query has found. Returns `None` unless the
-/// caller can read all of its instances: the query may have its own token that sees more, and a
-/// partial list would make the sidecars look as if they had no instances.
+/// If a prepared query has found sidecars or gateways, reads the instances of the service that they
+/// forward to.
+///
+/// Returns `None` if the caller's token may not read all of those instances. This can happen
+/// because a prepared query may have its own token, with more permissions. With a partial list,
+/// some sidecars would wrongly appear to have no service behind them.
 async fn service_of_query(
     control: &MeshControl,
     caller: &Caller,

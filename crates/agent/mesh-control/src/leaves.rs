@@ -150,7 +150,8 @@ async fn follow_root(renewal: &mut Renewal, control: &MeshControl, leaf: &Leaf, 
             .roots
             .iter()
             .any(|root| root.id == active_root_id(&leaf.signed_under));
-        // Agents renew at random times within this period, so that they do not all ask at once.
+        // After a root rotation, each agent renews its certificates at a random time within
+        // `spread_ms`, so that the servers do not get all signing requests at once.
         let spread_ms = match control.server_status().await {
             Ok(status) if is_trusted => whole_ms(status.rotation_spread),
             _ => 0,
@@ -202,7 +203,8 @@ fn keep_old_leaf(
     Ok(old)
 }
 
-/// Creates a key, has a server sign a certificate for it, and offers the result to `slot`.
+/// Creates a private key, and has a server sign a certificate for it. The certificate is then
+/// cached in `slot`, unless `Slot::adopt` rejects it because of its validity period.
 async fn sign(
     control: &MeshControl,
     caller: &Caller,
@@ -321,8 +323,9 @@ impl Leaf {
 }
 
 impl Slot {
-    /// Switches to the certificate that [`EarlyCertificate::choose`] picks, unless it has expired:
-    /// the agent never hands out an expired one.
+    /// Stores a certificate as the current one, and returns it. This is normally `new`. If `new` is
+    /// not valid yet, [`EarlyCertificate::choose`] may pick a certificate that was signed earlier.
+    /// Fails instead of storing an expired certificate, because the agent must never hand one out.
     fn adopt(&self, new: Arc<Leaf>) -> Result<Arc<Leaf>, WrongDate> {
         let has_certificate = self
             .leaf
@@ -341,7 +344,8 @@ impl Slot {
 }
 
 impl Leaves {
-    /// Returns the slot for `key`, and creates an empty one if there is none.
+    /// Returns the cache entry that holds the certificate for `key`. Creates an empty entry if
+    /// there is none.
     fn slot(&self, key: &LeafKey) -> Arc<Slot> {
         let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(slot) = cache.find(key, |slot| Some(slot.clone())) {

@@ -49,11 +49,12 @@ const WRITE_RETRY_PAUSE: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub struct SharedRoster {
     roster: Mutex<Roster>,
-    /// Signals that a proxy's saved record, its port or its configuration errors may have changed.
-    /// The background task then goes through all proxies.
+    /// Wakes the background task that saves the list of proxies to disk and reports their ports and
+    /// configuration errors. It is notified whenever any of this data may have changed.
     changed: Notify,
-    /// Signals that a configuration was sent to a proxy, or that a proxy acknowledged one. The
-    /// background task then only recomputes when the next acknowledgment is due.
+    /// Signals that a configuration was sent to a proxy, or that a proxy acknowledged one. This
+    /// makes `await_next_round` recompute the next deadline for an acknowledgment, which is cheaper
+    /// than going through all proxies.
     plans_changed: Notify,
     /// The proxies' ports and configuration errors, as last sent to the task that manages this
     /// agent's services and checks. The lock is held while sending, which keeps the updates in
@@ -86,8 +87,9 @@ impl SharedRoster {
         }
     }
 
-    /// Records a heartbeat from a proxy. The proxy is identified by `version`, the version of the
-    /// configuration that it runs.
+    /// Records a heartbeat from a proxy. `version` is the version number of the configuration that
+    /// the proxy runs. Each proxy's numbers start at a random value, so `version` also tells which
+    /// proxy sent the heartbeat.
     pub fn note_alive(&self, version: u64) {
         let has_changed = self.lock().note_alive(version, now_s());
         if has_changed {
@@ -105,8 +107,9 @@ impl SharedRoster {
         self.lock().authorized(now_s())
     }
 
-    /// Reports the ports and configuration errors of all proxies to `local`, the agent's own
-    /// services, unless they are unchanged.
+    /// Sends the ports and configuration errors of all proxies to `local`, the task that manages
+    /// this agent's services and checks. Does nothing if they have not changed since they were last
+    /// sent.
     async fn publish(&self, local: &Local) {
         let mut published = self.published.lock().await;
         let facts = {
@@ -147,8 +150,8 @@ impl SharedRoster {
         }
     }
 
-    /// Returns how long the background task may sleep after its round at `round_at_s`, if no proxy
-    /// changes in the meantime.
+    /// Returns how long to wait before checking all proxies again, if none of them changes in the
+    /// meantime. `round_at_s` is the time of the last check.
     fn pause_after_round(&self, round_at_s: u64) -> Duration {
         let is_timeout_pending = !self.lock().is_settled(round_at_s);
         let pause = if is_timeout_pending {
@@ -156,7 +159,8 @@ impl SharedRoster {
         } else {
             LONG_PAUSE
         };
-        // A proxy counts as hung at this time, unless it sends a heartbeat first.
+        // Wake up no later than `hung_at_s`, the next time at which a proxy will count as hung if
+        // it sends no heartbeat.
         let Some(hung_at_s) = self.lock().next_silence_s(round_at_s) else {
             return pause;
         };
@@ -316,7 +320,8 @@ fn steady_ms() -> u64 {
     *START_MS + whole_ms(SINCE_START.now())
 }
 
-/// Returns the current offset of the wall clock from the monotonic clock of `now_s`.
+/// Returns how many seconds the wall clock is ahead of the monotonic clock that `now_s` reads. The
+/// two differ if the system time has been adjusted while the agent was running.
 fn calendar() -> Calendar {
     let offset_ms = wall_ms().cast_signed() - steady_ms().cast_signed();
     Calendar {

@@ -28,13 +28,14 @@ use crate::{ControlError, MeshControl, instances, leaves};
 /// that completes when the data may have changed.
 pub(crate) struct Watched {
     reading: Reading,
-    /// Yields the new answer if it has one, or `None` if the data must be read again.
+    /// Completes when the data in `reading` may have changed. It yields the new query result, or
+    /// `None` if the caller must read the data again to get it.
     change: Task<NextAnswer>,
 }
 
 impl Watched {
-    /// Pairs data with a `change` task that only signals a possible change. The task does not
-    /// deliver the new data, so the caller must read again when it completes.
+    /// Creates a `Watched` whose `change` task completes when `reading` may be outdated, but does
+    /// not deliver the new data. The caller must then read the data again.
     pub fn new(reading: Reading, change: Task) -> Watched {
         Watched {
             reading,
@@ -61,7 +62,8 @@ pub(crate) async fn follow(
     Subscription { reader, topic }: Subscription,
     inputs: mpsc::Sender<Box<Input>>,
 ) {
-    // For a topic of instances, the nodes that had them at the previous read.
+    // Used only when following the instances of a service: the nodes that ran those instances at
+    // the previous read.
     let mut earlier_nodes = Vec::new();
     let mut last_caller = Caller::Anonymous;
     let mut next_answer = None;
@@ -95,8 +97,8 @@ pub(crate) async fn follow(
     }
 }
 
-/// Reads the data that `topic` names, once. `awaited` is the result of the previous blocking query
-/// for that data, if there is one. Using it can save a request.
+/// Reads the data that `topic` names, once. If a blocking query has just returned the new data, the
+/// caller passes it as `awaited`, so that it need not be requested again.
 ///
 /// The future is boxed, so that the calling task needs little memory while it waits between reads.
 fn read<'a>(
@@ -148,7 +150,8 @@ async fn permissions(control: &MeshControl, caller: &Caller) -> Result<Watched, 
     Ok(Watched::new(Reading::Permissions(permissions), change))
 }
 
-/// Reads the configuration entries that `which` selects, or takes them from `awaited`.
+/// Reads the configuration entries that `which` selects. If a blocking query has just returned
+/// them, they are passed in `awaited`, and no request is made.
 async fn entries(
     control: &MeshControl,
     caller: &Caller,
@@ -164,9 +167,9 @@ async fn entries(
     let control = control.clone();
     let caller = caller.clone();
     let which = which.clone();
-    // Proxies share one blocking query for the same entries. This task starts or joins that query
-    // only when it is first polled, after `reading` has been delivered. So a proxy that is slow to
-    // accept updates never delays the query's result for other proxies.
+    // Proxies that watch the same configuration entries share one blocking query, which the task of
+    // one of them polls. Start or join that query lazily, after this proxy has accepted `reading`.
+    // Otherwise a slow proxy could own the query without polling it, and so delay the others.
     let change = boxed(async move {
         let waits = &control.memory.entry_waits;
         let key = (caller.clone(), which);

@@ -41,18 +41,21 @@ const UPDATES_MAX: usize = 4;
 /// registered proxies.
 const DESCRIBED_ID_START: char = '\0';
 
-/// The receiving end of an updater. The updater's memory stays reserved until both this value and
-/// the updater's task are gone.
+/// The stream of configuration updates for one mesh proxy or xDS client. A background task computes
+/// the updates. The memory reserved for them is released only when both this value and that task
+/// are gone.
 pub struct Updates {
     /// The updates are boxed because a channel allocates space for 32 items from the start.
     receiver: mpsc::Receiver<Box<Update>>,
     memory: Arc<UpdaterMemory>,
 }
 
-/// An updater's share of the mesh's memory budget.
+/// The memory that is reserved for keeping one proxy or xDS client up to date. It comes out of a
+/// budget that all of the agent's proxies and xDS clients share.
 struct UpdaterMemory {
     reservation: Mutex<Reservation>,
-    /// Set if the updater has ended because the budget ran out.
+    /// Set if the stream of configuration updates has ended because the agent's memory budget for
+    /// the mesh ran out.
     refusal: OnceLock<OverBudget>,
 }
 
@@ -79,16 +82,16 @@ impl Updates {
 /// agent runs, so call the function each time instead of keeping its result.
 pub type CurrentToken = Arc<dyn Fn() -> Caller + Send + Sync>;
 
-/// How a proxy asks for its updates.
+/// The ACL token and the options with which a mesh proxy subscribes to its configuration updates.
 #[derive(Clone)]
 pub struct ProxyRequest {
     pub caller: Caller,
-    /// Set if the proxy uses the agent's default ACL token. The function returns the current
-    /// default token, which the proxy would get if it reconnected.
+    /// A function that reads the agent's current default ACL token. It is `None` unless the proxy
+    /// connected with the default token.
     ///
-    /// If that token is replaced by one with `service:write` for the proxy's service, the stream of
-    /// updates ends, so that the proxy reconnects. If the new token lacks that permission, the
-    /// stream stays open but carries only intentions.
+    /// When the default token is replaced, the stream of updates ends, so that the proxy reconnects
+    /// with the new token. But if the new token lacks `service:write` for the proxy's service, the
+    /// stream stays open and carries only intentions.
     pub next_caller: Option<CurrentToken>,
     /// True if the proxy is reconnecting after an earlier stream.
     pub is_running: bool,
@@ -140,8 +143,8 @@ pub fn of_registered(
     })
 }
 
-/// Starts the updater of a proxy that has no registration and is described only by its command
-/// line.
+/// Starts the stream of configuration updates for a proxy that has no service registration, and is
+/// described only by its command line.
 ///
 /// # Errors
 /// Fails if the caller may not run the proxy.
@@ -151,8 +154,9 @@ pub async fn of_described(
     request: ProxyRequest,
 ) -> Result<Updates, ControlError> {
     control.require_enabled()?;
-    // `proxy` comes entirely from the caller's command line. So the agent's list of proxies stores
-    // only a short summary of it, and the agent does not reserve the port that it names.
+    // The caller can put anything into `proxy`, because it is not a real registration. To limit
+    // what a caller can tie up, the agent's list of proxies stores only a short summary, and
+    // reserves no port for it.
     let id = format!("{DESCRIBED_ID_START}{} {}", proxy.port, proxy.service);
     let summary = Registration {
         id: id.clone(),
@@ -220,11 +224,12 @@ async fn admit(
     ))
 }
 
-/// Starts the updater of one service for a client without a sidecar. The updates end when the
-/// client's token becomes invalid or the agent stops.
+/// Starts the stream of updates about the service `name` for an xDS client that calls it directly,
+/// without a sidecar proxy (a gRPC application, for example). The stream ends when the client's
+/// token becomes invalid or the agent stops.
 ///
 /// # Errors
-/// Fails if the agent's memory budget has no room for another updater.
+/// Fails if the agent's memory budget has no room for another stream.
 pub fn of_service(
     control: MeshControl,
     caller: Caller,
@@ -258,7 +263,8 @@ async fn read_registration(local: &Local, id: &str) -> Option<Result<Registratio
     Some(registration)
 }
 
-/// Sends each change of a proxy's registration to its updater, until the agent stops.
+/// Watches the service registration of the proxy `id`, and sends each change to `inputs`, so that
+/// the proxy's configuration is recomputed. Runs until the agent stops.
 async fn follow_registration(
     local: Local,
     id: String,
@@ -270,8 +276,9 @@ async fn follow_registration(
         changes.mark_unchanged();
         let row = local.service(&id);
         let current = read_registration(&local, &id).await.and_then(Result::ok);
-        // While the agent is stopping, the lookup of the proxy's exposed checks fails. The
-        // registration in `current` may then lack them, so it must not be sent.
+        // A closed `changes` channel means that the agent is stopping. In that case
+        // `read_registration` may have failed to look up the health checks that the proxy exposes,
+        // so do not send the possibly incomplete `current`.
         if changes.has_changed().is_err() {
             return;
         }
@@ -306,16 +313,17 @@ struct Driver {
     inputs: mpsc::Receiver<Box<Input>>,
     updates: mpsc::Sender<Box<Update>>,
     memory: Arc<UpdaterMemory>,
-    /// Returns the agent's current default ACL token. Set only if the proxy uses that token.
+    /// A function that reads the agent's current default ACL token. It is `None` unless the proxy
+    /// connected with the default token.
     next_caller: Option<CurrentToken>,
     /// True once the proxy or xDS client has received a configuration, on this connection or an
     /// earlier one.
     is_running: bool,
     /// True once the proxy's id has been registered again for a different service.
     has_other_service: bool,
-    /// For a proxy that is configured by its command line instead of a service registration, a
-    /// short summary of that configuration. The agent's list of proxies stores it in place of a
-    /// registration.
+    /// `Some` if the proxy is configured by its command line and is not registered as a service.
+    /// This made-up, minimal `Registration` then represents the proxy in the agent's list of
+    /// proxies.
     described: Option<Registration>,
     /// Marks the proxy as connected in the agent's list of proxies. It is `None` for an xDS client
     /// without a sidecar.
@@ -375,9 +383,10 @@ impl Driver {
         }));
     }
 
-    /// For a proxy that connected with the agent's default ACL token, returns the current default
-    /// token if it has to be checked. That is the case if the token has been replaced, or if the
-    /// proxy's id was registered again for a different service.
+    /// Returns the agent's current default ACL token if the proxy's permissions must be checked
+    /// again, and otherwise `None`. This concerns only a proxy that connected with the default
+    /// token. The check is needed after that token is replaced, or after the proxy is re-registered
+    /// for a different service.
     fn replacement_token(&self) -> Option<Caller> {
         let read_default_token = self.next_caller.as_ref()?;
         let default_token = read_default_token();
@@ -386,11 +395,12 @@ impl Driver {
     }
 
     /// Handles a change of the agent's default ACL token, for a proxy that connected with that
-    /// token. If the new token has `service:write` for the proxy's service, returns `None`, which
-    /// ends the updates and makes the proxy reconnect.
+    /// token.
     ///
-    /// If the new token lacks that permission, the proxy stays connected. It is treated as revoked,
-    /// and gets no more updates except for intentions.
+    /// If the new token has `service:write` for the proxy's service, returns `None`. This ends the
+    /// stream, so that the proxy reconnects and gets the new token. If the new token lacks that
+    /// permission, reconnecting would not help. The proxy then stays connected, but counts as
+    /// revoked and receives only updates of intentions.
     async fn check_token(&self) -> Option<Input> {
         let (Some(new_token), Some(proxy)) =
             (self.replacement_token(), self.updater.registration())
@@ -495,9 +505,9 @@ impl Driver {
     fn step(&mut self, input: Input) -> Result<Vec<Effect>, OverBudget> {
         let was_revoked = self.updater.status().is_revoked;
         let mut effects = Vec::new();
-        // The proxy's id may have been registered again for a different service. Treat its token as
-        // revoked until it is checked again. Otherwise a token for the old service could briefly
-        // get the configuration of the new one.
+        // If a proxy that uses the agent's default token is re-registered for a different service,
+        // treat the token as revoked until `check_token` has examined it. Otherwise a token that is
+        // valid only for the old service could briefly get the configuration of the new one.
         let uses_default_token = self.next_caller.is_some();
         if uses_default_token && self.changes_service(&input) {
             self.has_other_service = true;
@@ -535,7 +545,8 @@ impl Driver {
         Ok(effects)
     }
 
-    /// True if `input` registers the proxy's id for a different service than before.
+    /// True if `input` is a new registration of this proxy, and names a different service than the
+    /// previous registration did.
     fn changes_service(&self, input: &Input) -> bool {
         match (input, self.updater.registration()) {
             (Input::Registration(Some(new)), Some(old)) => new.service != old.service,

@@ -133,7 +133,8 @@ enum OpError {
     Definition(String),
 }
 
-/// One operation of a request, after its conversion.
+/// The result of converting one operation of a transaction from the HTTP API's format to the state
+/// machine's `TxnOp`.
 struct ConvertedOp {
     /// True if the verb is that of a write, even if the operation is invalid.
     is_write: bool,

@@ -100,7 +100,8 @@ pub fn check_agent_service_meta(
     service: &NodeService,
 ) -> Result<(), RegistrationError> {
     let mut meta = service.meta.clone().unwrap_or_default();
-    // Leave that one pair out of the check.
+    // Consul's agents may set the reserved key `consul-wan-federation` to `1`. Remove that entry
+    // before validating, because `check_meta` would reject it.
     meta.retain(|key, value| key != WAN_FEDERATION || value != "1");
     check_meta(node, service, &meta)
 }

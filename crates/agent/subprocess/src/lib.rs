@@ -139,7 +139,8 @@ impl Group {
                 _ = &mut piping, if !is_piping_done => is_piping_done = true,
             }
         };
-        // The program has exited on its own, so any processes that it left behind may keep running.
+        // The program has exited on its own. Forget the id of its process group, so that `drop`
+        // does not kill any background processes that it has left behind.
         self.id = None;
         if !is_piping_done {
             let _ = timeout(DRAIN_TIME_MAX, piping).await;

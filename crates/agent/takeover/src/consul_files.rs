@@ -126,7 +126,8 @@ impl ConsulFiles {
 struct Reader<'a> {
     dir: &'a Path,
     warnings: Vec<String>,
-    /// The messages about files that the node needs but cannot use. Any of them fails the takeover.
+    /// One message for each of Consul's files that the node needs but that cannot be used. If there
+    /// are any, the import of Consul's data directory fails.
     faults: Vec<String>,
 }
 

@@ -53,9 +53,11 @@ impl Report {
     }
 }
 
-/// Takes over the node id of Consul's agent, and marks Tribune's data directory as not yet fully
-/// set up. As on a first start, the agent then accepts missing files, and exits if it finds only
-/// Consul's servers. Both changes are harmless if the import fails afterwards.
+/// Copies the node id of Consul's agent into `identity`, and marks Tribune's data directory as
+/// incomplete. Neither step does any harm if the import fails afterwards.
+///
+/// With an incomplete directory, the agent behaves as on its first start. It does not treat missing
+/// files as lost data, and it exits if all servers in its gossip pool run Consul.
 pub fn adopt_identity(
     own_dir: &Path,
     identity: &mut Identity,
@@ -185,8 +187,9 @@ fn compare_registrations(
     import
 }
 
-/// Returns the agent tokens that Tribune has saved, with the changes that Consul's agent has made
-/// to its `tokens` between the `earlier` import and this one (`record`).
+/// Returns Tribune's saved agent tokens, updated with the changes that Consul's agent has made
+/// since the previous import. `tokens` holds Consul's current tokens. To find the changes, this
+/// compares their digests in `record` with those in `earlier`, which the previous import saved.
 fn merge_tokens(
     own_dir: &Path,
     tokens: BTreeMap<String, String>,

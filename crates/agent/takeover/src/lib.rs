@@ -141,9 +141,10 @@ impl Takeover {
         self.consul_dir.join(OWN_DIR)
     }
 
-    /// If an import is due, returns the record of the last one and Consul's Serf snapshot. Every
-    /// run of Consul's agent appends to that snapshot, so an unchanged one means that it has not
-    /// run.
+    /// Decides whether Consul's data directory must be imported: either it never was, or Consul's
+    /// agent has run since the last import. If so, returns the record of the last import and
+    /// Consul's Serf snapshot. Every run of Consul's agent appends to that snapshot, so a changed
+    /// snapshot reveals a run.
     fn pending_import(&self) -> Result<Option<(Record, SerfSnapshot)>, TakeoverError> {
         let snapshot = SerfSnapshot::read(&self.consul_dir)?;
         let Some(last_import) = Record::read(&self.own_dir())? else {

@@ -9,10 +9,12 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{TakeoverError, read_file};
 
-/// The name of the file, in Tribune's subdirectory, that stores the `Record` of the last import.
+/// The name of the file that stores the `Record` of what Tribune last imported from a Consul
+/// agent's data directory.
 pub const RECORD_FILE: &str = "taken-over.json";
 
-/// The digests of everything that the last import has read.
+/// The digests of the data that Tribune last imported from a Consul agent's data directory. The
+/// next import compares against them to find out what Consul's agent has changed.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Record {
     /// The digest of the gossip snapshot, which lists the other agents.

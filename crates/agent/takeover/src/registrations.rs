@@ -66,8 +66,9 @@ struct ReportFile {
     expires: u64,
 }
 
-/// The fields that an agent derives by itself, which are dropped before decoding. Each pair holds
-/// the JSON pointer of an object and the name of a field in it.
+/// Fields in Consul's saved services and checks that need not be imported, because Tribune computes
+/// their values itself. They are dropped before decoding. Each pair holds the JSON pointer of an
+/// object and the name of a field in it.
 const DERIVED_FIELDS: [(&str, &str); 3] = [
     ("", "Source"),
     ("/ChkType", "ProxyHTTP"),

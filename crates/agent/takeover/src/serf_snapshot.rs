@@ -79,7 +79,8 @@ impl SerfSnapshot {
                 let (name, address) = agent.rsplit_once(' ')?;
                 let address = address.parse().ok()?;
                 if self.has_left {
-                    // The agent has joined again, so the members from before it left are outdated.
+                    // An `alive` line after a `leave` line means that the agent that wrote this
+                    // file has joined a pool again. Forget the members that it knew before it left.
                     self.has_left = false;
                     self.agents.clear();
                 }

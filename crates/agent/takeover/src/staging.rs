@@ -7,9 +7,11 @@ use std::path::Path;
 
 use tribune_disk::private_file;
 
-/// The subdirectory in which the files are written. After a crash, its content is discarded.
+/// The temporary subdirectory in which `commit` writes the imported files. If a crash leaves it
+/// behind, its content is discarded.
 const INCOMPLETE: &str = "import.incomplete";
-/// The name that the subdirectory gets once all files are in it.
+/// The `INCOMPLETE` subdirectory is renamed to this once all imported files are written. The rename
+/// commits the import atomically.
 const COMMITTED: &str = "import.committed";
 
 /// The name and the content of a file.

@@ -23,8 +23,9 @@ pub(super) enum Dialect {
     DogStatsd { tags: Vec<String> },
 }
 
-/// The maximum number of lines for one sample. If a sample has more values, a subset is sent along
-/// with its sample rate, so that a busy agent does not flood its collector.
+/// The maximum number of statsd lines per interval for a metric that records individual values,
+/// such as timings. If it has recorded more values, only a subset is sent, along with a sample
+/// rate. This keeps a busy agent from flooding its collector.
 const LINES_PER_SAMPLE_MAX: u64 = 100;
 
 /// Values are rounded to six decimal places, which is one nanosecond for a time in milliseconds.
@@ -79,9 +80,9 @@ fn select_values(reading: &Reading) -> Vec<(f64, u64)> {
     let group_size_max = total.div_ceil(LINES_PER_SAMPLE_MAX).max(1);
     let mut selected = Vec::new();
 
-    // The sorted values are split into groups. Each group is represented by the histogram bucket
-    // that contains its middle value. `bucket_end` and `group_start` are positions among the
-    // values.
+    // To send at most `LINES_PER_SAMPLE_MAX` lines, split the sorted values into groups, and send
+    // one value per group: that of the histogram bucket containing the group's median. `bucket_end`
+    // and `group_start` are positions among the sorted values.
     let mut bucket_end = 0;
     let mut group_start = 0;
     for (bucket_value, count) in histogram {
@@ -158,8 +159,8 @@ impl Series {
         self.sampled_line(value, kind, 1)
     }
 
-    /// Formats one line. A value that stands for several recorded values is sent with a sample
-    /// rate.
+    /// Formats one statsd line. If `stands_for` is above 1, the line gets the sample rate `1 /
+    /// stands_for`, which tells the collector to count the value that many times.
     fn sampled_line(&self, value: f64, kind: &str, stands_for: u64) -> String {
         let Series { name, tags } = self;
         let value = (value * PRECISION).round() / PRECISION;

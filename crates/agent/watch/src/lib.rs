@@ -437,7 +437,8 @@ fn string_list(value: Value) -> Option<Vec<String>> {
     }
 }
 
-/// Refuses a path that an HTTP server would shorten, because it would name something else.
+/// Refuses a request path that contains `//`, `/./` or `/../`. The agent's HTTP server would
+/// normalise the path, and the watch would then read something other than what the user named.
 fn check_path(call: &Call) -> Result<(), PlanError> {
     if is_clean(&call.path) {
         Ok(())

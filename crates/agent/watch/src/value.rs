@@ -81,9 +81,11 @@ fn drop_delivered_events(events: &mut Vec<Value>, seen: u64) {
     }
 }
 
-/// Reshapes `value` to have the fields of `template`, in the template's order. A missing field gets
-/// the template's value. A field whose name ends in `?` is left out if it has that value. `null` in
-/// a template stands for any map or list.
+/// Reshapes `value` to have the fields of `template`, in the template's order. The template's
+/// values are the defaults for missing fields.
+///
+/// If a field's name ends in `?` in the template, the field is omitted when it equals its default.
+/// If a field is `null` in the template, its map or list is copied without being reshaped.
 fn shown(template: &Value, value: &Value) -> Value {
     match (template, value) {
         (Value::Object(fields), Value::Null | Value::Object(_)) => {

@@ -150,7 +150,8 @@ fn check_names(noun: Noun, entries: &Entries) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Repeats a harmless read until it succeeds, or until the time of `-wait` is over.
+/// Waits until the cluster answers ACL requests, which it tests by listing the policies. Gives up
+/// when the time allowed by `-wait` is over.
 fn wait_for_cluster(requests: &mut Requests<'_>, wait: &mut Wait) {
     while !wait.is_over() {
         let Err(failure) = requests.get("policies", &[], "Waiting for the cluster") else {

@@ -64,7 +64,8 @@ pub(super) enum ExistingGrants {
 struct GrantList {
     /// The JSON field that holds the list.
     field: &'static str,
-    /// The flag that keeps the existing items of the list.
+    /// The flag, such as `-merge-policies`, that adds the new items to those that the token or role
+    /// already has, instead of replacing them.
     merge_flag: Option<&'static str>,
     /// The items from the flags, or an error if one of those flags is invalid.
     grants: Result<Vec<Value>, Failure>,

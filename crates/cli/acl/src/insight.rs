@@ -140,7 +140,7 @@ fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (flags, accessor) = match flags.given("accessor-id") {
         Some(accessor) => (flags, accessor),
         None => {
-            // If `-token` is missing too, the error asks for `-accessor-id`.
+            // If neither flag is given, report `-accessor-id` as the missing one.
             let accessor = required(flags, "token").or(required(flags, "accessor-id"))?;
             (&without_token, accessor)
         }

@@ -308,9 +308,12 @@ fn grant_with_rules(token: &Value, field: &str, grant: &Value) -> Option<String>
     Some(indent(&format!("{heading}\n{body}"), "\t"))
 }
 
-/// Returns true if `row` is the policy or role behind `grant`. The response does not link an
-/// identity to its generated policy, so that policy is recognised by the template in its
-/// description and the name in its rules.
+/// Returns true if `row` is the policy or role that `grant`, an item in one of a token's or role's
+/// lists, refers to.
+///
+/// Policies and roles are matched by id. Identities and templated policies have no id, so their
+/// generated policy is found by its text. Its description ends with the name of the template, and
+/// its rules contain the name of the service or node.
 fn is_expansion_of(field: &str, grant: &Value, row: &Value) -> bool {
     let (template, name) = match field {
         "ServiceIdentities" => ("builtin/service", &grant["ServiceName"]),

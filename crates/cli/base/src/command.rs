@@ -133,7 +133,8 @@ impl Command {
         run: Run::Parent,
     };
 
-    /// Default field values for a command that calls the servers.
+    /// Default field values for a command whose requests the agent forwards to the servers. The
+    /// command therefore accepts `-datacenter` and `-stale`.
     pub const FOR_SERVERS: Command = Command {
         arguments: "[options]",
         api: Api::Servers,

@@ -83,7 +83,8 @@ const VARIABLES: &[(&str, &str)] = &[
 /// The boolean environment variables. As in Consul, a value that is not a boolean is ignored.
 const BOOL_VARIABLES: [&str; 2] = ["CONSUL_HTTP_SSL", "CONSUL_HTTP_SSL_VERIFY"];
 
-/// A token file of this size or more is assumed not to be blank.
+/// To find out whether a token file contains only white space, `is_blank_file` reads it only if it
+/// is smaller than this. A larger file is assumed to contain a token.
 const SHORT_FILE_BYTES: u64 = 16;
 
 /// Builds the client that the flags and the environment describe.

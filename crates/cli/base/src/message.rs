@@ -16,7 +16,8 @@ use tribune_api::visible;
 const LIST_START: &str = " occurred:\n\t* ";
 const ITEM_START: &str = "\n\t* ";
 const FIELD_LIST_HEADING: &str = "decoding failed due to the following error(s):\n\n";
-/// Each item in a list of fields begins with the name of its field, in quotes.
+/// The start of an item in an error message that lists the fields that could not be decoded. Each
+/// item is on a new line, and begins with the field's name in single quotes.
 const FIELD_START: &str = "\n'";
 /// The text that the HTTP client puts before the status code and the body of an error response.
 const STATUS_START: &str = "Unexpected response code: ";
@@ -46,9 +47,11 @@ pub fn field_list(fields: impl IntoIterator<Item = impl Display>) -> String {
     format!("{FIELD_LIST_HEADING}{}", lines.join("\n"))
 }
 
-/// Escapes the text of an error. If the error is itself a counted list of errors or a list of
-/// undecodable fields, each item keeps its line, because scripts expect that. A list that the error
-/// only quotes is put on one line.
+/// Escapes an error message for printing, which normally puts it on one line.
+///
+/// Two kinds of message keep one line per item, because scripts expect that: a list under a heading
+/// such as `2 errors occurred:`, and a list of fields that could not be decoded. This does not
+/// apply if the list is only part of some text that the message quotes.
 ///
 /// Source: transcripts/cli/event.txt and transcripts/connect/ca.txt.
 pub fn error_lines(error: &str) -> String {
@@ -65,7 +68,8 @@ fn as_counted_list(error: &str) -> Option<String> {
     let (head, list) = error.split_once(LIST_START)?;
     let (list, last_line) = split_off_last_line(list);
     let items: Vec<_> = list.split(ITEM_START).map(visible::line).collect();
-    // More items than the heading announces mean that quoted text imitates an item.
+    // The heading says how many errors follow. If there seem to be more, one of the errors must
+    // contain untrusted text that looks like a list item. Do not treat the message as a list then.
     if items.len() > announced_count(head)? {
         return None;
     }

@@ -14,7 +14,8 @@ use tribune_os::net::sockets::listen_at;
 /// The ports to divide into blocks. They lie below 32768, where Linux and macOS by default never
 /// assign a port automatically.
 const PORTS: Range<u16> = 12_700..14_700;
-/// The number of ports in a block. The `demo` command needs the most, and uses about half of them.
+/// A command reserves consecutive local ports in blocks of this size. The `demo` command needs the
+/// most ports, and uses about half a block.
 const BLOCK_SIZE: u16 = 40;
 
 /// Consecutive ports on 127.0.0.1 that no other command chooses while this value exists.

@@ -24,9 +24,9 @@ pub enum WordRule {
     CountedByCommand,
     /// The positional arguments are the command line of another program, so they are not checked.
     Program,
-    /// The command takes no positional arguments, but existing scripts may pass some. An argument
-    /// is ignored with a warning if `HarmlessWords` allows that and it does not look like a
-    /// mistyped flag. Any other argument is refused. New commands must not use this rule.
+    /// The command takes no positional arguments, but existing scripts may pass some. The
+    /// `HarmlessWords` value says which of them the command ignores with a warning. It refuses all
+    /// others, and anything that looks like a mistyped flag. New commands must not use this rule.
     Tolerated(HarmlessWords),
 }
 
@@ -41,12 +41,13 @@ impl WordRule {
 /// user meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HarmlessWords {
-    /// Any positional argument may be ignored, unless it asks for an action, as `renew` does in
-    /// `operator certificates renew`.
+    /// The command ignores any unexpected positional argument, except for a verb that asks for an
+    /// action. For example, `operator certificates renew` fails, because ignoring `renew` would
+    /// mislead the user.
     AllButActions,
-    /// Like `AllButActions`, but no positional argument may be ignored if one of the listed flags
-    /// is given. For example, ignoring `web` in `maint -enable web` would put the whole node into
-    /// maintenance.
+    /// If one of the listed flags is given, the command refuses all unexpected positional
+    /// arguments. For example, ignoring `web` in `maint -enable web` would put the whole node into
+    /// maintenance. Without those flags, this works like `AllButActions`.
     NoneWithFlags(&'static [&'static str]),
     /// Only the listed positional arguments may be ignored.
     Only(&'static [&'static str]),
@@ -96,7 +97,8 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
     let known_flags = command.all_flags();
     let bad_flag = |error: FlagError| Failure::with_usage(error.to_string());
     let mut flags = parse(&known_flags, arguments).map_err(bad_flag)?;
-    // The positional arguments come last, so skip them from the end.
+    // Find the argument right before the first positional one. The positional arguments come last,
+    // so count back from the end.
     let before_words = arguments
         .iter()
         .rev()
@@ -125,8 +127,9 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
         }
         WordRule::Tolerated(harmless) => {
             if !can_ignore_words(&known_flags, &flags, before_words, harmless) {
-                // A command with the rule `Tolerated` shows no positional arguments in its usage
-                // line, so this call refuses any that were given.
+                // The positional arguments are not safe to ignore, so fail. `require_usage`
+                // produces the error, because this command's usage line shows no positional
+                // arguments.
                 require_usage(command, &flags.words, misplaced_note)?;
             }
             let ignored = std::mem::take(&mut flags.words);

@@ -79,8 +79,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     require_all_current(&applied, waits)
 }
 
-/// Formats a table of the nodes that apply the keys, a table of the clients that only watch the
-/// keys, and a summary, with blank lines between them.
+/// Formats the output of `kv applied`, in three sections separated by blank lines. They are a table
+/// of the nodes that sync the KV keys to files or programs, a table of the clients that only watch
+/// the keys, and a summary.
 fn describe(applied: &Applied) -> String {
     let mut sections = vec![
         nodes_table(&applied.nodes),
@@ -94,11 +95,12 @@ fn describe(applied: &Applied) -> String {
     sections.join("\n")
 }
 
-/// The version of the keys that a node must have to count as current.
+/// Nodes can sync the KV keys below a prefix to files or programs. This says which values of those
+/// keys a node must have in order to count as up to date.
 #[derive(Clone, Copy)]
 pub(super) enum Goal {
     Newest,
-    /// A node must have the values that were written at this index.
+    /// A node is up to date once it has the KV values that were written at this index.
     Index(u64),
     /// A node must have the values from the staged rollout with this id. A staged rollout gives new
     /// values to a few nodes at a time.
@@ -146,7 +148,8 @@ pub(super) fn report_wait(
     let mut nodes = applied.nodes.clone();
     let mut line = summary(&nodes);
     let current = nodes.iter().filter(|node| node.state == NodeState::Current);
-    // `age_ms` is the time since a node's status last changed, so the slowest node has the lowest.
+    // `age_ms` is the time since a node's status last changed. The node that got the new values
+    // last therefore has the lowest `age_ms`.
     if let Some(slowest) = current.min_by_key(|node| node.age_ms)
         && let Some(time) = began
             .elapsed()
@@ -280,11 +283,13 @@ fn nodes_table(nodes: &[NodeProgress]) -> String {
     table(&rows)
 }
 
-/// Formats a node's row of the table. It has one index and one hash for each of the node's syncs.
+/// Formats a node's row of the table. A node may sync several sets of KV keys to files or programs.
+/// The row lists the applied KV index and the content hash for each set, separated by commas.
 fn node_row(progress: &NodeProgress) -> Vec<String> {
     let indexes = progress.syncs.iter().map(|sync| match &sync.applied {
         Some(version) if version.pushes.is_empty() => version.index.to_string(),
-        // The node also has values from a staged rollout.
+        // On top of the values at `version.index`, the node has new values that are still being
+        // rolled out to selected nodes, and are not in the KV store yet.
         Some(version) => format!("{}+push", version.index),
         None => "-".to_owned(),
     });

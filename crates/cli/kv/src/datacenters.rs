@@ -175,12 +175,14 @@ fn wait_for_one(
         ..
     } in report.key_copies()
     {
-        // The keys that were both written and replicated are those below the longer of `prefix` and
-        // `copied`. One of these strings starts with the other, so `max` returns the longer one.
+        // We wrote the keys below `prefix`, and the remote datacenter replicates those below
+        // `copied`. Wait only for the overlap, which is the longer of the two prefixes. One starts
+        // with the other, so `max` returns the longer one.
         let shared = prefix.max(copied.as_str());
         wait_for_copy(home, remote, shared, error, until)?;
         console.line(&format!("{} has a copy of {shared}", datacenter.name));
-        // The index of the write in the home datacenter means nothing in the remote one.
+        // Each datacenter has its own Raft indexes, so the index of our KV write means nothing in
+        // the remote one. `None` waits for the newest values there instead.
         let written = None;
         let time_left = until.saturating_duration_since(Instant::now());
         let applied = poll_until_settled(console, remote, shared, written, time_left)?;

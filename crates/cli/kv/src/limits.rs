@@ -76,7 +76,8 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let has_prefix = !flags.words.is_empty();
     let turns_history_off = flags.text("history") == Some("0");
     if changes_limits && has_prefix {
-        // Only the check matters here: it refuses an empty prefix, and a prefix with `-all`.
+        // Call `write_target` only to validate the arguments. It fails if the prefix is empty, or
+        // if both a prefix and `-all` are given.
         write_target(flags)?;
     }
     // The parameter `all` is needed only to turn off the history of all keys. It is not sent
@@ -169,7 +170,8 @@ fn purge(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     )?;
     let requests = Requests::new(console, flags)?;
     let purged: Written = requests.send("PUT", ("/v1/kv-purge/", key), &query, &Value::Null)?;
-    // The query has no other parameter than `recurse`.
+    // `recurse` is the only parameter that `query` can contain, so a non-empty `query` means that
+    // `key` was treated as a prefix.
     let is_prefix = !query.is_empty() || key.ends_with('/');
     if purged.keys == 0 && !is_prefix {
         console.line(&format!(

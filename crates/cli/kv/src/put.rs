@@ -128,8 +128,9 @@ impl Condition {
     }
 }
 
-/// Returns the condition that the flags put on the write. `-modify-index` and `-session` are
-/// refused without the flag that uses them, because the key would be written unconditionally.
+/// Returns the condition that the flags put on the write. Fails if `-modify-index` is given without
+/// `-cas`, or `-session` without `-acquire` or `-release`. The key would otherwise be written
+/// unconditionally, against the user's intent.
 fn condition(flags: &Parsed) -> Result<Option<Condition>, Failure> {
     let refused = |why| Err(Failure::text(format!("Error! {why}")));
     let condition = match (

@@ -183,7 +183,8 @@ impl Requests {
     /// Fails if the agent is too old to know about history. Such an agent would ignore parameters
     /// like `?history`, and respond with the current keys.
     pub fn require_history(&self) -> Result<(), Failure> {
-        // Only the existence of the route matters, so any prefix will do.
+        // This request only tests whether the agent knows the `PUSH` endpoint, so any prefix will
+        // do. An agent that is too old responds with 404.
         let any_prefix = "-";
         let request = raw::get(&self.client, PUSH, any_prefix, &[("stale", "")]);
         match self.block_on(request) {

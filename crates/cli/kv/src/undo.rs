@@ -175,8 +175,8 @@ fn describe_last_change(
     for line in undo_note.iter().flat_map(|note| note.lines()) {
         console.line(line);
     }
-    // These messages quote a key, which may contain line breaks. So they are not split into lines
-    // like the warning above: `console.line` escapes the line breaks instead.
+    // Print each message with a single call to `console.line`, which escapes line breaks. The
+    // messages quote a key, and a key may contain line breaks.
     for note in burst_notes(versions, index) {
         console.line(&note);
     }
@@ -198,7 +198,8 @@ fn without_history(
         keys.remove(&diff.key);
     }
     if !keys.is_empty() {
-        // A key that can be read as it was at `index` has a history too.
+        // `keys` should hold only the keys without a history. If the servers can return a key's
+        // value at `index`, it does have a history, so remove it from the set.
         let earlier = requests.wait(requests.client.kv().list(prefix).option("at", index))?;
         for pair in &earlier {
             keys.remove(&pair.key);

@@ -25,7 +25,8 @@ const EXIT_CHECK_ERROR: u8 = 2;
 const EXIT_DENIED: u8 = 1;
 /// The exit code of `intention list` if there are no intentions.
 const EXIT_NO_INTENTIONS: u8 = 2;
-/// Passed as the last segment of a path that is already complete.
+/// Requests take a route and a suffix to append to it, such as an id. This is the suffix for routes
+/// that need none.
 const NO_SEGMENT: &str = "";
 /// The defaults of a command whose arguments are a source and a destination.
 const PAIR_DEFAULTS: Command = Command {

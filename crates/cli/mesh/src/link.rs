@@ -91,8 +91,9 @@ pub(super) fn find(
     })
 }
 
-/// Returns the address in the form that a bootstrap needs, and whether it uses TLS. Unless the
-/// scheme is `http` or `https`, a CA that is given for the gRPC port turns TLS on.
+/// Parses the agent's gRPC address. Returns it in the form for a proxy's bootstrap file, and
+/// whether it uses TLS. `https://` turns TLS on, and `http://` turns it off. With `unix://` or no
+/// scheme, TLS is on if `has_grpc_ca` is true.
 fn parse_address(given: &str, has_grpc_ca: bool) -> Result<(String, bool), Failure> {
     let (scheme, rest) = given.split_once("://").unwrap_or(("", given));
     let has_tls = match scheme {

@@ -130,7 +130,8 @@ fn has_plain_names(pair: &TrafficPair) -> bool {
     })
 }
 
-/// Prints the command that allows the pair's calls or, with `-write`, creates the intention.
+/// Prints the `intention create` command that allows calls from `pair.source` to
+/// `pair.destination`. With `-write`, creates that intention instead.
 fn suggest(
     console: &mut Console,
     agent: &Agent,

@@ -31,7 +31,8 @@ pub(super) struct TargetSource<'a> {
     pub slices: &'a [&'a EndpointSlice],
     /// The value of the service's annotation `service-port`.
     pub chosen_port: Option<&'a str>,
-    /// The user's choice between the addresses of pods and those that Consul's sync would use.
+    /// Whether to register the addresses of the service's pods, or to prefer its external IPs, load
+    /// balancer or node ports, as Consul's Kubernetes sync does.
     pub addresses: Addresses,
 }
 
@@ -108,7 +109,8 @@ impl<'a> TargetSource<'a> {
             .any(|pod| pod.port.is_some_and(|port| port != chosen))
     }
 
-    /// Returns a target with the service's own port numbers at each of `addresses`.
+    /// Combines each of `addresses` with the port numbers of the Kubernetes service itself, as
+    /// opposed to the ports of its pods or nodes.
     fn at_service_ports(
         &self,
         addresses: impl Iterator<Item = &'a str>,
@@ -169,11 +171,12 @@ impl<'a> TargetSource<'a> {
         }
     }
 
-    /// Returns the port to register: the service's chosen port, or else its first port, mapped by
-    /// `translate`. A service without ports gets port 0.
+    /// Returns the port number to register in the catalog. The annotation `service-port` selects
+    /// one of the service's ports, and the default is the first. `translate` maps that port to the
+    /// number to register, such as its node port. A service without ports gets port 0.
     ///
-    /// A port that is chosen by number is used without translation if the service does not list it,
-    /// or if the addresses are `Addresses::Consul`.
+    /// If the annotation is a number that the service does not list, that number is registered as
+    /// it is. With `Addresses::Consul`, this applies to every number in the annotation.
     fn port_to_register(&self, translate: impl Fn(&Port) -> Option<i64>) -> Option<i64> {
         let service_port = self
             .service

@@ -21,19 +21,20 @@ use crate::objects::{EndpointSlice, Node, Service};
 /// The desired state of the catalog: the instances to register, and those to leave untouched.
 pub(super) struct DesiredCatalog<'a> {
     options: &'a Options,
-    /// The cluster name that marks this sync's instances in the catalog.
+    /// The name of the Kubernetes cluster. It is stored in the metadata of each registered
+    /// instance, so that the sync can recognise its own instances in the catalog.
     cluster: &'a str,
     /// The instances that should be registered, by id.
     pub instances: SortedMap<String, Instance>,
     /// The services that cannot be synced as their annotations ask.
     pub problems: Vec<Problem>,
-    /// The warnings that a service is not registered as its owner may expect.
+    /// Warnings about individual services, for example that one of their annotations is ignored.
     pub remarks: SortedSet<(ObjectName, Remark)>,
     /// The `NodePort` services whose addresses are unknown, because the Kubernetes nodes have not
     /// been read. Their registered instances are left untouched.
     pub waiting_for_nodes: SortedSet<ObjectName>,
-    /// The ids of the ready endpoints of misconfigured services. Their registered instances are
-    /// left untouched.
+    /// The ids of the ready endpoints whose Kubernetes service is misconfigured. If the catalog
+    /// already has an instance for one of these endpoints, the sync leaves it untouched.
     kept_endpoints: BTreeSet<String>,
     /// The namespaces that cannot be read. Their registered instances are left untouched.
     kept_namespaces: BTreeSet<String>,
@@ -83,8 +84,9 @@ impl<'a> DesiredCatalog<'a> {
         }
     }
 
-    /// Protects the catalog's instances from this Kubernetes namespace against removal. Call this
-    /// while the namespace cannot be read, because it is then unknown which of them still exist.
+    /// Keeps the sync from deregistering any instance that belongs to the Kubernetes `namespace`.
+    /// Call this while the namespace cannot be read, because it is then unknown which of its
+    /// instances still exist.
     pub fn keep_namespace(&mut self, namespace: &str) {
         self.kept_namespaces.insert(namespace.to_owned());
     }
@@ -144,8 +146,9 @@ impl<'a> DesiredCatalog<'a> {
             return;
         };
 
-        // If an annotation is invalid, there is no template. The loop then only protects the
-        // instances that are already registered.
+        // `template` holds the fields that all instances of this service share. It is an error if
+        // an annotation is invalid. The loop below then registers nothing, and only keeps the
+        // service's existing instances from being deregistered.
         let template = sync_annotation.and_then(|_| self.template(name, &annotations, remarks));
         let mut lacks_port = false;
         for target in &targets {

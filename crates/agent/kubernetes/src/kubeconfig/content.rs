@@ -30,8 +30,9 @@ impl Content {
         }
     }
 
-    /// Prefers inline `data` to the file that `self` refers to, unless `data` is empty. `key` is
-    /// the kubeconfig key for the file, and `data` is the value of that key with `-data` appended.
+    /// Returns the inline `data` if it is not empty, and otherwise `self`, which refers to a file.
+    /// A kubeconfig has a key for each form, such as `client-key` for the file and
+    /// `client-key-data` for the inline data. `key` is the name of the key for the file.
     pub(super) fn or_inline(
         self,
         key: &'static str,

@@ -47,7 +47,8 @@ fn prune(
     if fits(node.clone()) {
         return true;
     }
-    // If an empty list or object fits here, then the fault is in the items or fields.
+    // `node` cannot be decoded. If an empty list or object can be decoded in its place, then `node`
+    // itself has the right type, so look for the wrong type among its items or fields.
     match node {
         Value::Array(items) if fits(Value::Array(Vec::new())) => {
             let item_fits = |candidate: Value| fits(json!([candidate]));
@@ -64,7 +65,8 @@ fn prune(
     true
 }
 
-/// Prunes the value of one field of an object. Returns false if the whole field must be removed.
+/// Removes the nested values that have the wrong type from one field of an object. Returns false if
+/// the field itself has the wrong type, in which case the caller must remove it.
 fn prune_field(
     key: &str,
     value: &mut Value,

@@ -32,9 +32,9 @@ const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 pub(crate) struct Context {
     pub cluster: Cluster,
     pub user: User,
-    /// The namespace that the kubeconfig's context selects. Tribune only warns that it ignores this
-    /// setting. If the setting applied, `kubectl config set-context` could change which namespace a
-    /// long-running service reads.
+    /// The namespace that the kubeconfig's context selects. Tribune ignores this setting, with a
+    /// warning, so that `kubectl config set-context` cannot change which namespace a long-running
+    /// service reads.
     pub namespace: String,
     pub warnings: Vec<Warning>,
 }

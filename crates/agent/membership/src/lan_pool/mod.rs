@@ -49,8 +49,8 @@ const VERSIONS: [u8; 6] = [1, 5, 2, 2, 5, 4];
 /// The Lamport time of the first user event if gossip is disabled. It matches the time that the
 /// gossip protocol gives to its first event.
 const EVENT_TIME_FIRST: u64 = 2;
-/// The minimum pause between two attempts of `LanPool::refresh` to make a server correct its
-/// outdated gossip tags.
+/// The minimum pause between two gossip push/pulls in `LanPool::refresh`. That method contacts the
+/// servers for which the pool has outdated tags, so that they announce their current ones.
 const REFRESH_PAUSE: Duration = Duration::from_secs(1);
 
 /// The gossip pool of the datacenter.
@@ -70,7 +70,8 @@ pub struct LanPool {
     /// True once a join has been answered, whether it came from `retry_join` or from an operator's
     /// `join` command.
     pub(crate) has_answer: watch::Sender<bool>,
-    /// Broadcasts the name of each agent that answers a join.
+    /// An in-process channel. Whenever this agent successfully joins another one, the other agent's
+    /// name is sent on it.
     found: broadcast::Sender<NodeName>,
     /// True while this server may answer the calls of Consul's agents.
     pub(crate) answers_consul_agents: watch::Sender<bool>,

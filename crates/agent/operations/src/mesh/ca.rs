@@ -39,7 +39,7 @@ pub struct StoredRoots {
     pub trust: Trust,
     /// The id in the mesh's trust domain, `ID.consul`.
     pub cluster_id: Uuid,
-    /// The index and the other headers of the response.
+    /// The values for the HTTP response headers, such as `X-Consul-Index`.
     pub meta: Meta,
 }
 

@@ -29,7 +29,8 @@ pub struct Selectors {
 }
 
 impl Selectors {
-    /// Copies the selectable fields out of an entry.
+    /// Extracts from a `service-defaults` entry the fields that a `?filter=` expression can refer
+    /// to.
     pub fn of(entry: &StoredEntry) -> Selectors {
         recode(entry)
     }

@@ -14,9 +14,9 @@ use tribune_state::{Command, Index, NodeName, Outcome, Query, Refusal};
 /// How long a new session waits for its node's registration, which usually takes under a second.
 const REGISTRATION_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Proposes a session command. A new session may be refused only because its node or one of its
-/// checks has not reached the catalog yet. In that case, this tries again whenever the node's
-/// checks change.
+/// Proposes a session command. The leader refuses a new session if its node or one of its checks
+/// has not reached the catalog yet. In that case, this function retries whenever the node's checks
+/// change, for up to `REGISTRATION_TIME_MAX`.
 ///
 /// # Errors
 /// If the write fails, or the node cannot be read.

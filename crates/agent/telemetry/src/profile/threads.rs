@@ -25,7 +25,8 @@ pub fn profile() -> io::Result<Profile> {
     let mut samples = vec![(vec!["asynchronous tasks".into()], tasks as u64)];
     samples.extend(waiting_places()?);
     Ok(Profile {
-        // This profile stands in for Go's profile of goroutines, so it has the same name and unit.
+        // Tools expect Go's goroutine profile here, so label the thread counts with that profile's
+        // name and unit.
         kind: ("goroutine", "count"),
         duration: Duration::ZERO,
         samples,

@@ -281,11 +281,12 @@ pub fn read(flags: &Parsed) -> Result<Vec<BalancerConfig>, Failure> {
     Ok(configs)
 }
 
-/// Returns true if `-datacenter` should set the key `datacenter` in the load balancers'
-/// configuration, and false if it should apply to every request of the HTTP client.
+/// Returns true if `-datacenter` should only set the key `datacenter` in the load balancers'
+/// configuration. Otherwise the flag applies to every request of the HTTP client.
 ///
-/// A balancer that routes to many services (`FrontDoor`) needs the first meaning, because the flag
-/// must not affect its requests for certificates.
+/// This is true with `-config-file`, and for a balancer that routes to many services (`FrontDoor`).
+/// That balancer also requests certificates from the agent, and `-datacenter` must not redirect
+/// those requests.
 pub fn has_own_datacenter(flags: &Parsed, balancers: &[BalancerConfig]) -> bool {
     flags.text("config-file").is_some() || matches!(balancers, [BalancerConfig::FrontDoor(_)])
 }
@@ -301,7 +302,9 @@ fn parse(mut block: Value, flags: &Parsed) -> Result<BalancerConfig, BalancerErr
         }
     }
     let config = BalancerConfig::parse(&block)?;
-    // What `-datacenter` means depends on the kind of balancer, which is known only after parsing.
+    // For some balancers, `-datacenter` sets the configuration key `datacenter` instead of
+    // configuring the HTTP client. Only the parsed `config` shows whether this is one of them, so
+    // set the key afterwards and parse again.
     if let Some(datacenter) = flags.given("datacenter")
         && has_own_datacenter(flags, std::slice::from_ref(&config))
     {

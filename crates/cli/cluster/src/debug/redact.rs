@@ -35,8 +35,8 @@ pub(super) fn agent(answer: &[u8]) -> serde_json::Result<String> {
 /// header or query parameter, and that value may be a secret. The agent hides it only if the name
 /// looks secret, so this function hides all such values.
 ///
-/// If a route matches the value against a pattern, the text does not show where the pattern ends.
-/// The rest of that route's matching rule is then removed too.
+/// In a condition such as `header X matches PATTERN`, the pattern has no closing delimiter. So
+/// everything from the pattern to the end of the JSON string is removed.
 pub fn routes(answer: &[u8]) -> String {
     static CONDITION: LazyLock<Result<Regex, regex_lite::Error>> = LazyLock::new(condition_regex);
     let text = String::from_utf8_lossy(answer);
@@ -52,7 +52,8 @@ pub fn routes(answer: &[u8]) -> String {
 fn condition_regex() -> Result<Regex, regex_lite::Error> {
     // One character of a JSON string: an escape, or anything but a quote or a backslash.
     const JSON_CHAR: &str = r#"(?:\\.|[^"\\])"#;
-    // A quoted value is escaped twice: once in the condition, and again in the JSON string.
+    // The text to match, such as `header NAME is "VALUE"`, is inside a JSON string. So its quotes
+    // and backslashes appear with JSON's escaping, on top of any escapes within `VALUE`.
     const QUOTE: &str = r#"\\""#;
     const BACKSLASH: &str = r"\\\\";
     // One character of a JSON string that stands for neither a quote nor a backslash.

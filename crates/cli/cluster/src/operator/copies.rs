@@ -203,9 +203,9 @@ fn advice(differences: &Differences) -> Vec<String> {
     lines
 }
 
-/// Returns a warning for each of a datacenter's replications that is stuck on an error. While
-/// replication is stuck, the datacenter's list of rows that differ from the original may be out of
-/// date.
+/// Returns a warning for each kind of data that the datacenter is failing to replicate. The
+/// operator needs these warnings because the reported differences between the datacenters may then
+/// be out of date.
 fn stopped_copies(status: &DatacenterStatus) -> impl Iterator<Item = String> {
     let copies = status.report.iter().flat_map(|report| &report.replication);
     copies

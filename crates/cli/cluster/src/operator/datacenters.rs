@@ -190,7 +190,9 @@ fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     require_working_links(&tests)
 }
 
-/// Fails with exit code 2 if a link is broken or untested, and names the links in the worst state.
+/// Fails with exit code 2 if any connection test between the two datacenters (gossip or TLS, for
+/// example) has failed or could not be run. The error names the failed tests or, if there are none,
+/// those that were not run.
 fn require_working_links(tests: &[LinkTest]) -> Result<(), Failure> {
     let (worst_state, title) = match tests.iter().map(|test| test.state).max() {
         Some(state @ LinkState::Broken) => (state, "Broken"),

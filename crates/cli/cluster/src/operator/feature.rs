@@ -6,7 +6,8 @@ use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 use tribune_client::api::operator::feature::FeatureGate;
 
-/// The value of `-cas` with which a write succeeds whatever the policy index is.
+/// The value of `-cas` that turns check-and-set off, so that the feature gate is written
+/// unconditionally.
 const ANY_INDEX: u64 = 0;
 
 pub const COMMAND: Command = Command {
@@ -115,7 +116,8 @@ fn set(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
     };
     let cas = match flags.text_or("cas", "") {
-        // A script passes `null` if the JSON from which it took the index had none.
+        // Treat `null` like a missing flag. A script may take the index from JSON, and a tool such
+        // as `jq` prints `null` for an absent field.
         "" | "null" => ANY_INDEX,
         text => text.parse().map_err(|_| {
             Failure::with_usage(format!("invalid value {text:?} for flag -cas: parse error"))

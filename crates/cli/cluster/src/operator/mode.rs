@@ -57,7 +57,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Changes the mode, and returns the cluster's report after the change.
+/// Switches the cluster to another mode (serving, standby or withdrawn), and returns its status
+/// after the switch.
 fn change_mode(
     console: &Console,
     client: &Client,
@@ -85,13 +86,14 @@ fn decode(answer: serde_json::Value) -> Result<ModeReport, Failure> {
 /// Fails if switching this cluster to the mode `serving` could lose writes that Consul's servers
 /// have accepted.
 ///
-/// It is not enough that the gossip pool has no Consul servers, because a restart makes gossip
-/// forget them. So a cluster that is `withdrawn` (read-only, and hidden from Consul's agents) must
-/// also have restored a backup that is at least as new as its switch to that mode.
+/// A cluster is `withdrawn` (read-only, and hidden from Consul's agents) while Consul takes the
+/// writes. To get those writes, it must restore a backup of Consul's data. So this function
+/// requires that the last restored backup is no older than the withdrawal. Looking for Consul's
+/// servers in the gossip pool is not enough, because gossip forgets them at a restart.
 ///
-/// Raft indexes show which is newer, because they keep growing across a migration in either
-/// direction. A cluster that was rebuilt from scratch passes this test: it switches to `withdrawn`
-/// in one of its first log entries, so the backup that it restores has a higher index.
+/// The backup and the withdrawal are compared by Raft index, because indexes keep growing across a
+/// migration in either direction. A cluster that was rebuilt from scratch passes the test: it
+/// withdraws in one of its first log entries, so its backup has a higher index.
 fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
     if !report.has_leader {
         return Err(Failure::text(

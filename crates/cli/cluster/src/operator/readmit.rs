@@ -134,9 +134,10 @@ fn has_registered_itself(member: &Value, catalog: &[Value]) -> bool {
         .any(|row| row["ID"] == member["Tags"]["id"] && row["Meta"]["consul-version"].is_string())
 }
 
-/// Returns true if the catalog has a node with the gossip member's name, but with a different node
-/// id and no metadata. This stale entry blocks the name for the reinstalled agent. It can exist
-/// even after `operator readmit` has deleted the old node's ACL token.
+/// Returns true if a stale catalog entry keeps the gossip member from registering under its name,
+/// as happens after a machine is reinstalled. A stale entry has the same name but a different node
+/// id. It also lacks the metadata that an agent writes when it registers itself. The entry can
+/// exist even after `operator readmit` has deleted the old node's ACL token.
 fn is_blocked_by_old_id(member: &Value, node: &str, catalog: &[Value]) -> bool {
     catalog.iter().any(|row| {
         is_same_name(&row["Node"], node)

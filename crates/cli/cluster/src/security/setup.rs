@@ -92,8 +92,8 @@ const CLIENTS: &str = "clients";
 
 const SERVER_VALID_DAYS_DEFAULT: u64 = 365;
 const CA_VALID: Duration = Duration::from_hours(24 * 3650);
-/// A certificate is renewed if it expires within this time. That is twice as early as an agent's
-/// first warning about it.
+/// `setup` renews a certificate that expires within this time (60 days). Agents begin to warn only
+/// 30 days before the expiry.
 const RENEWAL_TIME: Duration = Duration::from_hours(24 * 60);
 
 /// What the `setup` command has changed in an agent's configuration directory.
@@ -122,7 +122,7 @@ impl Change {
 struct ChangedFolder {
     path: PathBuf,
     change: Change,
-    /// The machines to which the operator must copy the directory.
+    /// The machines to which the operator must copy the configuration directory at `path`.
     destination: String,
 }
 
@@ -156,7 +156,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let named_servers = parse_servers(flags, "servers")?;
     let valid_for = valid_for(flags, SERVER_VALID_DAYS_DEFAULT)?;
 
-    // Load or create the plan, and apply the flags to it.
+    // `plan` holds the cluster's settings, such as its servers and gossip key. Load it from an
+    // earlier run of `setup`, or create it, and then apply the flags to it.
     let earlier = earlier_plan(&out, flags)?;
     let is_first_run = earlier.is_none();
     let mut plan = match earlier {
@@ -171,7 +172,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let is_key_changed = change_gossip_key(&out, &mut plan, flags)?;
     let has_new_key = is_key_changed && !is_first_run;
 
-    // Write the directories, and then the plan.
+    // Write the agents' configuration directories first, and save the cluster's settings (`plan`)
+    // last. If this run fails halfway, it can then simply be repeated.
     let ca = authority(&out, is_first_run)?;
     let signer = Authority::load(ca.certificate.as_bytes(), ca.key.as_bytes()).map_err(failed)?;
     let mut lowered_bootstrap_expect = None;
@@ -308,8 +310,9 @@ impl FolderWriter<'_> {
     }
 }
 
-/// Lowers `bootstrap_expect` in the directories of the remaining servers. Returns true if any
-/// configuration has changed.
+/// After servers have been removed from the cluster, lowers `bootstrap_expect` in each remaining
+/// server's configuration to the new number of servers. Returns true if any configuration has
+/// changed.
 fn lower_bootstrap_expect(out: &Folder, plan: &ClusterPlan) -> Result<bool, Failure> {
     let mut has_changed = false;
     for server in &plan.servers {
@@ -415,8 +418,9 @@ fn change_gossip_key(
         let Some(config) = folder.read(CONFIG)? else {
             continue;
         };
-        // Somebody may have edited `encrypt` in this configuration file by hand. So take the gossip
-        // key to replace from the file, and use `plan.gossip_key` only if the file has none.
+        // Replace the old gossip key in this configuration file with the new one. Take the old key
+        // from the file's `encrypt` setting, because somebody may have edited it by hand. Fall back
+        // to `plan.gossip_key` if the file has none.
         let old_key = match find_setting::<String>(&config, "encrypt") {
             Some((_, old_key)) if !old_key.is_empty() => old_key,
             _ => plan.gossip_key.clone(),
@@ -511,7 +515,9 @@ fn parse_servers(flags: &Parsed, flag: &str) -> Result<Vec<String>, Failure> {
 /// or `None` if `setup` has not run there before.
 fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Failure> {
     let Some(plan) = out.plan()? else {
-        // Starting from scratch would give the directories of a running cluster a new CA.
+        // The saved settings are missing. If `out` still has configuration from an earlier run,
+        // fail. Treating this as a first run would generate a new CA for a cluster that is already
+        // running.
         if out.0.join(CLIENTS).join(CONFIG).exists() {
             return Err(Failure::text(format!(
                 "{} contains directories from an earlier run, but not {PLAN}: restore that file",
@@ -605,7 +611,8 @@ fn leading_setting<'a, T: DeserializeOwned>(text: &'a str, key: &str) -> Option<
     if !line.starts_with(key) {
         return None;
     }
-    // The value may span lines. It ends at the first `]` or `"` up to which the text is valid HCL.
+    // The value is a string or a list, and may span lines. To find its end, cut the text after each
+    // `]` or `"` in turn, and take the first cut that parses as HCL.
     for (end, _) in text.match_indices([']', '"']) {
         let source = &text[..=end];
         let Ok(parsed) = hcl::parse(source) else {

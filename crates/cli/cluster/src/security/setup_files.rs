@@ -197,10 +197,12 @@ acl {{
     }
 }
 
-/// Returns `config` with `bootstrap_expect` lowered to the number of servers, or `None` if it is
-/// not higher than that. If only one server remains, the setting is removed. With a value of 1,
-/// that server would start a new cluster after losing its data, even while other servers still run
-/// the real one.
+/// Returns `config` with `bootstrap_expect` lowered to `server_count`, or `None` if the setting is
+/// missing or already low enough.
+///
+/// If only one server remains, the setting is removed instead. With `bootstrap_expect = 1`, a
+/// server that loses its data would start a new cluster, even while other servers still run the
+/// real one.
 pub(super) fn with_lower_bootstrap_expect(config: &str, server_count: usize) -> Option<String> {
     let mut lines: Vec<_> = config.split_inclusive('\n').map(str::to_owned).collect();
     let (line, expected) = lines.iter_mut().find_map(|line| {

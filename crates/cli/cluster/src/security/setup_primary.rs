@@ -11,21 +11,23 @@ use super::setup::{CA_CERTIFICATE, CA_KEY, Folder, authority};
 use super::setup_files::{ClusterPlan, PrimaryPlan};
 use super::tls::plain_name;
 
-/// The directory that `-primary` names.
+/// The files that an earlier run of `setup` wrote for the primary datacenter, and the settings
+/// saved among them. The flag `-primary` gives their directory.
 pub(super) struct Primary {
     folder: Folder,
     plan: ClusterPlan,
 }
 
-/// Describes how the `setup` command has changed this datacenter's settings for the primary
-/// datacenter. `advice` turns it into instructions for the operator.
+/// What the operator must do after `setup` has set or changed which datacenter is the primary.
+/// `advice` turns this into printed instructions.
 #[derive(Clone, Copy)]
 pub(super) struct PrimaryChange {
     /// True if `setup` has just generated the replication token's secret. The operator must then
     /// create that token in the primary datacenter.
     has_new_token: bool,
-    /// True if this datacenter already has configured servers. The operator must then change
-    /// `primary_datacenter` and `retry_join_wan` in their files by hand.
+    /// True if an earlier run of `setup` has configured servers in this datacenter. `setup` does
+    /// not update `primary_datacenter` and `retry_join_wan` in their configuration files, so the
+    /// operator must do that by hand.
     has_old_servers: bool,
 }
 
@@ -47,8 +49,8 @@ impl Primary {
         }))
     }
 
-    /// Copies the primary's CA to `out`, and returns the plan for a new secondary datacenter. That
-    /// datacenter shares the primary's gossip key and global tokens.
+    /// Copies the primary datacenter's CA to `out`, and returns the settings for a new secondary
+    /// datacenter. The secondary shares the primary's gossip key and global tokens.
     pub fn add(
         self,
         out: &Folder,
@@ -115,9 +117,12 @@ impl Primary {
     }
 }
 
-/// Sets `plan.primary` to the datacenter that the `-primary` flag points to, with its current
-/// servers. Returns `None` if nothing has changed. When `setup` first creates this datacenter,
-/// `Primary::add` has already set that field.
+/// Updates `plan.primary`, the saved name and servers of the primary datacenter. They are read from
+/// the primary's `setup` directory, which the flag `-primary` gives. On the first run,
+/// `Primary::add` has already filled in the field.
+///
+/// Returns what the operator must do as a result. Returns `None` if the flag is not given, or if
+/// the primary and its servers are the same as before.
 pub(super) fn update(
     out: &Folder,
     flags: &Parsed,
@@ -137,9 +142,8 @@ pub(super) fn update(
         return Err(primary.refusal("belongs to another cluster: its CA differs"));
     }
     let old_token = plan.primary.as_ref().map(|old| old.replication_token);
-    // `-primary` names the output directory of the primary datacenter's `setup`. If that is this
-    // datacenter's own directory, this datacenter has become the primary, which is stored as
-    // `None`.
+    // If `-primary` names this datacenter's own `setup` directory, then this datacenter has become
+    // the primary. A primary datacenter has `plan.primary` set to `None`.
     let new_primary = if primary.plan.datacenter == plan.datacenter {
         None
     } else {

@@ -13,9 +13,12 @@ use tribune_cli_base::http::DATACENTERS_ROUTE;
 use tribune_cli_base::{Console, Failure, Parsed, decode};
 use tribune_client::{Client, raw};
 
-/// Warns if `file` comes from another running datacenter, and asks for confirmation on a terminal.
-/// Returns true if it has warned. Afterwards `file` is positioned at its start. If the origin
-/// cannot be determined, for example because the file is damaged, the restore reports the cause.
+/// Warns if the snapshot in `file` was taken in a different datacenter that is still running. On a
+/// terminal, also asks for confirmation. Returns true if it has warned, and leaves `file`
+/// positioned at its start.
+///
+/// A damaged snapshot causes neither a warning nor an error here, because the restore itself will
+/// report the damage.
 pub(super) fn check(
     console: &mut Console,
     flags: &Parsed,

@@ -28,9 +28,9 @@ pub(super) fn show(
         if row.kind == "key" && locked_keys.contains(&row.name) {
             return false;
         }
-        // Skip added and removed tokens, because they are printed separately from `report.tokens`.
-        // That list is more accurate: it knows which tokens the restore keeps although the snapshot
-        // lacks them.
+        // Skip added and removed tokens, because the caller prints those from `report.tokens`. The
+        // servers' report is more accurate than this comparison, because a restore keeps some
+        // tokens that are not in the snapshot.
         let is_token_added_or_removed = row.kind == "token" && row.change != Change::Changed;
         if is_token_added_or_removed && report.tokens.is_some() {
             return false;

@@ -198,8 +198,8 @@ fn dry_run(
     Ok(())
 }
 
-/// Reads `file` again from its start, so that the cluster can check it, and then shows how it
-/// differs from the cluster's data.
+/// Uploads the snapshot in `file` for a dry run of the restore on the cluster, and then shows how
+/// the snapshot differs from the cluster's data.
 fn compare_with_cluster(
     console: &mut Console,
     flags: &Parsed,

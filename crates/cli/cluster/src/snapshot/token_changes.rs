@@ -33,7 +33,8 @@ pub(super) fn text(changes: &TokenChanges) -> String {
     text + &warnings(changes)
 }
 
-/// Describes only the changes that the operator must act on.
+/// Formats the warnings about a restore's effect on ACL tokens. They cover only the cases in which
+/// the operator must act.
 pub(super) fn warnings(changes: &TokenChanges) -> String {
     let agents: Vec<_> = changes
         .unreported_agents

@@ -10,8 +10,8 @@ pub(super) fn to_strict(text: &str, is_settings: bool) -> String {
     let mut bytes = text.as_bytes().to_vec();
     let mut at = 0;
     let mut is_lenient = is_settings;
-    // The last byte that was not whitespace or in a comment. The text starts as if after a bracket,
-    // because no item precedes it.
+    // The last byte that was not whitespace or in a comment. It starts as `[`, so that a comma at
+    // the very beginning of the text is not taken for a comma after an item.
     let mut previous = b'[';
     // The position of a comma that is a trailing one if a closing bracket comes next.
     let mut pending_comma = None;

@@ -31,7 +31,8 @@ pub(super) enum Format {
     Hcl,
 }
 
-/// The deepest nesting of objects and lists in a JSON file that can be spread.
+/// The deepest nesting of objects and lists that a JSON file may have for `-spread`, which stores
+/// each value of the file as a KV key of its own.
 const DEPTH_MAX: usize = 128;
 
 /// The scalar values of a file, each with the path of names that leads to it.

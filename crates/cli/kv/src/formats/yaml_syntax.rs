@@ -13,8 +13,9 @@ use std::collections::{BTreeSet, HashSet};
 use granit_parser::{ErrorKind, Event, ScanError, StructureStyle, options};
 use tribune_yaml::Parser;
 
-/// How many times the text of any file may be rewritten to get past a harmless syntax error. A file
-/// with more lines than this gets one rewrite for each line, as far as [`PARSED_BYTES_MAX`] allows.
+/// When the parser hits a harmless syntax error, the text is fixed and parsed again. Every file is
+/// allowed at least this many fixes. A longer file is allowed one fix per line, within the limit of
+/// [`PARSED_BYTES_MAX`].
 const REPAIRS_MIN: usize = 256;
 /// Limits the total bytes parsed for one file. A file may be parsed many times, because parsing
 /// starts over whenever the text is rewritten to get past a harmless syntax error.
@@ -47,7 +48,9 @@ impl ValidYaml<'_> {
             text = Cow::Owned(repair(&text, &error).ok_or(error)?);
             repairs_left -= 1;
         }
-        // The masks are the private-use characters that the original did not have.
+        // `repair` may have replaced characters that the parser rejects with Unicode private-use
+        // characters. Collect these placeholders, so that the original characters can be restored
+        // after parsing.
         let masks = &private_characters(&text) - &private_characters(original);
         Ok(ValidYaml { text, masks })
     }

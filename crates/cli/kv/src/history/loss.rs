@@ -92,8 +92,9 @@ pub(crate) fn of_new_limits(
     search_history(requests, changes_max, age_max, &prefix_rules)
 }
 
-/// Reads the history, and looks for a version that exceeds one of the given limits. The keys below
-/// the prefixes of `prefix_rules` are exempt.
+/// Checks whether new limits on the KV history would delete an existing version of a key.
+/// `changes_max` limits the number of versions per key, and `age_max` their age. Keys below the
+/// prefixes in `prefix_rules` are skipped, because they have their own limits.
 fn search_history(
     requests: &Requests,
     changes_max: Option<u64>,
@@ -124,8 +125,9 @@ fn search_history(
     let found = has_version(requests, would_be_deleted);
     match found {
         Some(true) => Some(Loss::Certain),
-        // An empty history does not prove that nothing would be deleted. The servers may be hiding
-        // keys, and they do not say so to a client without a token.
+        // No version exceeds the new limits. Trust that result only if we saw at least one version.
+        // The history may also look empty because ACLs hide the keys, and the servers do not tell a
+        // client without a token that they have filtered a response.
         Some(false) if !changes_by_key.is_empty() => None,
         _ => Some(Loss::Possible),
     }
@@ -167,7 +169,9 @@ fn has_version(requests: &Requests, mut matches: impl FnMut(KeyVersion) -> bool)
             // writes.
             before = last_index;
         } else {
-            // The page may end in the middle of a change, so that change is left to the next page.
+            // One write can change several keys, whose versions then share an index. The page may
+            // contain only some of the versions at `last_index`, so drop them here and read them
+            // all with the next page.
             page.retain(|version| version.index != last_index);
             before = last_index + 1;
         }

@@ -108,8 +108,9 @@ fn table_row(versions: &[KeyVersion], version: &KeyVersion) -> Vec<String> {
             text.to_owned()
         }
     };
-    // A version has no time if the history has kept only its value. That also happens when a burst,
-    // a rapid series of changes, is shortened.
+    // A version has no timestamp if the history has kept its value, but not the change that wrote
+    // it. One cause is a burst (a rapid series of changes to one key), of which the history keeps
+    // only the last few changes.
     let reason = match &time {
         Some(_) => &version.reason,
         None if burst_start(versions, version).is_some() => {

@@ -14,8 +14,8 @@ use crate::requests::{KV, Params, Requests};
 /// When a key changes many times in quick succession (a burst), the history keeps only this many of
 /// the last changes.
 const BURST_KEPT: usize = 5;
-/// How many of the newest history entries are read to decide whether to warn about dropped changes
-/// or a repeated undo.
+/// How many of the newest history entries are read in order to add warnings to a command's output.
+/// The command warns if the history has gaps, or if the user is about to undo an earlier `kv undo`.
 const RECENT_MAX: usize = 100;
 /// The most changes that `further_back` walks back through when it looks for an older index to
 /// suggest to the user.
@@ -39,8 +39,9 @@ impl KeyHistory<'_> {
         ])
     }
 
-    /// Returns the differences since `index`, or those of the last change if `index` is `None`.
-    /// `extra_params` has additional query parameters.
+    /// Returns how the key, or the keys below the prefix, have changed since `index`. If `index` is
+    /// `None`, returns only what the last write changed. `extra_params` has additional query
+    /// parameters.
     pub fn diff(&self, index: Option<&str>, extra_params: Params) -> Result<Vec<KeyDiff>, Failure> {
         let from = vec![("diff", index.unwrap_or_default().to_owned())];
         self.requests.get(
@@ -62,9 +63,10 @@ impl KeyHistory<'_> {
             // `kv undo` always records a reason, so a change without one is not an undo.
             return None;
         } else {
-            // A change with any other reason may be an undo, because `-reason` replaces the default
-            // text. Test whether one of its keys went back to an earlier value. Skip deleted keys:
-            // every key was absent once, so a deletion would always pass that test.
+            // The last change has a custom reason. It may still be an undo, because `kv undo
+            // -reason` replaces the default text. So pick a key that the change wrote, and test
+            // whether it went back to an earlier value. Do not pick a deleted key: every key was
+            // absent once, so a deletion would always look like an undo.
             let written = versions
                 .iter()
                 .take_while(|version| version.index == last.index)
@@ -83,13 +85,15 @@ impl KeyHistory<'_> {
         ))
     }
 
-    /// Finds an index before `index` to suggest as the target of `kv undo`. Repeated undos only
-    /// alternate between two states: the keys just before the change at `undo_index`, and just
-    /// after it. The keys at the returned index differ from both.
+    /// Finds an index before `index` to suggest to a user who wants to undo further back.
+    ///
+    /// Running `kv undo` repeatedly only switches between two states: before and after the undo at
+    /// `undo_index`. So this skips every index at which the keys were in one of those two states.
     fn further_back(&self, index: u64, undo_index: u64) -> Option<u64> {
         let differs = |from: u64, to: u64| {
             let changes = self.diff(Some(&from.to_string()), vec![("to", to.to_string())]);
-            // If the request fails, assume that the keys differ.
+            // If the diff cannot be read, assume that the keys changed between `from` and `to`, so
+            // that `from` can still be suggested to the user.
             changes.map_or(true, |changes| !changes.is_empty())
         };
         let first = self.index_before_change(index);
@@ -99,7 +103,8 @@ impl KeyHistory<'_> {
             .find(|from| differs(*from, undo_index - 1) && differs(*from, undo_index))
     }
 
-    /// Returns the index just before the last change at or before `index`.
+    /// Finds the newest change whose index is at most `index`, and returns that change's index
+    /// minus one. Reading the keys at the returned index shows them without that change.
     fn index_before_change(&self, index: u64) -> Option<u64> {
         let before = index.saturating_add(1).to_string();
         let (found, _) = self
@@ -111,10 +116,11 @@ impl KeyHistory<'_> {
             .map(|change| change.index - 1)
     }
 
-    /// Tests whether the last change has only restored an earlier state, as an undo does. It finds
-    /// an earlier index at which `key` had its current value, and returns that index if all other
-    /// keys below the prefix had their current values too. Returns `None` otherwise, or if `key`
-    /// cannot be written in a URL.
+    /// Detects whether the last change acted like an undo. If it did, returns an earlier index at
+    /// which all keys of this history had the same values as they have now.
+    ///
+    /// `key` is one of the keys that the last change wrote, and its earlier versions supply the
+    /// index to test. Returns `None` if the test fails, or if `key` cannot be written in a URL.
     fn restored_index(&self, key: &str) -> Option<u64> {
         let only_this_key = vec![("recurse", "false".to_owned())];
         let key_history = KeyHistory {
@@ -162,7 +168,8 @@ pub(super) fn burst_start<'a>(
     versions: &'a [KeyVersion],
     version: &KeyVersion,
 ) -> Option<&'a KeyVersion> {
-    // A version has no time if the change that wrote it was dropped.
+    // A version that has a timestamp has no gap before it. The timestamp is missing only if the
+    // history has dropped the change that wrote the version.
     if version.time.is_some() {
         return None;
     }
@@ -171,12 +178,15 @@ pub(super) fn burst_start<'a>(
         .find(|other| other.index < version.index && other.key == version.key)
 }
 
-/// Returns a message for each burst (a rapid series of changes to one key) of which the history has
-/// dropped some changes. It covers the bursts after the index `from`. Without `from`, it covers
-/// only the bursts that end with the newest change.
+/// Returns a message for each gap in the history. A gap arises when a key changes many times in
+/// quick succession (a burst), because only the last few changes are kept.
+///
+/// Only gaps after the index `from` are reported. If `from` is `None`, a gap is reported only if
+/// the newest change belongs to the same burst.
 pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<String> {
     let from = from.and_then(|index| index.parse::<u64>().ok());
-    // For each key, the indexes of the versions that the loop has passed, newest first.
+    // `versions` is sorted newest first. For each key, this collects the indexes of the versions
+    // that are newer than the one being examined.
     let mut newer_by_key = HashMap::<&str, Vec<u64>>::new();
     let mut notes = Vec::new();
     let newest_index = versions.first().map(|last| last.index);

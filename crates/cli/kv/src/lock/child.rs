@@ -45,9 +45,11 @@ pub(super) struct Job {
     processes: Processes,
     /// Identifies the program's processes that have detached themselves, as daemons do.
     adoption: Adoption,
-    /// A helper process that kills the program if `lock` is paused or killed, and so stops renewing
-    /// the lock. It is `None` if the program reads from the terminal: Ctrl-Z then pauses `lock`
-    /// too, and the helper would kill a program that the user only meant to suspend.
+    /// A helper process that kills the child program if this process can no longer renew the lock,
+    /// because it was paused or killed.
+    ///
+    /// It is `None` if the program reads from the terminal. Ctrl-Z then pauses both processes, and
+    /// the helper would kill a program that the user only meant to suspend.
     watchdog: Option<Watchdog>,
 }
 
@@ -160,8 +162,9 @@ pub(super) async fn run(
                 processes.include_detached(&adoption);
                 send(Signal::TERM);
                 is_lost = true;
-                // If this process was suspended, someone else may already hold the lock. So never
-                // give the program time to stop beyond the lock's deadline, which may have passed.
+                // The program gets some time between SIGTERM and SIGKILL, but only until the lock's
+                // deadline. If this process was suspended, that deadline may have passed already,
+                // and someone else may hold the lock.
                 let time_left = deadline().saturating_sub(since_boot());
                 kill_at = Some(Instant::now() + time_left.min(STOP_TIME_AFTER_LOSS));
             }
@@ -220,14 +223,16 @@ async fn wait_for_end(
     let got_unseen_interrupt = status
         .as_ref()
         .is_ok_and(|status| processes.was_interrupted(*status));
-    // A Ctrl-C that only the program got also starts the time limit for its processes.
+    // The exit status suggests that the terminal sent Ctrl-C to the child program, but not to this
+    // process. As after any other signal, give the program's remaining processes `STOP_TIME_MAX` to
+    // end, and then kill them.
     if got_unseen_interrupt && timeout(STOP_TIME_MAX, processes.ended()).await.is_err() {
         was_signalled.set(true);
         processes.send(Signal::KILL);
     }
     // After a signal, wait for the program's child processes too, which may still be cleaning up.
-    // Do the same if a Ctrl-C could have reached the program unnoticed, because the program may
-    // react to it by exiting normally.
+    // Also wait if the program may be in the terminal's foreground. It could then have exited
+    // normally after a Ctrl-C that this process never saw.
     if was_signalled.get() || processes.hides_interrupts() {
         processes.ended().await;
     }

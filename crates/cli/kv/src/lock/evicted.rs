@@ -17,15 +17,17 @@ use tribune_sorted::SortedMap;
 use super::LockRequest;
 use super::semaphore::{self, CHANGE_WAIT, REQUEST_TIME_MAX, RETRY_PAUSE};
 
-/// How long to wait for the previous holder's session to end, after the lock's key was deleted
-/// while it was held. This equals the default lock-delay, by which even a holder that cannot reach
-/// the servers has stopped its work. Without a limit, the wait might never end, because an
-/// application may keep its session for other purposes.
+/// If a lock's key is deleted while the lock is held, the next holder waits for the previous
+/// holder's session to end, but at most this long. The limit is needed because an application may
+/// keep its session for other purposes.
+///
+/// The value equals the default lock-delay. Within that time, a holder stops its work even if it
+/// cannot reach the servers.
 const EVICTION_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// How often to check whether a previous holder's session has ended, after the lock's key was
-/// deleted. The interval is short, because a normal release also deletes the key, and may delay the
-/// next holder by this long.
+/// After the lock's key was deleted, the next holder checks this often whether the previous
+/// holder's session has ended. The interval is short because this also happens after a normal
+/// release, which deletes the key too.
 const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A read that waits for an index above this one returns at once.
@@ -57,14 +59,14 @@ impl Sighting {
 pub(super) struct EvictedHolders {
     /// The result of the latest read. `None` if the key was missing, or has not been read yet.
     last_sighting: Option<Sighting>,
-    /// For each session that has lost the lock, the time after which we assume that its program has
-    /// stopped.
+    /// The sessions that have lost the lock. Each maps to the time by which we assume that its
+    /// owner has stopped the program that ran under the lock.
     deadlines: SortedMap<String, Instant>,
 }
 
 impl EvictedHolders {
-    /// Watches the lock's key for deletions until this future is dropped. Errors are ignored here,
-    /// because the requests that acquire the lock at the same time report them.
+    /// Watches the lock's key for deletions until this future is dropped. Errors are ignored here.
+    /// The caller tries to acquire the lock concurrently, and those requests report any errors.
     pub async fn follow(&mut self, request: &LockRequest) -> Infallible {
         let mut index = NO_INDEX;
         loop {
@@ -72,8 +74,8 @@ impl EvictedHolders {
             let key_exists = self.last_sighting.is_some();
             let can_block = index != NO_INDEX && key_exists;
             if !can_block {
-                // Poll instead of blocking, because the index of a missing key may rise with every
-                // write to another key.
+                // Pause between reads, because a blocking query would not block reliably. For a
+                // missing key, it may return after every write to any other key.
                 sleep(RETRY_PAUSE).await;
             }
         }
@@ -83,8 +85,9 @@ impl EvictedHolders {
     /// that the lock protected. Call this after acquiring the lock.
     pub async fn stopped(mut self, request: &LockRequest) {
         if self.last_sighting.is_some() {
-            // Read the lock's key once more. We may have got the lock because that key was deleted,
-            // before `follow` noticed the deletion and recorded whom to wait for.
+            // Someone may have deleted the lock's key just before we acquired the lock, too
+            // recently for `follow` to notice. Read the key once more, so that we also wait for the
+            // holders that lost the lock through that deletion.
             while self
                 .read(request, NO_INDEX)
                 .await

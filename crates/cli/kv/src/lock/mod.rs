@@ -248,13 +248,15 @@ fn log_step(console: &mut Console, flags: &Parsed, text: &str) {
 }
 
 impl LockRequest {
-    /// Waits until this process holds the lock and no evicted holder can still be running. Returns
-    /// `None` after a signal or the timeout.
+    /// Waits until this process holds the lock. If a previous holder lost the lock because its key
+    /// was deleted, also waits until that holder's program must have stopped. Returns `None` after
+    /// a signal or the timeout.
     async fn acquire(&self, signals: &mut Signals) -> Result<Option<Holding>, Error> {
         let mut evicted = EvictedHolders::default();
         let holding = tokio::select! {
             biased;
-            // `follow` never ends. It records the evicted holders while this process waits.
+            // While this process waits for the lock, `follow` records any holders that lose it
+            // because its key is deleted. `follow` never returns.
             never = evicted.follow(self) => match never {},
             holding = self.compete(signals) => holding?,
         };

@@ -120,9 +120,9 @@ impl Semaphore {
     /// stopped: the session has ended, and its lock-delay has passed.
     async fn remove_stopped(&mut self, request: &LockRequest, session: &str) -> Result<(), Error> {
         for holder in self.vanished.clone() {
-            // If someone deleted this holder's per-session key by hand, the lock-delay test below
-            // would pass at once. But the holder keeps its session until its program has stopped,
-            // so leave its slot alone while the session exists.
+            // Do not free a holder's semaphore slot while its session exists, because its program
+            // may still be running. The lock-delay check below does not cover this case: if someone
+            // deleted the holder's key by hand, no lock-delay applies.
             if is_session_alive(request, &holder).await {
                 continue;
             }
@@ -181,7 +181,9 @@ impl Slot {
         if matches!(outcome, Ok(true)) {
             return Ok(Some(slot));
         }
-        // An interrupted write may have taken a slot. If this fails, the session's TTL frees it.
+        // We gave up, but an interrupted write may already have taken a slot in the semaphore, so
+        // release it. Errors are ignored, because the slot is also freed when the session's TTL
+        // expires.
         let _ = slot.release(request).await;
         outcome.map(|_| None)
     }
@@ -219,8 +221,8 @@ impl Slot {
         // holder would have to wait for the session's lock-delay.
         let leave_result = leave(request, self.session.id()).await;
         let destroy_result = self.session.destroy().await;
-        // Leaving the semaphore and destroying the session each free our slot, so it is enough that
-        // one of them has succeeded.
+        // Our slot is freed if either step succeeded: leaving the semaphore, or destroying the
+        // session.
         match (leave_result, destroy_result) {
             (Ok(cleanup), _) => Ok(cleanup),
             (Err(error), Ok(())) if error.is_transient() => Ok(Cleanup::Failed(error)),
@@ -254,7 +256,8 @@ async fn compete(request: &LockRequest, session: &str) -> Result<bool, Error> {
                 // An earlier write was applied, although its response was lost.
                 return Ok(true);
             }
-            // The end of a lock-delay wakes no blocking query, so the contender polls.
+            // If a holder has vanished, its slot becomes available once its lock-delay ends. That
+            // does not wake a blocking query, so use a short timeout in that case.
             wait = if semaphore.vanished.is_empty() {
                 CHANGE_WAIT
             } else {
@@ -313,9 +316,11 @@ async fn leave(request: &LockRequest, session: &str) -> Result<Cleanup, Error> {
     Ok(Cleanup::KeyInUse)
 }
 
-/// Returns true if the lock-delay on `key`, the per-session key of a former holder, has passed. It
-/// finds out by locking the key and deleting it again. A local timer would start from zero in each
-/// run of `lock`, so short runs would never see the delay end.
+/// Returns true if the lock-delay on `key` has passed. `key` is the KV key that a former holder of
+/// the semaphore had locked with its session.
+///
+/// This function finds out by trying to lock the key, and deletes the key if that works. A local
+/// timer would start from zero in each run of `lock`, so short runs would never see the delay end.
 async fn has_lock_delay_passed(
     request: &LockRequest,
     key: &str,

@@ -108,7 +108,7 @@ impl Watchdog {
         }
     }
 
-    /// Ends the watchdog without any effect on the program.
+    /// Kills the watchdog process. The child program that it was guarding is not affected.
     pub fn dismiss(mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
@@ -126,9 +126,12 @@ pub fn main() -> ExitCode {
     let bystanders = (OTHER_CHILDREN_POSITION..usize::MAX)
         .map_while(argument)
         .collect();
-    // The process ids of `lock` (the adopter) and its other children (the bystanders) are optional.
-    // After the executable is upgraded, a `lock` command of an older version of Tribune may start
-    // this watchdog without them.
+    // The remaining arguments help to find the guarded program's detached processes. `adopter` is
+    // the process id of `lock`, and `bystanders` are the children of `lock` that do not belong to
+    // the program.
+    //
+    // These arguments are optional. After the executable is upgraded, a running `lock` of an older
+    // version of Tribune may start this watchdog without them.
     let adoption = argument(LOCK_PROCESS_POSITION).map(|adopter| Adoption {
         adopter,
         bystanders,

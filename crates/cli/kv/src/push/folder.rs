@@ -10,8 +10,8 @@ use tribune_client::io_text;
 use tribune_file_sync::folder::Files;
 
 /// The most bytes that are read from a directory. This is more than `kv push` can write at once,
-/// because `-spread` stores only the values in a file and drops its comments. The keys may
-/// therefore be much smaller than the files.
+/// because the written data can be much smaller than the files. With `-spread`, each file is parsed
+/// and only its values become KV keys, without the comments.
 const BYTES_MAX: u64 = 64 << 20;
 const FILES_MAX: usize = 100_000;
 

@@ -214,7 +214,8 @@ fn read_values(flags: &Parsed, root: &Path) -> Result<(Files, BTreeSet<String>),
     Ok((values, hidden))
 }
 
-/// True if the push is to reach the nodes in steps.
+/// True if the flags ask for a staged rollout, which gives the new KV values to one group of nodes
+/// after another instead of to all at once.
 fn is_staged(flags: &Parsed) -> bool {
     flags.text("to").is_some() || flags.text("percent").is_some()
 }
@@ -237,16 +238,17 @@ fn dry_run(
     query: &Params,
     edits: &[KeyEdit],
 ) -> Result<bool, Failure> {
-    // With `-yes` there is no prompt, and the real write gets the same validation. The edits are
-    // then left out, to avoid sending them twice.
+    // With `-yes` there is no prompt, and the real write that follows validates the edits anyway.
+    // Send the dry run with an empty list then, to avoid uploading the edits twice.
     let writes_without_prompt = flags.bool("yes") && !flags.bool("dry-run");
     let edits_to_check: &[KeyEdit] = if writes_without_prompt { &[] } else { edits };
     let response = requests.dry_run((PUSH, prefix), query, &json!(edits_to_check))?;
     Ok(response.is_some())
 }
 
-/// Reports that a push in steps has begun. With `-wait`, follows it to its end, and then checks
-/// that the keys match `values`.
+/// Prints that a staged rollout has begun, which gives the new KV values to one group of nodes
+/// after another. With `-wait`, waits for the rollout to end, and then checks that the stored keys
+/// match `values`.
 fn follow_staged_push(
     console: &mut Console,
     flags: &Parsed,
@@ -352,9 +354,11 @@ fn wait_for_nodes(
     }
 }
 
-/// Writes `edits` atomically. The `cas` parameter in `query` makes that fail if someone else has
-/// changed a key below `prefix`. In that case, if `fallback` is given, the edits that it returns
-/// are sent instead, without that parameter.
+/// Writes `edits` atomically. If `query` has a `cas` parameter, the write fails when someone else
+/// has changed a key below `prefix` in the meantime.
+///
+/// If `fallback` is given, that conflict causes one retry without `cas`. The retry sends the list
+/// of edits that `fallback` builds.
 fn send(
     requests: &Requests,
     prefix: &str,
@@ -547,7 +551,8 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     } else {
         Files::new()
     };
-    // These files are deleted if they have no key.
+    // With `-delete`, every local file is a candidate for deletion. It is deleted if the KV store
+    // has no matching key.
     let deletable: BTreeSet<String> = if flags.bool("delete") {
         files.keys().cloned().collect()
     } else {

@@ -133,12 +133,14 @@ fn clear_progress(console: &mut Console) {
     console.live("");
 }
 
-/// Counts the steps, including the last one, which writes the values to the KV store.
+/// Returns the number of steps in a staged rollout of KV values. Each item of `rollout.steps` gives
+/// the values to one group of nodes. One more, final step writes them to the KV store for everyone.
 fn step_count(rollout: &Rollout) -> usize {
     rollout.steps.len() + 1
 }
 
-/// Describes the nodes that one step reaches. `step` counts from 0.
+/// Formats a line that says which nodes get the new KV values in one step of a staged rollout.
+/// `step` counts from 0.
 fn step_line(rollout: &Rollout, step: usize) -> String {
     const NAMES_MAX: usize = 5;
     let nodes = match rollout.steps.get(step) {
@@ -183,7 +185,8 @@ fn show_nodes(console: &mut Console, requests: &Requests, rollout: &Rollout) {
     console.live(&text);
 }
 
-/// Reports how a rollout has ended. Fails if it was stopped.
+/// Prints the outcome of a staged rollout (a KV write that goes to one group of nodes after
+/// another). Fails if the rollout was stopped before it completed.
 fn report_end(
     console: &mut Console,
     requests: &Requests,
@@ -192,8 +195,9 @@ fn report_end(
     let what = match rollout.state {
         RolloutState::Undone => "stopped and undone",
         RolloutState::Failed => "stopped",
-        // The rollout has succeeded. `keys: 0` turns off the check that no later write has
-        // overwritten its values, because the servers have already checked that.
+        // The rollout has succeeded, so report the state of the nodes. `applied::wait` normally
+        // also checks whether a later write has overwritten the new values. The servers have
+        // already checked that, so pass `keys: 0` to skip it.
         _ => {
             let written = Some(Written {
                 index: rollout.written,

@@ -17,11 +17,13 @@ use tribune_base::task::boxed;
 use tribune_client::{Client, Error, raw};
 use tribune_file_sync::inputs::Fetch;
 
-/// How often the agent is told again which version of the keys this process has applied, so that a
-/// restarted agent soon learns it.
+/// How often this process repeats its status report to the local agent, so that a restarted agent
+/// soon has it again. The report says which KV values the process has written to files or passed to
+/// a program.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the agent keeps a status while this process runs, after it has failed, and after it has
-/// ended normally.
+/// How long the agent keeps this process's status report, which says how up to date its synced KV
+/// keys are. `TTL_WHILE_RUNNING` is sent with the periodic reports. The next two TTLs are for the
+/// final report, when the process exits.
 const TTL_WHILE_RUNNING: &str = "15s";
 const TTL_AFTER_FAILURE: &str = "5s";
 const TTL_AFTER_SUCCESS: &str = "0s";
@@ -29,7 +31,8 @@ const TTL_AFTER_SUCCESS: &str = "0s";
 const FORBIDDEN: u16 = 403;
 const TOO_MANY_REQUESTS: u16 = 429;
 
-/// Returns the function with which a file sync reads its data from the agent.
+/// Returns a function that sends read requests to the agent through `client`. The code that keeps
+/// files or environment variables up to date uses it to fetch KV keys and other data.
 pub(super) fn fetch(client: &Client) -> Fetch {
     let client = client.clone();
     Arc::new(move |target| {
@@ -76,8 +79,9 @@ impl Reporter {
     }
 }
 
-/// Sends the statuses each time they change, and at least every `REPEAT_INTERVAL`. Warns once if
-/// the agent refuses them.
+/// Keeps telling the local agent how up to date this process's synced KV keys are. Sends the
+/// statuses from `changes` whenever they change, and at least every `REPEAT_INTERVAL`. Warns once
+/// if the agent refuses them.
 async fn keep_reporting(client: Client, mut changes: watch::Receiver<Vec<SyncStatus>>) {
     let mut has_warned = false;
     loop {
@@ -92,9 +96,9 @@ async fn keep_reporting(client: Client, mut changes: watch::Receiver<Vec<SyncSta
     }
 }
 
-/// Tells the agent which version of the keys this process has applied. Returns the first error with
-/// which the agent refuses a status (403 or 429). Other errors are ignored, because the code that
-/// reads the keys already reports an unreachable agent.
+/// Sends each of `statuses` to the agent, to report how up to date this process's synced KV keys
+/// are. If the agent responds to any with 403 or 429, returns the first of those errors. Other
+/// errors are ignored, because the code that reads the keys already reports an unreachable agent.
 async fn send(client: &Client, statuses: &[SyncStatus], ttl: &str) -> Option<Error> {
     let mut refusal = None;
     for status in statuses {

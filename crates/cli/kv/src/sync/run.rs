@@ -67,7 +67,7 @@ exit code.
     ..Command::FOR_AGENT
 };
 
-/// The limit of Linux for one variable.
+/// The maximum size in bytes that Linux allows for a single environment variable.
 ///
 /// Source: the manual page execve(2).
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
@@ -133,7 +133,8 @@ struct Runner<'a> {
     flags: &'a Parsed,
     /// Watches the keys under the prefixes.
     inputs: Inputs,
-    /// The status to report for each prefix.
+    /// One status for each KV prefix given with `-prefix`. It tells the local agent which values of
+    /// those keys the child program is running with.
     statuses: Vec<SyncStatus>,
     /// The signal that announces a change to the child program. `None` means to restart it instead.
     change_signal: Option<Signal>,
@@ -143,11 +144,12 @@ struct Runner<'a> {
     /// The environment variables computed from the keys when the child program was last started, or
     /// last sent the `-signal` that announces a change.
     variables: Files,
-    /// For each prefix, the names and the origin of the keys from which `variables` was computed.
-    /// If one of them disappears although nobody deleted it, the cluster has lost data.
+    /// For each prefix, the names of the KV keys from which `variables` was computed, and the
+    /// cluster that they came from. If one of these keys disappears although nobody deleted it, the
+    /// cluster has lost data.
     held: HashMap<String, HeldKeys>,
-    /// True during the first `-interval` after the child program starts. Its values are not
-    /// reported to the agent as applied before then, because bad values may make it exit at once.
+    /// True during the first `-interval` after the child program starts. Bad KV values may make the
+    /// program exit at once, so they are reported to the agent as applied only after this time.
     is_on_trial: bool,
     /// A Ctrl-C that has killed the child program without reaching this process. It is forwarded to
     /// the calling script or pipeline, once the final status has been sent to the agent.
@@ -273,7 +275,8 @@ impl Runner<'_> {
                     let has_failed = !is_ending && !status.success();
                     return Ending { result: exit(status), has_failed };
                 }
-                // The program has survived its first `interval`, so its values count as applied.
+                // The child program has run for a whole `interval` since its start without exiting.
+                // Report to the agent that its KV values were applied successfully.
                 () = sleep_until(next_update_at), if *is_on_trial => self.record_applied(),
                 () = keys_changed, if follows_keys => {
                     match self.update(console, &mut signals).await {
@@ -355,9 +358,11 @@ impl Runner<'_> {
         Ok(AfterUpdate::Continue)
     }
 
-    /// Checks that no key behind the program's current variables has gone missing without a
-    /// confirmed deletion. Returns the newly read keys to store in `self.held`, or `None` if one
-    /// has gone missing, which suggests that the cluster has lost data.
+    /// Guards against data loss in the cluster. Compares the newly read KV keys with those from
+    /// which the child program's variables were computed.
+    ///
+    /// Returns `None` if a key is missing and no server confirms that it was deleted. Otherwise
+    /// returns the new keys, to be stored in `self.held`.
     fn keys_to_hold(&mut self, console: &mut Console) -> Option<HashMap<String, HeldKeys>> {
         let by_prefix = self.inputs.keys.iter().map(|(prefix, keys)| {
             let before = self.held.get(prefix).cloned().unwrap_or_default();
@@ -403,7 +408,8 @@ impl Runner<'_> {
         }
     }
 
-    /// Records a failure after which no child program runs, so that no version counts as applied.
+    /// Records a failure that leaves no child program running. The statuses for the agent then
+    /// carry the error, and do not list any KV values as applied.
     fn record_fatal_failure(&mut self, why: &str) {
         self.record_failure(why);
         for status in &mut self.statuses {

@@ -228,7 +228,8 @@ pub(super) fn fault(instance: &CheckServiceNode) -> String {
 
 /// The start of a check's text, to append to a message. It is empty if the check has no text.
 fn first_line(text: &str) -> String {
-    // An alias check ends in a colon if the check that it follows has no output.
+    // Trim a trailing colon. The output of an alias check ends in one if the aliased check has no
+    // output of its own.
     let line = text
         .lines()
         .next()

@@ -32,13 +32,14 @@ pub(super) struct Callee<'a> {
     pub healthy: Vec<CheckServiceNode>,
 }
 
-/// The target that gets the traffic of a failover.
+/// The entry of a failover list that currently receives the calls.
 struct Choice<'a> {
     callee: Callee<'a>,
     /// True if `callee` is the first target of its failover list.
     is_first: bool,
-    /// True if `callee` is a last resort, for example because an operator has drained its
-    /// instances. It gets the traffic only because no other failover target is ready.
+    /// True if the instances of `callee` are used only as a last resort, because no other failover
+    /// target is ready. Either an operator has drained them, or they are sidecars whose service was
+    /// deregistered.
     is_drained: bool,
 }
 
@@ -67,7 +68,8 @@ enum TargetState {
     /// These proxies are healthy, but are only a last resort, for example because an operator has
     /// drained them. They get calls only if no other entry of the failover list is `Ready`.
     Drained(Vec<CheckServiceNode>),
-    /// The target's servers do not answer, for this reason. Proxies keep its last known instances.
+    /// The servers of the target's datacenter do not answer, and the string holds the error.
+    /// Proxies keep using the target's last known instances.
     Unconfirmed(String),
     /// The target cannot take calls, for this reason.
     Failing(String),
@@ -97,8 +99,8 @@ pub(super) fn find<'a>(
     })
 }
 
-/// Picks the target of a failover list that gets the traffic. It follows the order of
-/// [`FailoverRank`], as the callers' agents do.
+/// Determines which of the alternative destinations in `failover` receives the calls. It ranks them
+/// by [`FailoverRank`], as the agents of the calling proxies do.
 fn choose<'a>(
     catalog: &Catalog,
     destination: &str,
@@ -169,7 +171,8 @@ fn read_state(catalog: &Catalog, target: &Target) -> Result<TargetState, Request
     let source = &target.source;
     let filter = source.catalog_filter().unwrap_or_default();
     let mut proxies = read_rows(catalog, "/v1/health/connect/", target, &filter)?;
-    // The filter of a subset selects sidecars, and need not match the instances behind them.
+    // Read the service's instances without the subset's filter. The filter is meant for the
+    // sidecars, so it could wrongly exclude an instance whose sidecar is in the subset.
     let no_filter = "";
     let behind_sidecars = read_rows(catalog, "/v1/health/service/", target, no_filter)?;
     service_health::join_instances(&mut proxies, &behind_sidecars);
@@ -219,7 +222,9 @@ fn why_no_instance(target: &Target, behind_gateways: &[CheckServiceNode]) -> Str
     )
 }
 
-/// Returns a warning for each gateway that may accept any certificate from the service's CA.
+/// Returns a warning for each terminating gateway that has a `CAFile` but no `SNI` for the called
+/// service. Without a server name to check, the gateway may accept any certificate that this CA has
+/// issued.
 fn missing_sni(stored: &EntryTables, callee: &Callee<'_>) -> BTreeSet<String> {
     let gateways = callee
         .healthy
@@ -258,9 +263,9 @@ fn has_failing_calls(catalog: &Catalog, target: &Target) -> bool {
     })
 }
 
-/// Connects to the calling service's sidecars and to the proxies that receive its call, and checks
-/// their certificates. Returns the TLS identity that it used, which trusts the mesh's CA, so that
-/// later checks can connect with it too.
+/// Checks the certificates of the proxies on both sides of a call, by connecting to each proxy over
+/// TLS. Returns the client-side TLS configuration, which trusts the mesh's CA, so that later checks
+/// can reuse it.
 pub(super) fn verify(
     catalog: &Catalog,
     source: &str,
@@ -299,8 +304,8 @@ pub(super) fn verify(
                 unreachable += 1;
                 continue;
             }
-            // Envoy closes the connection if the application behind it does not listen. That is
-            // no error for the calling service's sidecar (`target` is `None`), because an
+            // Envoy closes our test connection if its local application is not listening. That is
+            // fine for the sidecar of the calling service (`target` is `None`), because an
             // application that only makes calls need not listen.
             Probe::Closed if target.is_none() => continue,
             Probe::Closed => {

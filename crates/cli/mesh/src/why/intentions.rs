@@ -132,7 +132,8 @@ fn proxy_refusal(proxy: &Registration, inputs: PlanInputs<'_>, call: Call<'_>) -
     }
 }
 
-/// Returns the catalog's entries, together with the intentions for `service` in its datacenter.
+/// Returns the configuration entries that were already read into `catalog.entries`, plus the
+/// `service-intentions` entries that apply to `service` in its datacenter.
 fn with_intentions(
     catalog: &Catalog,
     service: &str,

@@ -88,7 +88,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .and_then(|catalog| walk(&catalog, call, &mut report));
     let has_failed_step = !report.broken.is_empty();
     let verdict = match outcome {
-        // The only failure after which the steps continue is a source without a sidecar.
+        // `walk` returns `Ok` despite a failed check in only one case: the calling service has no
+        // sidecar. It may then still be a load balancer, which needs none.
         Ok(()) if has_failed_step => {
             format!("Only a load balancer with mesh_service = {source:?} can call {destination}")
         }
@@ -107,7 +108,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
 }
 
-/// Checks each step of the call in order, and records it in `report`.
+/// Checks, one after another, everything that a call between two services depends on, starting with
+/// the caller's upstream. Records each result in `report`.
 fn walk(catalog: &Catalog, call: Call<'_>, report: &mut Report) -> Result<(), StepError> {
     let Some(caller) = source::find(catalog, call).transpose() else {
         return walk_without_sidecar(catalog, call, report);
