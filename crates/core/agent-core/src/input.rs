@@ -56,7 +56,7 @@ pub enum WriteResult {
     Denied,
 }
 
-/// The result of a probe, for the core.
+/// The result of one run of a health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeResult {
     pub check: CheckId,
@@ -73,13 +73,14 @@ pub struct ProbeResult {
     pub took: Duration,
 }
 
-/// The result of [`Effect::Follow`](crate::Effect).
+/// The result of reading another node's services and checks for an alias check, as requested by
+/// [`Effect::Follow`](crate::Effect).
 #[derive(Clone, Debug, PartialEq)]
 pub struct FollowResult {
     /// The alias check for which the node was read.
     pub check: CheckId,
-    /// The value of `Follow::generation` with which this read was requested. If the check has been
-    /// replaced since then, its generation differs, and the result is dropped.
+    /// Identifies the registration of the alias check that asked for this result. If the check has
+    /// been replaced since then, the result is dropped.
     pub generation: u64,
     /// The node's services and checks in the catalog, or the reason why they could not be read.
     pub found: Result<FollowedNode, String>,
@@ -96,12 +97,13 @@ pub struct FollowedNode {
     pub checks: Vec<Arc<CheckRow>>,
 }
 
-/// The indexes of a read of a node; zero if it was never read.
+/// The indexes that the last catalog queries for a node returned, for use in the next blocking
+/// queries. They are zero before the first query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SeenIndexes {
-    /// The index of the query for the node and its services.
+    /// The index that was returned with the node and its services, for the next blocking query.
     pub node: Index,
-    /// The index of the query for the node's checks.
+    /// The index that was returned with the node's health checks, for the next blocking query.
     pub checks: Index,
 }
 
@@ -143,7 +145,8 @@ pub enum Request {
     ProbeNow(ServiceId),
     /// Replace what is known of the proxies that run on this machine.
     Proxies(ProxyFacts),
-    /// Record the port of a proxy that has just connected.
+    /// A mesh proxy has just connected to the agent. Record the port on which it listens, so that
+    /// no other sidecar is assigned that port.
     ProxyPort(ServiceId, u16),
 }
 
@@ -178,8 +181,9 @@ pub struct Declarations {
 }
 
 /// A service from a configuration file, with its position in that file for error messages.
-/// Standalone checks have no equivalent, because their error messages must match Consul's, which
-/// give no position.
+///
+/// There is no similar type for checks that are defined outside a service. Their error messages
+/// must match Consul's, which give no position.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct DeclaredService {

@@ -86,8 +86,8 @@ pub struct AgentCore {
 /// What must be written to the catalog and to disk before the agent answers a request.
 #[derive(Clone, Copy, Debug)]
 struct Waiting {
-    /// A position in the queue of changes for the catalog. The reply is held back until all changes
-    /// up to that position are in the catalog, or their write has failed.
+    /// The position that the request's changes have in the queue of catalog writes. The agent
+    /// answers the request only after all writes up to this position have succeeded or failed.
     catalog_position: Option<anti_entropy::QueuePosition>,
     /// The reply is held back until this many lines have been synced to the file in which the agent
     /// saves its registrations.
@@ -146,8 +146,8 @@ impl AgentCore {
     /// removed from disk. With a fresh timestamp, the next start would take those results for
     /// recent and restore them.
     pub fn may_write_heartbeat(&self) -> bool {
-        // After a long stop or a reboot, the first write replaces the whole file of registrations.
-        // So one successful write means that the outdated check results are gone.
+        // After a long stop or a reboot, the check results on disk are outdated. The agent's first
+        // save then rewrites the whole file without them, so one successful save is enough.
         let is_rewritten = self.state.journal.saved > 0;
         self.downtime == Downtime::Brief || is_rewritten
     }
@@ -165,7 +165,7 @@ impl AgentCore {
         anti_entropy::compare_soon(&mut self.state);
     }
 
-    /// The ACL token with which to perform the catalog write of the most recent
+    /// Returns the ACL token for the catalog write that was most recently requested with
     /// [`Effect::Propose`].
     pub fn caller_of_write(&self) -> Caller {
         self.state.tokens.of_write.clone()
@@ -187,7 +187,8 @@ impl AgentCore {
         catalog_tokens::registrations(&self.state)
     }
 
-    /// True while the servers deny the writes of the node, a service or a check.
+    /// True while the agent's node, or one of its services or checks, cannot be written to the
+    /// catalog because ACLs deny it.
     pub fn has_denied_items(&self) -> bool {
         !self.state.tokens.denied.is_empty()
     }
@@ -423,8 +424,9 @@ impl AgentCore {
         }
     }
 
-    /// Returns the effects of this step. Changes for readers come first, and the replies to
-    /// completed requests come last.
+    /// Returns the actions that the caller must perform after the current input. Replies to
+    /// completed requests come last, so that a client's change is already visible in the HTTP API
+    /// when the client gets its reply.
     fn take_effects(&mut self) -> Vec<Effect> {
         let state = &mut self.state;
         let mut effects = state.effects.take();

@@ -38,7 +38,8 @@ use crate::{catalog_tokens, size_limits};
 /// Where a definition comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// A request. The registration is saved to disk.
+    /// The service or check was registered through the agent's API. It is saved to disk, so that it
+    /// survives a restart.
     Request,
     /// A configuration file, which is read again at each start.
     File,
@@ -229,8 +230,9 @@ pub(crate) fn plan_in(
     })
 }
 
-/// Refuses an unknown initial status, except in a configuration file. Some software packages ship
-/// files with the status `failing`. That counts as critical until the first run replaces it.
+/// Returns an error if the check's initial status is not a known one. Configuration files are
+/// exempt, because some software packages ship files with the status `failing`. A check with an
+/// unknown status counts as critical until it has run once.
 fn refuse_status(check: &CheckDefinition, origin: Origin) -> Result<(), RequestError> {
     match CheckStatus::from(check.status.as_str()) {
         CheckStatus::Other(text) if !text.is_empty() && origin != Origin::File => {
@@ -258,7 +260,8 @@ pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origi
         state.journal.put_registration(&line, is_new);
     }
     if service.prefers_catalog_tags() {
-        // Read the catalog before the next write, so that the tags there are not overwritten.
+        // The service has `enable_tag_override`, so others may have changed its tags in the
+        // catalog. Read them before the next write, which would otherwise undo those changes.
         state.sync.reads_first = true;
     }
 
@@ -278,8 +281,8 @@ pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origi
     }
 }
 
-/// Points a check at `spec`, the address of its service, if its definition names nothing to probe.
-/// Such a check is called eager.
+/// Updates a check after its service's address has changed. `spec` holds the new address. This
+/// affects only a check that has no target of its own, and therefore connects to its service.
 fn retarget_check(state: &mut State, id: &CheckId, spec: &Arc<ProbeSpec>) {
     if let Some(check) = state.checks.get_mut(id)
         && let Run::Probe(probe) = &mut check.plan.run
@@ -325,7 +328,8 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
             let line = RegistrationLine::Check(&id, &ready.persisted);
             state.journal.put_registration(&line, is_new);
         }
-        // A configuration file takes over a check that a request registered. Drop the saved copy.
+        // A check from a configuration file replaces one that was registered through the API.
+        // Remove the old check's definition from disk.
         Origin::File if !is_new && !was_declared => {
             state.journal.put(&Line::CheckGone(id.clone()));
         }

@@ -36,8 +36,9 @@ pub(crate) fn restore(
     }
     declare::declare(state, declared).map_err(RestoreError::Declared)?;
     for (id, service) in &mut state.services {
-        // For a service that was not saved on disk, the catalog may have newer tags, so the tags of
-        // its definition must not override them.
+        // With `enable_tag_override`, others may have changed the service's tags in the catalog.
+        // Without a saved definition, we cannot tell whether the configured tags have changed too.
+        // Assume that they have not, so that the catalog's tags are kept.
         if !saved_services.contains(id) {
             service.has_new_tags = false;
         }
@@ -69,8 +70,8 @@ fn restore_service(state: &mut State, persisted: PersistedService) {
 /// Restores a check, unless it is no longer valid.
 fn restore_check(state: &mut State, id: CheckId, persisted: PersistedCheck) {
     if state.checks.get(&id).is_some_and(|check| check.is_declared) {
-        // A configuration file defines a check with this id, and wins. Remove the saved definition
-        // from the journal, and write the check's state again.
+        // A configuration file defines a check with the same id, so remove the saved definition
+        // from disk. That also removes the saved status, which must therefore be written again.
         state.journal.put(&Line::CheckGone(id.clone()));
         state.journal.put_state(&id);
         return;

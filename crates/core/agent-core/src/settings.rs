@@ -14,13 +14,15 @@ use crate::schedule::probe_limiter::ProbesMax;
 pub struct Settings {
     /// The node's row for the catalog; its indexes are ignored.
     pub node: NodeRow,
-    /// True on a server. The leader maintains the server's `consul` service.
+    /// True if the agent is a server. It then leaves its node's `consul` service in the catalog
+    /// alone, because the Raft leader maintains that service.
     pub server: bool,
     /// Which checks may run programs.
     pub scripts: Scripts,
     /// The limits on how many probes (runs of health checks) run at a time.
     pub probes_max: ProbesMax,
-    /// How to steady the status of checks that keep changing. `None` disables that.
+    /// The settings for flap damping, which holds a check at its worse status while it keeps
+    /// changing. `None` disables flap damping.
     pub flap: Option<FlapSettings>,
     /// The maximum size of a check's output. A check may set a lower limit.
     pub check_output_bytes_max: usize,

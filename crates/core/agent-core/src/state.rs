@@ -20,7 +20,7 @@ use crate::schedule::timer_queue::Timer;
 use crate::service::Service;
 use crate::settings::Settings;
 
-/// The state of an agent's core.
+/// Everything that the agent tracks about its node's services and checks.
 #[derive(Debug)]
 pub(crate) struct State {
     pub settings: Settings,
@@ -39,7 +39,8 @@ pub(crate) struct State {
     pub journal: Journal,
     /// What the service mesh knows about running proxies.
     pub proxies: ProxyFacts,
-    /// What the core asks its driver to do at the end of the current step.
+    /// The I/O that has been requested while handling the current input, such as running a check or
+    /// writing to the catalog. The caller of `AgentCore::step` performs it afterwards.
     pub effects: Effects,
 }
 
@@ -67,7 +68,8 @@ impl State {
     /// the catalog.
     pub fn service_changed(&mut self, id: &ServiceId) {
         let row = self.services.get(id).map(|service| service.row.clone());
-        // The service may be a proxy that exposes the checks of another service.
+        // If the service is a proxy, it may have started or stopped exposing another service's
+        // checks. The ports for exposed checks must then be assigned again.
         self.checks
             .exposes
             .service_changed(id, self.services.get(id), &self.settings);

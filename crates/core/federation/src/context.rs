@@ -28,8 +28,8 @@ pub struct Settings {
     pub has_all_tokens: bool,
     pub replication_token: Caller,
     pub initial_management: Caller,
-    /// The source datacenter of each key prefix in `kv_replication`, without the prefixes that this
-    /// datacenter owns.
+    /// Maps each key prefix in `kv_replication` to the datacenter from which it is replicated.
+    /// Prefixes whose source is this datacenter are left out.
     pub key_sources: BTreeMap<Key, String>,
 }
 
@@ -76,11 +76,11 @@ impl<'a> ServerContext<'a> {
             .is_some_and(|ownership| ownership.was_primary)
     }
 
-    /// Returns the token with which this datacenter replicates from others.
+    /// Returns the ACL token with which this datacenter replicates from others, or the anonymous
+    /// caller if there is none.
     ///
-    /// A datacenter that used to be the primary usually has none configured. It then uses the token
-    /// that the new primary named when it was promoted. Without either token, the result is the
-    /// anonymous caller.
+    /// A former primary datacenter usually has no replication token configured. It then borrows the
+    /// new primary's replication token, which is recorded with the promotion.
     pub fn token(self) -> Caller {
         let fallback = self.token_from_claim().unwrap_or_default();
         self.settings.replication_token.or(&fallback)
@@ -110,9 +110,8 @@ impl<'a> ServerContext<'a> {
         !self.was_primary() && self.view.copies().has_skipped_tokens()
     }
 
-    /// Returns a warning for the operator if `primary_datacenter` names this datacenter, but is
-    /// ignored. That happens if the setting is taken to be older than the promotion of another
-    /// datacenter to primary.
+    /// Returns a warning for the operator if `primary_datacenter` names this datacenter, but has no
+    /// effect because another datacenter has since been promoted to primary.
     pub fn ignored_setting(self) -> Option<String> {
         let ownership = self.view.copies().ownership()?;
         let name = self.name();
@@ -129,8 +128,8 @@ impl<'a> ServerContext<'a> {
         ))
     }
 
-    /// Returns true for a secondary that was never set up to copy tokens. Such a datacenter stores
-    /// and changes its own tokens.
+    /// Returns true if this secondary datacenter was never set up to replicate ACL tokens from the
+    /// primary. It then manages its tokens on its own.
     pub fn has_own_tokens(self) -> bool {
         self.token().is_anonymous()
             && !self.view.has_acl_copies()

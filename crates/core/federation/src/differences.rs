@@ -120,12 +120,12 @@ fn pending_revocations<'a>(
         .filter(move |(_, conflict)| awaits_primary(copies, conflict))
 }
 
-/// Returns true if this datacenter used to be the primary, and the new primary may only appear to
-/// be an unrelated cluster.
+/// Returns true if this former primary datacenter shares no recorded writes with the new primary,
+/// but an upgrade may be the reason.
 ///
-/// That happens if the new primary replicated from here during an upgrade, before write history was
-/// recorded, and was then promoted. A cluster that really is unrelated would have a different
-/// anonymous token, which would be recorded as a conflict.
+/// Older versions of Tribune do not record which writes a datacenter has replicated. So a
+/// datacenter that was promoted during an upgrade can look like an unrelated cluster. To tell the
+/// two apart, we compare the anonymous token, which differs between unrelated clusters.
 pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     let copies = view.copies();
     let is_foreign = copies
@@ -162,12 +162,13 @@ pub(crate) fn abbreviated_list(names: impl Iterator<Item = impl Display>) -> Str
     names.join(", ")
 }
 
-/// Lists the replicated rows that differ between this datacenter and the datacenters that they come
-/// from. Only the rows that `is_wanted` accepts are included.
+/// Lists the replicated rows that differ between this datacenter and their source datacenter. Only
+/// the rows that `is_wanted` accepts are included.
 ///
-/// Revoked tokens that the primary has yet to delete come last, and need no action from the
-/// operator. The total count includes them only if they are listed. A client can thus subtract the
-/// listed ones from the total to learn how many rows do need action.
+/// The list ends with the revoked tokens that the primary has yet to delete, which need no action
+/// from the operator. If one of these tokens is left off the list, it is also left out of the total
+/// count. So a client can subtract the listed tokens from the total to get the number of rows that
+/// need action.
 pub fn list(
     view: &View,
     permissions: &Permissions,
@@ -177,8 +178,9 @@ pub fn list(
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in conflicts_to_settle(view, scope).filter(|(id, _)| is_wanted(id)) {
             let stored = view.copied_row(id).map(|stored| stored.row);
-            // A conflict saves the version that is not stored here. That is the source's version,
-            // except for `Replaced`, where it is the local version that the source overwrote.
+            // `stored` is the row as this datacenter has it, and `saved` is the competing version.
+            // Usually `saved` comes from the source datacenter. For `Replaced`, it is the old local
+            // row, which replication has overwritten.
             let saved = conflict.other.as_ref().map(|saved| &saved.row);
             let (state, copy, source) = match conflict.kind {
                 ConflictKind::OnlyHere => ("only in the copy", stored.as_ref(), None),
@@ -268,7 +270,8 @@ pub(crate) fn need(id: &RowId, access: Access) -> Option<Need<'_>> {
     }
 }
 
-/// Returns the kind of a conflicting row, such as `key`, and its name.
+/// Returns the kind (such as `key`) and the name of a row that differs between this datacenter and
+/// the one that it replicates from.
 pub(crate) fn kind_and_name(view: &View, id: &RowId, conflict: &Conflict) -> (String, String) {
     let stored = view.copied_row(id);
     let saved = conflict.other.as_ref();

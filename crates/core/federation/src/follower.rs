@@ -28,8 +28,10 @@ use crate::{EarlierRows, FederationStatus, ServerContext, logins, rolling_upgrad
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long a server waits for its Raft leader to store changes from another datacenter. After
-/// that, the server fetches and submits the changes itself, or shows `CopyError::LeaderIdle` in its
-/// status.
+/// that, the server fetches and submits the changes itself.
+///
+/// If only the leader can proceed, for example while replication is being set up, the server
+/// reports `CopyError::LeaderIdle` instead.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Why replication from another datacenter (the source) is failing.
@@ -67,8 +69,8 @@ pub enum CopyError {
 }
 
 impl CopyError {
-    /// Returns true if the replication token is the problem. Another server may then succeed,
-    /// because it may have a different token.
+    /// Returns true if replication has failed because of this server's replication token.
+    /// Replication may still work on another server that has a different token.
     pub fn is_about_token(&self) -> bool {
         use CopyError::{Denied, HiddenSecrets, NoToken};
         matches!(self, NoToken | HiddenSecrets | Denied(_))
@@ -110,21 +112,25 @@ pub struct CopyStatus {
 /// reports the result of the action that the previous call asked for.
 #[derive(Debug)]
 pub enum FollowInput {
-    /// There is no result to report. Either this is the first call, a pause has ended, or the
-    /// previous action was interrupted because [`Follower::is_outdated`] returned true.
+    /// No action has produced a result. This is the input for the first call to `Follower::step`,
+    /// and after a pause. It is also the input after an action was cancelled because
+    /// [`Follower::is_outdated`] returned true.
     Woken,
-    /// The source datacenter's response to `FollowStep::Ask`. It is `None` if that datacenter still
-    /// runs an older version of Tribune, which records no write history.
+    /// The changes that the other datacenter has returned for a replication query
+    /// (`FollowStep::Ask`). This is `None` if it runs an older version of Tribune that cannot
+    /// answer the query.
     Changes(Option<Box<SourceChanges>>),
-    /// The source datacenter's response to `FollowStep::AskEarlier`.
+    /// All rows that are replicated from the other datacenter, read in a way that older versions of
+    /// Tribune support. This is the result of `FollowStep::AskEarlier`.
     Earlier(EarlierRows),
     /// The source datacenter's response to `FollowStep::AskStatus`.
     FederationStatus(FederationStatus),
     /// The commands in a `FollowStep::Store` were submitted. The value is false if one of them was
     /// rejected because its precondition did not hold.
     Stored(bool),
-    /// The token deletions in a `FollowStep::Revoke` were sent to the primary datacenter. Only the
-    /// changes that are next replicated from there show whether they succeeded.
+    /// The primary datacenter has been asked to delete the tokens that were revoked here
+    /// (`FollowStep::Revoke`). There is no result, because successful deletions come back through
+    /// normal replication.
     RevocationsSent,
     Failed(CopyError),
 }
@@ -135,10 +141,11 @@ pub enum FollowStep {
     /// Send the query to the datacenter that is being replicated, using the replication token. If
     /// an index is given, make it a blocking query that waits for a higher index.
     Ask(CopyQuery, Option<Index>),
-    /// Read all replicated rows from the other datacenter, with queries that older versions of
-    /// Tribune understand. If the `bool` is true, wait for a change there first.
+    /// Read all rows to replicate from the other datacenter, using queries that older versions of
+    /// Tribune understand. If the `bool` is true, block until the rows change there.
     AskEarlier(bool),
-    /// Read the source datacenter's status, to learn whether it has revoked the replication token.
+    /// The primary datacenter has rejected our replication token. Fetch its `FederationStatus`,
+    /// which lists recently deleted tokens, to find out whether the token was revoked.
     AskStatus,
     /// Write the commands in this datacenter, in order, and stop at the first one that fails.
     Store(Vec<Command>),
@@ -148,9 +155,9 @@ pub enum FollowStep {
     Pause(Duration),
 }
 
-/// The phases that ACL replication cycles through while the primary datacenter has yet to delete
-/// tokens that were revoked here: send the deletions, read the primary's changes, and pause.
-/// Replication thus continues even if the primary refuses the deletions.
+/// When a secondary datacenter revokes a global token, it must get the primary to delete the token
+/// too. Until that succeeds, it repeats three phases: send the deletions, replicate the primary's
+/// changes, and pause. Taking turns keeps a failing deletion from blocking replication.
 #[derive(Clone, Copy)]
 enum RevocationTurn {
     Send,
@@ -159,7 +166,8 @@ enum RevocationTurn {
 }
 
 impl RevocationTurn {
-    /// Returns the next phase of the cycle, given the result of the previous action.
+    /// Returns the phase that follows the one whose result is `input`. The order is `Send`, `Read`,
+    /// `Pause`, and then `Send` again.
     fn after(input: &FollowInput) -> RevocationTurn {
         match input {
             FollowInput::RevocationsSent => RevocationTurn::Read,
@@ -175,8 +183,8 @@ impl RevocationTurn {
 pub struct Follower {
     scope: CopyScope,
     status: CopyStatus,
-    /// The local state at the time of the last call to `step`. If that state changes, the action
-    /// that the call returned is outdated.
+    /// The values on which the last call to `step` based its decision, such as whether this server
+    /// is the leader. `is_outdated` compares them with the current values.
     last_inputs: Option<StepInputs>,
     /// How far replication had got when the last query was sent to the source datacenter.
     queried_cursor: Option<EpochIndex>,
@@ -185,8 +193,9 @@ pub struct Follower {
     target_position: Option<EpochIndex>,
     /// Set while this server waits for its Raft leader to store replicated changes.
     leader_wait: Option<LeaderWait>,
-    /// The progress of replication in the mode for rolling upgrades, which compares all rows each
-    /// time. It is `None` outside that mode.
+    /// The progress of replication while either datacenter still runs an older version of Tribune.
+    /// Each round then fetches all rows and compares them with the local ones. This is `None`
+    /// during normal replication.
     earlier: Option<EarlierRound>,
 }
 
@@ -194,7 +203,8 @@ pub struct Follower {
 #[derive(Clone, Copy, Debug)]
 struct LeaderWait {
     since: Duration,
-    /// The index at which the local rows had last changed when the wait began.
+    /// The index of the last change to this datacenter's replicated rows, as of `since`. If that
+    /// index moves, the Raft leader is making progress.
     revision: Index,
 }
 
@@ -208,15 +218,16 @@ enum EarlierRound {
     /// The local rows may be out of date, so all rows must be read from the source datacenter
     /// again.
     Due,
-    /// The Raft leader is updating the local rows to match the enclosed ones, which were read from
-    /// the source datacenter.
+    /// The Raft leader has read these rows from the other datacenter, and is storing the ones that
+    /// differ here.
     Storing(EarlierRows),
 }
 
-/// The local state from which `Follower::step` chooses the next replication action.
+/// The facts about this server that determine the next replication action. If one of them changes,
+/// the action must be chosen again.
 #[derive(Debug, PartialEq, Eq)]
 struct StepInputs {
-    /// The index at which the local rows last changed.
+    /// The index of the last change to the replicated rows in this datacenter.
     revision: Index,
     is_leader: bool,
     /// True once this cluster tracks which writes it has made and replicated.
@@ -250,19 +261,20 @@ impl Follower {
         &self.status
     }
 
-    /// Returns true if the caller must cancel the running action as soon as `is_outdated` returns
-    /// true.
+    /// Returns true if the caller must cancel the action from `step`, such as a blocking query, as
+    /// soon as `is_outdated` returns true.
     ///
-    /// This is the case while the status says that replication is up to date. A snapshot restore
-    /// can replace the local rows at any time, and the status would then stay wrong until a long
-    /// blocking query returns.
+    /// This is the case while replication is reported as up to date. A snapshot restore can make
+    /// that report wrong at any time, and the correction must not wait for a long blocking query.
     pub fn is_interruptible(&self) -> bool {
         self.status.behind_since.is_none()
     }
 
-    /// Returns true if the local state has changed since the last call to `step`. The caller must
-    /// then cut a pause short. If `is_interruptible` returns true, it must cancel any other action
-    /// too.
+    /// Returns true if the action that `step` last returned is based on outdated facts, for example
+    /// because this server has become the leader.
+    ///
+    /// If the action is a `FollowStep::Pause`, the caller must then end it early. Other actions
+    /// must be cancelled only if `is_interruptible` returns true.
     pub fn is_outdated(&self, context: ServerContext<'_>) -> bool {
         self.last_inputs.as_ref() != Some(&self.step_inputs(context))
     }
@@ -293,7 +305,8 @@ impl Follower {
         }
     }
 
-    /// Returns the Raft state's record of this replication, unless it names another source.
+    /// Returns the stored settings and progress for replicating `self.scope`. Returns `None` if
+    /// there are none, or if they are for a different source datacenter than `self.status.source`.
     fn stream<'a>(&self, context: ServerContext<'a>) -> Option<&'a Stream> {
         let stream = context.view.copies().streams().get(&self.scope);
         stream.filter(|stream| stream.settings.source == self.status.source)
@@ -321,8 +334,8 @@ impl Follower {
 
     /// Updates the replication status, and returns the next query to send to the source datacenter.
     fn ask(&mut self, context: ServerContext<'_>) -> Result<FollowStep, CopyError> {
-        // A former primary datacenter without its own replication token borrows the one that the
-        // new primary named when it was promoted. Report it if that token is gone.
+        // A former primary datacenter may have no replication token of its own, and borrow the new
+        // primary's. Return a specific error if the borrowed token has been deleted.
         let has_borrowed_token =
             context.was_primary() && context.claim().is_some_and(|claim| claim.token.is_some());
         if has_borrowed_token
@@ -443,8 +456,11 @@ impl Follower {
         self.ask(context)
     }
 
-    /// Asks for all rows, with queries that older versions of Tribune understand. Fails if the
-    /// local rows are read-only copies, because this fallback stores rows with ordinary writes.
+    /// Returns the action that reads all rows from the other datacenter, using queries that older
+    /// versions of Tribune understand.
+    ///
+    /// The rows are later stored with ordinary writes. So this fails if normal replication has
+    /// already made the local rows read-only.
     fn ask_earlier(&mut self, context: ServerContext<'_>) -> Result<FollowStep, CopyError> {
         if context.view.copies().guarded(&self.scope).is_some() {
             return Err(CopyError::NoLineage);
@@ -454,8 +470,8 @@ impl Follower {
         Ok(FollowStep::AskEarlier(wait_for_change))
     }
 
-    /// Compares all of the source's rows with the local ones, and has the leader store what
-    /// differs.
+    /// Compares `rows`, a full listing from the other datacenter, with the local rows. If they
+    /// differ, the Raft leader stores the differences, while other servers wait for it.
     fn use_earlier(
         &mut self,
         context: ServerContext<'_>,
@@ -486,8 +502,9 @@ impl Follower {
         }
     }
 
-    /// Starts a timer for how long the Raft leader takes to store the replicated changes. The timer
-    /// restarts if the replicated rows in this datacenter have changed since it was started.
+    /// Records when this server began to wait for the Raft leader to store replicated changes. The
+    /// wait starts over whenever the replicated rows change, because the leader is then making
+    /// progress.
     fn note_wait(&mut self, context: ServerContext<'_>) {
         let revision = self.step_inputs(context).revision;
         if self
@@ -508,10 +525,10 @@ impl Follower {
         })
     }
 
-    /// Decides what to do after the primary datacenter has rejected the replication token.
+    /// Decides what to do after the primary datacenter has rejected our replication token.
     ///
-    /// If that token was revoked, its deletion cannot be replicated, because replication needs the
-    /// token. So if `source_status` shows a revocation, this datacenter deletes the token itself.
+    /// If `source_status` shows that the primary has deleted the token, we delete our copy of it
+    /// too. Replication cannot deliver that deletion, because it needs the token to work.
     fn use_status(
         &self,
         context: ServerContext<'_>,
@@ -537,8 +554,9 @@ impl Follower {
         source_status: &FederationStatus,
         id: &RowId,
     ) -> bool {
-        // Check the list of recent deletions first. After a restore, the primary may have deleted
-        // the token although its write history does not include the token's creation.
+        // If the primary lists the token as recently deleted, that settles it. The last test below
+        // would miss some deletions, because a restore can make the primary forget that it created
+        // the token.
         if source_status.has_revoked(id) {
             return true;
         }
@@ -551,10 +569,11 @@ impl Follower {
         token.is_some_and(|token| source_status.lineage.knows(id, token.version.created))
     }
 
-    /// Returns the id under which this datacenter stores the replication token.
+    /// Returns the row id of our replication token, so that the token can be deleted here if the
+    /// primary datacenter has revoked it.
     ///
-    /// Returns `None` unless the token is global and has `acl:read`. The primary would reject any
-    /// other token anyway, so a rejection would not suggest that it was revoked.
+    /// Returns `None` unless the token is global and has `acl:read`. The primary rejects other
+    /// tokens even if they were never revoked.
     fn replication_token_id(&self, context: ServerContext<'_>) -> Option<RowId> {
         let row = context.view.acl().token(&context.token().expose().into())?;
         let is_copied = self.scope == CopyScope::Access && self.stream(context).is_some();
@@ -592,8 +611,11 @@ impl Follower {
     }
 }
 
-/// Returns the action that sends `query`. While the primary datacenter has yet to delete tokens
-/// that were revoked here, `turn` may instead select sending those deletions, or pausing.
+/// Returns the next replication action, which is normally to send `query`.
+///
+/// If tokens were revoked here and the primary datacenter still has them, the leader instead
+/// rotates through three actions: ask the primary to delete them, send `query`, and pause. `turn`
+/// says which one is due.
 fn interleave_revocations(
     context: ServerContext<'_>,
     query: CopyQuery,
@@ -609,7 +631,8 @@ fn interleave_revocations(
     }
     match turn {
         RevocationTurn::Send => FollowStep::Revoke(revocations),
-        // Read without blocking, so that the deletions are soon sent again.
+        // Do not use a blocking query. It would delay the next attempt to delete the revoked tokens
+        // in the primary datacenter.
         RevocationTurn::Read => FollowStep::Ask(query, None),
         RevocationTurn::Pause => FollowStep::Pause(RETRY_PAUSE),
     }

@@ -26,7 +26,8 @@ const REVOCATIONS_MAX: usize = 256;
 /// short, because ACL replication pauses in the meantime.
 pub const REVOCATION_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Why tokens still work after their auth method was deleted.
+/// An auth method was deleted, but some of the tokens that it issued may still work. Each variant
+/// gives a reason.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RemainingTokens {
     #[error(
@@ -48,7 +49,8 @@ pub enum RemainingTokens {
 /// here runs an older version of Tribune.
 pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<RemainingTokens> {
     let copies = context.view.copies();
-    // Only a datacenter that replicates its ACL objects from the primary is affected.
+    // Tokens can outlive their auth method only in a datacenter that replicates its ACL objects
+    // from the primary. Anywhere else, return `None`.
     let acl_replication = copies.guarded(&CopyScope::Access)?;
     let primary = acl_replication.settings.source.clone();
     let count = pending_revocations(copies)
@@ -68,7 +70,8 @@ pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<Rema
     Some(RemainingTokens::EarlierVersion { count })
 }
 
-/// Returns true if the primary's row in `conflict` was issued by the auth method `method`.
+/// Returns true if `conflict` is about a token in the primary datacenter that the auth method
+/// `method` issued.
 fn is_about_token_of(conflict: &Conflict, method: &str) -> bool {
     let Some(token) = &conflict.other else {
         return false;
@@ -108,8 +111,11 @@ fn pending_revocations(copies: &CopyTables) -> impl Iterator<Item = (&RowId, &Co
         .filter(|(_, conflict)| awaits_primary(copies, conflict))
 }
 
-/// Returns the tokens stored here whose auth method the primary datacenter has just deleted,
-/// according to `answer`. Deletions that are in `seen`, the writes already known here, are ignored.
+/// Finds the auth methods that the primary datacenter reports as deleted in `answer`, and returns
+/// the tokens stored here that they issued.
+///
+/// `seen` summarizes the writes that were replicated earlier, so that each deletion is handled only
+/// once.
 pub(crate) fn tokens_of_methods_deleted_there(
     context: ServerContext<'_>,
     seen: &Lineage,
@@ -131,7 +137,8 @@ pub(crate) fn tokens_of_methods_deleted_there(
             continue;
         };
         let created = token.version.created;
-        // A token of unknown origin is assumed to have been created in the primary.
+        // Only tokens that were created in the primary datacenter are included. If we do not know
+        // where a token was created, assume that it was there.
         let is_from_primary = created.epoch == UNKNOWN_EPOCH || answer.head.is_own(created);
         if is_from_primary && deleted_methods.contains(&RowId::acl(AclKind::Method, row.method())) {
             tokens.insert(token.row.id());

@@ -24,9 +24,11 @@ const GROUP_BYTES_MAX: usize = 2 * PUSH_BYTES_MAX;
 pub(crate) struct Parts {
     /// Which rows are replicated.
     scope: CopyScope,
-    /// The revision of the local copy for which the changes were computed.
+    /// The index at which the replicated rows had last changed when these commands were computed.
+    /// The commands are rejected if the rows have changed since then.
     revision: Index,
-    /// A random id that all of these parts share.
+    /// A random id that every command in `commands` carries, so that they cannot be mixed up with
+    /// commands from another sequence.
     plan_id: u64,
     /// The position of the next part in the sequence, from 0.
     next_number: u64,
@@ -46,8 +48,9 @@ impl Parts {
         }
     }
 
-    /// Splits `changes` into Raft commands, and appends those to `self.commands`. `end` says what
-    /// happens once the last of them is stored.
+    /// Splits `changes` into Raft commands, and appends those to `self.commands`. The last command
+    /// carries `end`, which says whether to apply the changes and record the progress of
+    /// replication.
     pub fn add(&mut self, changes: Vec<RowChange>, end: PartEnd) {
         let mut batches = batches(changes).into_iter().peekable();
         let mut group_rows = 0;
@@ -69,7 +72,8 @@ impl Parts {
                 self.push(batch, PartEnd::Hold);
             }
         }
-        // There were no changes, so an empty part carries `end`.
+        // `changes` was empty. Add a command anyway, because `end` may record how far replication
+        // has got.
         self.push(Vec::new(), end);
     }
 

@@ -34,11 +34,12 @@ pub(crate) struct CopyPlan {
     /// The differences from the source datacenter that must be recorded for an operator to resolve.
     /// `None` removes the record for that row.
     pub conflicts: BTreeMap<RowId, Option<Conflict>>,
-    /// True if this datacenter keeps its own version of some row, and so skips a new write from the
-    /// source datacenter.
+    /// True if a new write from the other datacenter is not applied, because this datacenter keeps
+    /// its conflicting version of the row.
     pub skips_writes: bool,
-    /// The source datacenter's writes that count as seen here once these changes are stored. It is
-    /// `None` if the two datacenters share no history.
+    /// Version vectors of the other datacenter's writes. They are merged into ours when `rows` are
+    /// stored, to record that we have replicated those writes. This is `None` if the other
+    /// datacenter has lost its data or is an unrelated cluster.
     pub learned: Option<Lineage>,
 }
 
@@ -87,8 +88,8 @@ impl CopyPlan {
         plan.rename_displaced_rows(context);
         plan.rows.order_by_key(rank);
 
-        // Without token replication, this datacenter stores only some of the tokens. So it records
-        // only the writes of policies and roles as seen.
+        // With token replication off, this datacenter stores only some of the tokens. So it must
+        // not record that it has replicated all ACL writes, but only those to policies and roles.
         let is_partial = *scope == CopyScope::Access && context.lacks_tokens();
         let learned_scope = if is_partial {
             &CopyScope::Policies
@@ -126,8 +127,9 @@ impl CopyPlan {
         (changes, progress)
     }
 
-    /// Drops the planned changes that would overwrite local edits which the source datacenter never
-    /// saw. Deletions of tokens, policies and roles are never dropped.
+    /// Removes from `self.rows` the changes that would overwrite local edits which the other
+    /// datacenter never received. Deletions of tokens, policies and roles stay in the list, because
+    /// they may revoke access.
     pub fn spare_own_rows(&mut self, context: ServerContext<'_>) {
         let merged_ids = self.rows.iter().filter_map(|change| match change {
             RowChange::Merge(row, _) => Some(row.id()),
@@ -149,12 +151,12 @@ impl CopyPlan {
         self.skips_writes |= self.rows.len() < count_before;
     }
 
-    /// Handles local ACL rows that would be kept, but whose name or secret is taken by an incoming
-    /// replicated row.
+    /// Resolves clashes in which a replicated ACL row has the same name or secret as a different
+    /// row that exists here and would otherwise be kept.
     ///
-    /// For a token, no conflict is reported to the operator, because its secret keeps working. A
-    /// policy or role is renamed, so that the tokens that use it lose none of their rules,
-    /// including deny rules.
+    /// A local policy or role is renamed, so that its tokens lose none of their rules, including
+    /// deny rules. A local token gives way to the replicated one. That is not reported as a
+    /// conflict, because clients can still use the same secret.
     fn rename_displaced_rows(&mut self, context: ServerContext<'_>) {
         let mut displaced_rows = Vec::new();
         for change in &self.rows {
@@ -184,8 +186,9 @@ impl CopyPlan {
                 continue;
             }
 
-            // A `RowChange::Confirm` may already be planned to give this row a new version. Remove
-            // that change, and store the renamed row with its version instead.
+            // `self.rows` may already hold a `RowChange::Confirm`, which updates only the version
+            // of the row that we are renaming. Combine the two into one change with the new name
+            // and the new version.
             let confirms_row = |change: &mut RowChange| match change {
                 RowChange::Confirm(confirmed_id, _) => *confirmed_id == id,
                 _ => false,
@@ -201,9 +204,12 @@ impl CopyPlan {
     }
 }
 
-/// Returns true if storing the replicated `row` would overwrite a local edit that the source
-/// datacenter never saw. Also returns true if `row` would take the name or secret of a local row
-/// that is marked `Replaced` in `conflicts`, or that is to be merged or renamed (`merged_ids`).
+/// Returns true if storing the replicated `row` would destroy a local edit that the other
+/// datacenter never received.
+///
+/// `row` can overwrite the edited row directly, or displace it by taking its name or secret. The
+/// edited rows are those with a `ConflictKind::Replaced` in `conflicts`. For a displaced row, being
+/// in `merged_ids` counts too.
 fn overwrites_local_row(
     context: ServerContext<'_>,
     conflicts: &BTreeMap<RowId, Option<Conflict>>,
@@ -227,8 +233,8 @@ fn overwrites_local_row(
     is_replaced(&displaced_id) || merged_ids.contains(&displaced_id)
 }
 
-/// Renames a policy or role whose name another row has taken. The new name includes the last eight
-/// characters of the row's id.
+/// Returns a renamed copy of a local policy or role, for when a replicated row has the same name.
+/// The new name includes the last eight characters of the row's id.
 pub(crate) fn with_kept_name(row: &AclRow) -> CopiedRow {
     let id_suffix = row
         .id
@@ -253,9 +259,10 @@ fn deleted_intentions<'a>(
     let copies = context.view.copies();
     let source_rows = rows_by_id(answer);
     let pending = answer.deleted_intentions.iter().filter(|(id, write)| {
-        // If this datacenter kept its own version of an entry, a deletion can be marked as seen
-        // without having been applied. So whenever the source datacenter's version of a conflicting
-        // entry changes, consider all deletions from that entry again.
+        // Intention deletions that were already replicated are normally skipped. But if we kept our
+        // own version of a `service-intentions` entry in a conflict, we may have received a
+        // deletion without applying it. So retry the entry's deletions whenever the other
+        // datacenter changes that entry.
         let entry = RowId::Entry(id.entry.clone());
         let source_version = source_rows.get(&entry).map(|row| row.version);
         let has_conflict_changed = copies.conflict(&entry).is_some_and(|conflict| {
@@ -300,8 +307,8 @@ fn source_relation(
     let copies = context.view.copies();
     let head = &answer.head;
     let was_primary = !matches!(scope, CopyScope::Keys(_)) && context.was_primary();
-    // `is_first` is true if none of the source's writes is recorded as seen here. An older version
-    // of Tribune may still have copied rows without recording that, which `was_copied` detects.
+    // `is_first` is true if we have no record of ever replicating these rows. Older versions of
+    // Tribune replicated without keeping that record, so `was_copied` checks for them separately.
     let is_first = !copies.has_learned(scope) && !was_primary;
     let was_copied = !rolling_upgrade::origins(context.view, scope, source).is_empty();
     let has_never_copied = is_first && !was_copied;
@@ -349,7 +356,8 @@ fn source_states<'a>(
     deleted_method_tokens: &BTreeSet<RowId>,
     answer: &'a SourceChanges,
 ) -> BTreeMap<RowId, SourceState<'a>> {
-    // Each step overrides what the earlier steps have recorded for the same row.
+    // The order of the insertions into `states` matters: if a row is inserted twice, the later
+    // state wins.
     let mut states = BTreeMap::new();
     if answer.is_complete {
         let local_ids = context.view.copied_rows(scope).map(|local| local.row.id());
@@ -389,8 +397,8 @@ fn source_states<'a>(
 struct Planner<'a> {
     context: ServerContext<'a>,
     comparison: Comparison<'a>,
-    /// True if the roles were once reversed: the datacenter that we replicate from has seen writes
-    /// that were made here.
+    /// True if the datacenter that we replicate from has, in the past, replicated writes from us.
+    /// That is the case if we used to be its primary, for example.
     was_owner: bool,
     /// The tokens stored here whose auth method the primary datacenter has deleted.
     deleted_method_tokens: BTreeSet<RowId>,
@@ -426,8 +434,9 @@ impl Planner<'_> {
         // the same accessor.
         let is_local_token = matches!(id, RowId::Acl(kind, id)
             if copy.is_none() && context.view.acl().get(*kind, id).is_some());
-        // A token that arrives for the first time is stored even if it looks expired. Our clock may
-        // be ahead, and the primary datacenter will not send the token again.
+        // Ignore an expired token only if we have received it before. On its first arrival it must
+        // be stored: this server's clock may be fast, and the primary datacenter will not send the
+        // token again.
         let has_expired_here = copy.is_none()
             && has_expired(context, &source_row.row)
             && !self.comparison.is_new(id, source_row);
@@ -444,8 +453,9 @@ impl Planner<'_> {
             let completed_row = VersionedRow { row, ..*source_row };
             self.decide(id, copy.as_ref(), SourceState::Present(&completed_row));
         } else {
-            // The primary datacenter has reused this accessor for a different token, so the token
-            // stored here counts as deleted. The new token is fetched when a client uses it.
+            // The primary datacenter's token has the same accessor id as ours, but was created at a
+            // different time. So the primary has deleted our token and reused the id. Treat this as
+            // a deletion. The new token is fetched when a client uses it.
             self.decide(
                 id,
                 copy.as_ref(),
@@ -507,9 +517,9 @@ impl Planner<'_> {
             }),
         };
 
-        // Two of the cases below discard the local row, and save `unreported` in a conflict record
-        // for the operator. It is `None` if the row already has a conflict, because the operator
-        // has then been told.
+        // If the local row is discarded below, the operator should learn what was lost.
+        // `unreported` is the row to show them. It is `None` if a conflict was already reported for
+        // this row.
         let unreported = if open_conflict.is_some() { None } else { copy };
         match verdict {
             Verdict::Follow => self.follow(id, copy, source_row, None),
@@ -533,8 +543,11 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans to store a merged row that differs from both the local and the source's version, and
-    /// records the conflict. If `merged` is `None`, nothing is left of the row, so it is deleted.
+    /// Adds a change that stores `merged`, a combination of the local row and the other
+    /// datacenter's row. Also records a conflict for the operator, because the result equals
+    /// neither.
+    ///
+    /// If the merge left the row empty, `merged` is `None` and the row is deleted.
     fn store_merged(
         &mut self,
         id: &RowId,
@@ -551,8 +564,9 @@ impl Planner<'_> {
         self.plan.rows.push(change);
     }
 
-    /// Returns true if the local state of a row is not worth keeping. The source datacenter's state
-    /// then replaces it, without a comparison of versions and without a report to the operator.
+    /// Returns true if the other datacenter's state of a row may simply replace the local one, with
+    /// no conflict reported to the operator. An example is a local anonymous token that grants
+    /// nothing.
     fn is_dispensable(
         &self,
         id: &RowId,
@@ -563,8 +577,9 @@ impl Planner<'_> {
         let is_foreign = self.comparison.relation == SourceRelation::Foreign;
 
         let Some(copy) = copy else {
-            // The primary datacenter has just accepted our replication token. So that token is
-            // valid and may be stored, even if it was deleted here earlier.
+            // Normally, replication does not bring back a token that was deleted here. Our own
+            // replication token is an exception: the primary datacenter has just accepted it, so it
+            // must be valid.
             let Some(CopiedRow::Acl(row)) = source_row.map(|source_row| &source_row.row) else {
                 return false;
             };
@@ -572,8 +587,9 @@ impl Planner<'_> {
         };
 
         if source_row.is_none() && has_expired(context, &copy.row) {
-            // Once the cluster's format version has reached `LEVEL_EXPIRY`, the `RemoveExpired`
-            // command deletes expired tokens. Until then, replication deletes them.
+            // This token has expired, and the primary datacenter no longer has it. Replication
+            // deletes it only while the cluster's format version is below `LEVEL_EXPIRY`. From that
+            // version on, the `RemoveExpired` command does.
             return context.view.system().level < LEVEL_EXPIRY;
         }
         let CopiedRow::Acl(row) = &copy.row else {
@@ -581,10 +597,12 @@ impl Planner<'_> {
         };
 
         if source_row.is_none() {
-            // Only the primary's `initial_management` token is valid, so a secondary deletes its
-            // own when it replicates for the first time. One that is still here later came from a
-            // datacenter that was the primary. It is not dropped just because the current primary
-            // lacks it.
+            // Only the primary datacenter's `initial_management` token is valid. So when a
+            // secondary replicates for the first time, it deletes the token that it created from
+            // that setting.
+            //
+            // Later replications leave a token with that secret alone, because it must have come
+            // from a primary, even if the current primary lacks it.
             let is_first_copy =
                 !context.was_primary() && !context.view.copies().has_learned(&CopyScope::Access);
             return is_first_copy
@@ -600,16 +618,18 @@ impl Planner<'_> {
             && !is_foreign
     }
 
-    /// Returns true if the ACL row `copy` was last written in this datacenter, and the primary has
-    /// never replicated anything that was written here.
+    /// Returns true if the local ACL row `copy` is purely our own. That means that it was last
+    /// written in this datacenter, and that the primary has never replicated from this datacenter.
     fn is_local_write(&self, id: &RowId, copy: &VersionedRow) -> bool {
         let written = self.context.view.copies().written(&CopyScope::Access);
         !self.was_owner && written.knows(id, copy.version.changed)
     }
 
-    /// Plans to overwrite or delete the local row so that it matches the source datacenter.
-    /// `replaced` is a local version to save in a conflict record, so that an operator can review
-    /// it.
+    /// Adds a change that overwrites or deletes the local row, so that it matches the other
+    /// datacenter.
+    ///
+    /// If this discards a local edit, pass the edited row as `replaced`. It is then saved as a
+    /// conflict for an operator to review.
     fn follow(
         &mut self,
         id: &RowId,
@@ -631,7 +651,8 @@ impl Planner<'_> {
         self.set_conflict(id, conflict);
     }
 
-    /// Plans to leave the local row as it is, and to record that it differs from the source's.
+    /// Keeps the local row instead of taking the other datacenter's, and records the difference as
+    /// a conflict for an operator to resolve.
     fn keep(&mut self, id: &RowId, copy: Option<&VersionedRow>, source_row: Option<&VersionedRow>) {
         self.record_conflict(id, copy.is_some(), source_row);
         let Some(copy) = copy else { return };
@@ -641,12 +662,12 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns the version to store for a local row that is kept instead of the source datacenter's
-    /// row.
+    /// Returns the version to store with a local row that we keep although the other datacenter's
+    /// row differs.
     ///
-    /// This datacenter will mark the source's write as seen, although it has not applied it. Other
-    /// datacenters would then assume that the kept row supersedes that write. A new random `branch`
-    /// number in the version tells them that it does not.
+    /// Our version vector will include the other datacenter's write, although we rejected it. Other
+    /// datacenters would conclude that our row is a later edit of that write. To prevent this, the
+    /// version gets a new random number in its `branch` field.
     fn branch_off(&self, kept: &VersionedRow, source_row: Option<&VersionedRow>) -> RowVersion {
         let branch = kept.version.branch;
         let Comparison {
@@ -659,11 +680,13 @@ impl Planner<'_> {
             Some(source_row) if source_row.version.branch == branch => {
                 self.comparison.is_new(&kept.row.id(), source_row)
             }
-            // The source datacenter lacks the row, or its row has a different `branch`. It may then
-            // have seen writes to this row that neither datacenter still holds, so the kept row
-            // needs a nonzero `branch`. If it already has one, it needs another only if we are
-            // about to mark more writes as seen. One of those may be a third datacenter's change to
-            // the row.
+            // A new random `branch` number warns other datacenters that our row ignores some writes
+            // in our version vector. Here we cannot tell whether it does, because the other
+            // datacenter's row is missing or has a different number.
+            //
+            // So assign a number if the row has none yet. Also assign one if our version vector is
+            // about to grow, because the added writes may include a third datacenter's change to
+            // this row.
             _ => {
                 let learns_writes = *relation != SourceRelation::Foreign
                     && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();
@@ -682,8 +705,9 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans to record that a row differs from the source datacenter's. `has_copy` says whether the
-    /// row exists here once the plan is stored.
+    /// Adds a conflict to `self.plan`, which tells the operator that the row `id` differs between
+    /// the two datacenters. `has_copy` is true if the row will exist here after the changes in
+    /// `self.plan` are applied.
     fn record_conflict(&mut self, id: &RowId, has_copy: bool, source_row: Option<&VersionedRow>) {
         if source_row.is_some_and(|source_row| self.comparison.is_new(id, source_row)) {
             self.plan.skips_writes = true;
@@ -708,8 +732,8 @@ impl Planner<'_> {
     }
 }
 
-/// Returns true if the result of merging two versions of a row has the same content as the version
-/// `side`. Two absent rows count as equal.
+/// Returns true if `merged`, the result of merging a local row with a replicated one, has the same
+/// content as `side`, which is one of those two rows. Two absent rows count as equal.
 fn equals_side(merged: Option<&CopiedRow>, side: Option<&VersionedRow>) -> bool {
     match (merged, side) {
         (Some(merged), Some(side)) => merged.has_content_of(&side.row),

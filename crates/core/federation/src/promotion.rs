@@ -86,8 +86,8 @@ pub fn check(
     report
 }
 
-/// Adds an obstacle for each feature, ACLs or the mesh, that is off here although a datacenter with
-/// the same primary uses it.
+/// Adds to `obstacles`, the reasons not to promote this datacenter to primary. It adds one if ACLs
+/// are off here but used by another datacenter with the same primary, and likewise for the mesh.
 fn add_disabled_features(context: ServerContext<'_>, peers: &[Peer], obstacles: &mut Vec<String>) {
     let name = context.name();
     let previous = context.primary();
@@ -106,7 +106,8 @@ fn add_disabled_features(context: ServerContext<'_>, peers: &[Peer], obstacles: 
     }
 }
 
-/// Adds an obstacle for each kind of data in which this datacenter differs from its primary.
+/// Adds to `obstacles`, the reasons not to promote this datacenter to primary. It adds one if our
+/// ACL objects differ from the current primary's, and likewise for configuration entries.
 fn add_differing_rows(context: ServerContext<'_>, is_planned: bool, obstacles: &mut Vec<String>) {
     let previous = context.primary();
     let shows_names = true;
@@ -185,8 +186,10 @@ pub fn is_planned(context: ServerContext<'_>, peers: &[Peer]) -> bool {
 }
 
 /// Returns the other datacenters that may have newer data than this one, which is about to become
-/// the primary. The list is empty if the current primary is reachable, because its last changes are
-/// fetched anyway and are the newest.
+/// the primary.
+///
+/// The list is empty if the current primary is reachable. It has the newest data, and hands that
+/// data over during the promotion.
 pub fn peers_with_newer_rows(context: ServerContext<'_>, peers: &[Peer]) -> Vec<String> {
     if context.is_primary() || is_planned(context, peers) {
         return Vec::new();
@@ -229,8 +232,8 @@ pub fn compare(
     let changes = CopyPlan::new(context, scope, peer, answer)?.rows;
     for change in &changes {
         let (id, state, source) = match change {
-            // A row that another secondary wrote itself never came from the primary, so it is not
-            // reported as missing here.
+            // Report only writes that came from the primary datacenter. If `peer` is a secondary
+            // and wrote the row itself, lacking the row does not mean that we lag behind.
             RowChange::Put(row, version)
                 if !answer.head.is_own(version.changed) || peer == context.primary() =>
             {
@@ -288,12 +291,13 @@ pub fn catch_up(
     if !shares_history {
         return Ok(Vec::new());
     }
-    // This datacenter is becoming the primary, and a primary cannot record differences from other
-    // datacenters. So it keeps its own edits. `peer` reports the differences once it replicates
-    // from here.
+    // Do not let the rows from `peer` overwrite local edits. We are about to become the primary,
+    // and a primary keeps no conflict records in which those edits could be saved. `peer` will
+    // report the conflicts once it replicates from us.
     plan.spare_own_rows(context);
-    // If any write from `peer` was skipped, mark none of its writes as seen. Otherwise `peer` would
-    // later treat the skipped write as superseded, and drop it.
+    // `learned` is added to our version vector, and claims that we have replicated the writes of
+    // `peer`. Leave it empty if we skipped any of them. Otherwise `peer` would later assume that
+    // our row is newer than the skipped write, and discard that write.
     let learned = if plan.skips_writes {
         Some(Lineage::default())
     } else {
@@ -309,13 +313,13 @@ pub fn catch_up(
     Ok(parts.commands)
 }
 
-/// Returns true if replication, which stands at `cursor`, already includes everything up to
-/// `target`. `target` is the other datacenter's log position in its response to `query`.
+/// Returns true if we have replicated the other datacenter's log at least up to `target`, the
+/// position in its response to `query`. `cursor` is the position that we have reached.
 fn has_reached(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> bool {
-    // The other datacenter may have elected a new leader since the query, so `cursor` can be in a
-    // later epoch (a leader's stretch of the log) than `target`. Indexes from different epochs are
-    // compared only if `cursor` has moved since the query. An unmoved cursor may point at writes
-    // that the other datacenter has lost in a rollback.
+    // Two log positions are comparable if they have the same `epoch`, which changes with each
+    // election. The other datacenter may have held an election since we sent `query`. So also
+    // compare positions that no restore separates (the same `era`), but only if `cursor` has
+    // advanced since `query`. An older `cursor` may point at writes that were lost in a rollback.
     let has_moved_within_era = Some(cursor) != query.after && cursor.era() == target.era();
     let is_comparable = cursor.epoch == target.epoch || has_moved_within_era;
     is_comparable && cursor.index >= target.index
@@ -332,8 +336,9 @@ pub fn claim(context: ServerContext<'_>, peers: &[Peer]) -> Option<Claim> {
     Some(new_claim(context, peers))
 }
 
-/// Returns the command that records `claim`, the announcement of a new primary datacenter. Returns
-/// `None` if the announcement is outdated, or does not concern our primary.
+/// Returns the command that records `claim`, the announcement that a datacenter was promoted to
+/// primary. Returns `None` if we already know this or a later promotion, or if the promotion is
+/// unrelated to our current primary.
 ///
 /// If this datacenter is the one being promoted, the command does not make it the primary yet. It
 /// must first fetch the last changes from the other datacenters.
@@ -355,8 +360,9 @@ pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
         ..context.ownership()
     };
     ownership.was_primary |= context.is_primary();
-    // This is the first promotion that we hear of, yet `primary_datacenter` already names the new
-    // primary. So the operator must have changed the setting after the promotion.
+    // We are only now learning that a new primary was promoted, but our `primary_datacenter`
+    // setting already names it. Record that the setting was changed after this promotion, rather
+    // than before it.
     if context.claim().is_none() && claim.primary == ownership.configured {
         ownership.configured_in = claim.term;
     }

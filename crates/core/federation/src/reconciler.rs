@@ -29,7 +29,9 @@ const SURVEY_PAUSE_MIN: Duration = Duration::from_millis(500);
 const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(8);
 /// How long a datacenter that is becoming the primary tries to fetch the others' last changes.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long a server that has restarted with new settings needs to find the other datacenters.
+/// How long to wait for the old primary to answer when a changed `primary_datacenter` setting makes
+/// this datacenter the primary. The server has just restarted with that setting, and needs time to
+/// find the other datacenters.
 const REJOIN_TIME: Duration = Duration::from_secs(3);
 
 /// The next action that the server must perform to keep its record of the primary datacenter up to
@@ -53,7 +55,8 @@ pub struct OwnershipReconciler {
     /// When this server last asked the other datacenters who the primary is, or `None` if it has
     /// not asked since it started.
     surveyed_at: Option<Duration>,
-    /// How long to wait before the next survey. It doubles after each one.
+    /// How long to wait before asking the other datacenters again who the primary is. The wait
+    /// doubles each time.
     survey_pause: Duration,
     /// The announcement of a new primary, if the other datacenters reported one when they were last
     /// asked.
@@ -99,7 +102,7 @@ impl OwnershipReconciler {
 
         let pause = self.survey_pause.max(SURVEY_PAUSE_MIN);
         let is_due = match self.surveyed_at {
-            // Every server surveys once after it has started.
+            // After it starts, every server asks the other datacenters once who the primary is.
             None => true,
             Some(surveyed_at) => needs_survey && context.now >= surveyed_at + pause,
         };
@@ -119,9 +122,9 @@ impl OwnershipReconciler {
         self.found_claim = claim.cloned();
 
         if let Some(claim) = claim {
-            // A secondary must first record its `primary_datacenter` setting in the Raft state, and
-            // only then accept a new primary. Otherwise the old setting would later look like a
-            // fresh edit, and would switch back to the old primary.
+            // Do not accept a new primary until our `primary_datacenter` setting is recorded in the
+            // Raft state. If the setting were recorded afterwards, it would be mistaken for an
+            // operator's request to switch back to the old primary.
             let is_ready = context.view.copies().ownership().is_some() || context.is_primary();
             if !is_ready {
                 return ReconcileStep::Idle;
@@ -135,8 +138,9 @@ impl OwnershipReconciler {
         resume_acl_replication(context, peers).map_or(ReconcileStep::Idle, ReconcileStep::Write)
     }
 
-    /// Decides whether to become the primary after a `ReconcileStep::CatchUp`. `is_complete` is
-    /// false if the changes of some datacenter could not be fetched or stored.
+    /// Call this after fetching the last changes from the other datacenters
+    /// (`ReconcileStep::CatchUp`). Decides whether this datacenter becomes the primary now.
+    /// `is_complete` is false if fetching or storing failed for any of them.
     pub fn caught_up(&mut self, context: ServerContext<'_>, is_complete: bool) -> ReconcileStep {
         let is_done = is_complete || !self.is_takeover_younger_than(context, CATCH_UP_TIME_MAX);
         if context.ownership().is_taking_over && is_done && unsettled_rows(context).is_none() {
@@ -153,7 +157,9 @@ impl OwnershipReconciler {
         if !context.view.copies().has_begun() {
             return false;
         }
-        // A primary that has just started may have been replaced while it was down.
+        // Another datacenter may have been promoted while this server was down. So a server that
+        // has just started cannot be sure that its datacenter is still the primary until it has
+        // asked the others.
         let is_unconfirmed = context.is_primary() && self.surveyed_at.is_none();
         if is_unconfirmed || self.has_unrecorded_claim(context) {
             return true;
@@ -175,7 +181,9 @@ impl OwnershipReconciler {
         context: ServerContext<'_>,
         announced: Option<(u64, &str)>,
     ) -> bool {
-        // `None` sorts first, so any announcement is newer than no claim at all.
+        // Check whether WAN gossip advertises a newer promotion to primary than the one that we
+        // have stored. If we have stored none, any promotion is newer, because `None` is less than
+        // `Some`.
         let is_announcement_newer = announced > context.claim().map(rank);
         if self.has_unrecorded_claim(context) || is_announcement_newer {
             return true;
@@ -187,13 +195,16 @@ impl OwnershipReconciler {
     /// datacenters whose last changes it must fetch first.
     fn continue_takeover(&mut self, context: ServerContext<'_>, peers: &[Peer]) -> ReconcileStep {
         self.obstacle = missing_tokens(context, peers).or_else(|| unsettled_rows(context));
-        // The timeouts for becoming the primary start to run only once nothing blocks the change.
+        // `taking_over_since` limits how long we wait for other datacenters before becoming the
+        // primary. Keep resetting it while something else, such as missing tokens, prevents the
+        // promotion.
         if self.obstacle.is_some() || self.taking_over_since.is_none() {
             self.taking_over_since = Some(context.now);
         }
 
-        // The old primary may have stepped down only a moment ago, and has the latest writes. If it
-        // has not answered, wait a while so that those writes can be fetched.
+        // Before becoming the primary, we should fetch the old primary's latest writes. If it has
+        // not answered our status request, wait a while for it. It may have stepped down only a
+        // moment ago.
         let is_promoted = is_promoted(context);
         let is_primary_silent = answered(peers).all(|(name, _)| name != context.primary());
         let wait_max = if is_promoted {
@@ -211,9 +222,9 @@ impl OwnershipReconciler {
             .filter(|(name, _)| *name == context.primary())
             .map(|(name, _)| name.to_owned())
             .collect();
-        // After `operator promote`, only the old primary's changes need to be fetched, provided
-        // that it answers. A secondary has nothing that its primary lacks, except for rows that it
-        // already reports as conflicts.
+        // Fetch from the other secondaries too, unless this is an `operator promote` and the old
+        // primary is reachable. In that case the old primary has everything that they have, apart
+        // from rows that they already report as conflicts.
         if !is_promoted || is_primary_silent {
             for (name, status) in related_peers(context, peers) {
                 if name != context.primary() && status.is_in_step {
@@ -238,7 +249,8 @@ impl OwnershipReconciler {
     }
 }
 
-/// True if the stored claim names this datacenter, as it does after `operator promote`.
+/// True if the latest `operator promote` that is known here chose this datacenter as the new
+/// primary.
 fn is_promoted(context: ServerContext<'_>) -> bool {
     context
         .claim()
@@ -261,12 +273,12 @@ fn missing_tokens(context: ServerContext<'_>, peers: &[Peer]) -> Option<String> 
     ))
 }
 
-/// Returns a message for the operator if becoming the primary would lose a local edit that
-/// replication has overwritten.
+/// Returns a message for the operator if unresolved conflicts should keep this datacenter from
+/// becoming the primary.
 ///
-/// The overwritten version survives only in a conflict record here, and becoming the primary
-/// deletes all those records. The check is skipped after `operator promote`, because that command
-/// makes it itself.
+/// When replication overwrites a local edit, the edit is saved in a conflict record. Becoming the
+/// primary deletes those records, so the edit would be lost. After `operator promote` this returns
+/// `None`, because that command has its own check.
 fn unsettled_rows(context: ServerContext<'_>) -> Option<String> {
     let has_replaced_rows = |scope: CopyScope| {
         let mut conflicts = context.view.copies().conflicts(&scope);
@@ -325,8 +337,9 @@ fn pending_majority_setting(context: ServerContext<'_>) -> Option<&str> {
         .map(|(name, _)| name)
 }
 
-/// On the leader, returns the command that puts changed settings into effect: a new
-/// `primary_datacenter` that a majority of the servers have, or a change in what to replicate.
+/// On the leader, returns the command that applies changed settings: either a new value of
+/// `primary_datacenter`, or a change in what to replicate. A new `primary_datacenter` applies only
+/// once a majority of the servers are configured with it.
 fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
     if !context.is_leader {
         return None;
@@ -347,15 +360,18 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
     Some(command(CopyCommand::SetOwnership(wanted)))
 }
 
-/// Returns the new record of which datacenter is the primary, after `primary_datacenter` has
-/// changed to `configured`.
+/// Returns the updated record of which datacenter is the primary, after the `primary_datacenter`
+/// setting has changed to `configured`.
 ///
-/// An operator may promote A, edit the setting to name A, and then promote B before the servers
-/// read the edit. That late edit does not make A the primary again.
+/// An outdated change does not move the primary. For example, an operator promotes A and sets
+/// `primary_datacenter` to A, but promotes B before the servers load that setting. B then stays the
+/// primary.
 pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &str) -> Ownership {
     let mut ownership = context.ownership();
     let is_late = context.claim().is_some_and(|claim| {
-        // `term` counts promotions. `configured_in` is its value when the setting last changed.
+        // `claim.term` counts how often a new primary datacenter has been promoted. Check whether
+        // that has happened more than once since `primary_datacenter` last changed. If so, the new
+        // value may refer to one of the earlier promotions.
         let has_several_promotions = claim.term > ownership.configured_in.saturating_add(1);
         has_several_promotions && claim.former.contains(configured)
     });
@@ -371,11 +387,12 @@ pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &st
     ownership
 }
 
-/// Returns the command that starts ACL replication in a secondary that still manages its own
-/// tokens, if the primary has replicated ACL data from this datacenter in the past.
+/// Returns the command that starts ACL replication in a former primary datacenter that has no
+/// replication token. Without it, the datacenter would keep changing tokens that now belong to the
+/// new primary.
 ///
-/// This applies to a former primary without a replication token. It must not keep changing tokens
-/// that belong to the new primary.
+/// We know that this datacenter was the primary if the current primary has replicated ACL writes
+/// from it.
 fn resume_acl_replication(context: ServerContext<'_>, peers: &[Peer]) -> Option<Command> {
     let (_, primary) = answered(peers).find(|(name, _)| *name == context.primary())?;
     let ownership = context.view.copies().ownership()?;

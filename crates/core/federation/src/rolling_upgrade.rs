@@ -22,8 +22,9 @@ use crate::parts::batches;
 use crate::plan::{has_expired, has_hidden_secret, is_locked, with_secret};
 use crate::{CopyError, ServerContext};
 
-/// All replicated rows of another datacenter, read with the queries that older versions of Tribune
-/// understand. The rows come without any write history.
+/// All rows to replicate from another datacenter, read with the queries that older versions of
+/// Tribune understand. Those queries return only the rows' content, without the version vectors
+/// that normal replication uses.
 #[derive(Clone, Debug, Default)]
 pub struct EarlierRows {
     pub rows: Vec<CopiedRow>,
@@ -31,23 +32,26 @@ pub struct EarlierRows {
     /// ACLs this is the creation time of its anonymous token, for configuration entries the ids of
     /// its CA roots, and for keys its cluster id.
     pub origins: Vec<String>,
-    /// True if `rows` are KV entries, and the cluster that sent them was restored from a snapshot.
-    /// A restore may have changed the cluster's id.
+    /// True if the cluster that sent `rows` was restored from a snapshot, which may have changed
+    /// the cluster id in `origins`. It is set only for KV entries, because only they use that id.
     pub is_restored: bool,
     pub index: Index,
 }
 
-/// Returns true if one of the identifiers in `origins` matches the cluster from which the rows in
-/// `scope` were replicated before write history was recorded.
+/// Returns true if `origins` identifies the same cluster from which an older version of Tribune
+/// replicated our rows in `scope`. `origins` holds values such as a cluster id or the ids of CA
+/// roots, and one match is enough.
 pub(crate) fn is_origin(view: &View, scope: &CopyScope, source: &str, origins: &[String]) -> bool {
     self::origins(view, scope, source)
         .iter()
         .any(|origin| origins.contains(origin))
 }
 
-/// Returns the identifiers of the cluster from which the rows in `scope` were replicated by the
-/// method of older Tribune versions, which records no write history. The list is empty if that
-/// never happened.
+/// Returns values that identify the cluster from which our rows in `scope` came, such as its
+/// cluster id or the ids of its CA roots.
+///
+/// This covers only rows that were replicated as older versions of Tribune do it, by comparing all
+/// rows. The list is empty if there are none.
 pub(crate) fn origins(view: &View, scope: &CopyScope, source: &str) -> Vec<String> {
     match scope {
         CopyScope::Access | CopyScope::Policies => match view.acl().origin() {
@@ -65,7 +69,8 @@ pub(crate) fn origins(view: &View, scope: &CopyScope, source: &str) -> Vec<Strin
     }
 }
 
-/// Returns the KV key that stores the id of the cluster from which `prefix` is copied.
+/// The keys under `prefix` are replicated from the datacenter `source`. Returns the name of the
+/// internal KV key in which we remember that datacenter's cluster id.
 fn origin_key(source: &str, prefix: &Key) -> Key {
     Key::from(format!("{KEY_ORIGINS}{source}/{prefix}origin").as_str())
 }
@@ -117,7 +122,8 @@ pub fn plan(
     })
 }
 
-/// Returns the write that records from which cluster the keys under `prefix` are copied.
+/// Returns a KV write that saves `origin`, the cluster id of the datacenter `source`. With it, we
+/// can later tell whether the keys under `prefix` still come from the same cluster.
 fn record_origin(context: ServerContext<'_>, source: &str, prefix: &Key, origin: &str) -> Command {
     let key = origin_key(source, prefix);
     let index = context
@@ -173,19 +179,20 @@ fn changes(
         .collect())
 }
 
-/// Returns true if the other datacenter's `token` belongs here. Only global tokens are copied, and
-/// they never replace a local token.
+/// Returns true if `token`, which was read from the primary datacenter, should be stored in this
+/// one. It must be a global token, and must not have the same id as one of our datacenter-local
+/// tokens.
 fn should_copy_token(context: ServerContext<'_>, token: &AclRow) -> bool {
     let is_wanted = match context.view.acl().get(AclKind::Token, &token.id) {
         Some(stored) => stored.is_global(),
-        // With token replication off, only the tokens that are already stored are updated.
+        // We do not have this token yet. Copy it only if token replication is on.
         None => !context.lacks_tokens(),
     };
     is_wanted && token.is_global()
 }
 
-/// Returns true if the two sides of `change` differ, and the local row may be changed. A key that
-/// a session has locked on either side is left alone.
+/// Returns true if the local row (`change.old`) must be updated to match the other datacenter's row
+/// (`change.new`). A key is left alone if a session has locked it in either datacenter.
 fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
     let old = change.old.as_ref();
     let new = change.new.as_ref();
@@ -194,9 +201,9 @@ fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
     }
     match (old, new) {
         (Some(old), Some(new)) => !old.has_content_of(new),
-        // Do not delete this datacenter's `initial_management` token yet, because a leader that
-        // runs an older version of Tribune would keep it anyway. Normal replication deletes it
-        // after the upgrade.
+        // Delete an ACL row that the primary lacks, unless it is this datacenter's
+        // `initial_management` token. Older versions of Tribune keep that token, and one of them
+        // may still lead this cluster. Normal replication deletes it after the upgrade.
         (Some(CopiedRow::Acl(old)), None) => {
             let initial_secret = context.settings.initial_management.expose();
             old.token()
@@ -206,8 +213,10 @@ fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
     }
 }
 
-/// Returns true if `change` deletes or overwrites an existing local row. Overwriting an ACL row
-/// does not count, because every datacenter starts with its own version of the built-in ACL rows.
+/// Returns true if `change` deletes or overwrites a row that is stored in this datacenter.
+///
+/// For ACL rows, only a deletion counts. Every datacenter creates its own built-in ACL rows, so
+/// even the first replication has to overwrite those.
 fn loses_local_row(change: &Change) -> bool {
     match &change.old {
         Some(CopiedRow::Acl(_)) => change.new.is_none(),
@@ -218,10 +227,11 @@ fn loses_local_row(change: &Change) -> bool {
 /// The order in which changes to ACL rows are applied.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum CopyOrder {
-    /// The anonymous token comes first, because its creation time is how we later recognize the
-    /// cluster that the rows came from.
+    /// The anonymous token is stored first. Its creation time identifies the cluster that we
+    /// replicate from, so that we can recognize that cluster even if replication is interrupted.
     AnonymousToken(AclKind),
-    /// Ordering by kind puts every row after the rows that it links to.
+    /// The remaining rows are sorted by kind, so that a policy is stored before the roles and
+    /// tokens that refer to it.
     OtherRow(AclKind),
     Deletion,
 }
@@ -245,7 +255,8 @@ fn access_commands(context: ServerContext<'_>, changes: Vec<Change>) -> Vec<Comm
     });
     let mut batches = batches(changes);
     if batches.is_empty() && !context.view.has_acl_copies() {
-        // Even an empty batch records that this datacenter has copied the ACLs.
+        // Nothing differs, but send an empty `AclCommand::Copy` anyway. Applying it records that
+        // this datacenter has replicated the primary's ACLs.
         batches.push(Vec::new());
     }
     batches
@@ -310,7 +321,8 @@ fn split_into_pushes(changes: Vec<Change>) -> Vec<Vec<Edit>> {
     pushes
 }
 
-/// Returns the write or deletion of a key, which applies only if the local key is still unchanged.
+/// Converts `change` into a check-and-set write or deletion of a key. It applies only if the local
+/// key has not been modified since `change` was computed.
 fn key_edit(change: Change) -> Option<Edit> {
     let old = key_row(change.old);
     let new = key_row(change.new);

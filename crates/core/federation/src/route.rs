@@ -13,8 +13,8 @@ use tribune_state::{Caller, Command, Origin, Outcome, Permissions, Refusal, View
 use crate::ServerContext;
 use crate::context::command;
 
-/// A write is forwarded to at most this many datacenters, each of which may redirect it to the
-/// next.
+/// A datacenter that receives a forwarded write may reply that another one is the primary. This is
+/// the maximum number of datacenters that are tried for one write.
 const HOPS_MAX: usize = 3;
 
 /// Where a write is carried out.
@@ -26,8 +26,9 @@ pub enum Route {
     Refuse(Outcome),
     /// The write is forwarded to the primary datacenter.
     Primary,
-    /// The write deletes a row that the primary never had. Other secondaries may have the row too,
-    /// so the primary is told about the deletion if it is reachable.
+    /// The write deletes a row that this secondary has, but that the current primary never had. It
+    /// is applied here. It is also sent to the primary if possible, because other secondaries may
+    /// have got the same row from an earlier primary.
     PrimaryAndHere,
 }
 
@@ -45,7 +46,8 @@ pub fn route(
 ) -> Route {
     let refuse = |message: String| Route::Refuse(Outcome::Refused(Refusal::Invalid(message)));
     let Command::Acl(command) = command else {
-        // Any other write is applied here, unless it changes keys that this datacenter copies.
+        // This is not an ACL write. Refuse it if it changes KV keys that we replicate from another
+        // datacenter, and otherwise apply it here.
         let refusal = context
             .settings
             .key_sources
@@ -65,9 +67,9 @@ pub fn route(
                 context.primary()
             ))
         }
-        // Operators do not bootstrap ACLs in a secondary, because it gets its tokens from the
-        // primary. If it were allowed, any anonymous caller could therefore do it and get a
-        // management token.
+        // A secondary gets its tokens from the primary, so operators never use its one-time ACL
+        // bootstrap. If we did not refuse it, any anonymous caller could use it to get a management
+        // token.
         AclCommand::Bootstrap { .. } => refuse(format!(
             "cannot bootstrap while primary_datacenter is {:?}: bootstrap that datacenter, and set \
              acl.tokens.replication here",
@@ -79,7 +81,8 @@ pub fn route(
             }
             Route::Here
         }
-        // A secondary without ACLs, or one that was never set up to copy tokens, forwards nothing.
+        // A secondary applies all ACL writes itself if it has ACLs disabled, or was never set up to
+        // replicate tokens from the primary.
         _ if context.has_own_tokens() || !context.settings.has_acl => Route::Here,
         AclCommand::Delete(kind, id) if is_own(&RowId::acl(*kind, id)) => Route::PrimaryAndHere,
         command if command.is_global(context.view.acl()) => Route::Primary,
@@ -109,12 +112,14 @@ pub fn earlier_outcome(view: &View, origin: &Origin) -> Option<Outcome> {
 pub enum EntryRoute {
     Here,
     Primary,
-    /// The write deletes all or part of a configuration entry that only this datacenter has. It is
-    /// applied here, and is also sent to the primary if that is reachable.
+    /// The write deletes all or part of a configuration entry that the primary datacenter never
+    /// had. It is applied here. It is also sent to the primary if possible, so that other
+    /// secondaries with the same entry learn of the deletion.
     PrimaryAndHere,
-    /// The write deletes all or part of a configuration entry whose local version differs from the
-    /// primary's. It goes to the primary first. It is applied here only after the primary has
-    /// responded, even if the primary had nothing to delete.
+    /// The write deletes all or part of a configuration entry that differs between this secondary
+    /// and the primary. It is sent to the primary first, and applied in this datacenter once the
+    /// primary has responded. The second step happens even if the write changed nothing in the
+    /// primary.
     PrimaryThenHere,
 }
 
@@ -150,7 +155,8 @@ fn entry_deleted_from(context: ServerContext<'_>, write: &EntryWrite) -> Option<
     let Ok(Some(planned)) = write::plan(entries, &Permissions::All, context.name(), write) else {
         return None;
     };
-    // Removing one of several intentions puts a shorter entry, instead of deleting the entry.
+    // Deleting one of an entry's several intentions rewrites the entry. Its key is then in
+    // `planned.put` rather than in `planned.delete`.
     let key = match planned.put.first() {
         Some(row) => row.key(),
         None => planned.delete.into_iter().next()?,

@@ -81,9 +81,10 @@ pub enum SettleError {
 /// version would bring them back.
 ///
 /// # Errors
-/// Fails if a name matches no conflict, if the caller may not write one of the rows, or if a
-/// deleted row would return without being named. Also fails if a skipped token was named
-/// explicitly, or if only skipped tokens were selected.
+/// - A name in the request matches no conflict.
+/// - The caller may not write one of the rows.
+/// - The request names no rows, and would bring back a row that the other datacenter has deleted.
+/// - The request names a revoked token that would be skipped, or selects nothing else.
 pub fn choose(
     context: ServerContext<'_>,
     permissions: &Permissions,
@@ -96,15 +97,16 @@ pub fn choose(
     let mut unmatched_names: SortedSet<&String> = names.iter().collect();
     let has_wildcard = unmatched_names.remove(&ALL_ROWS.to_owned());
     let is_for_all = has_wildcard || names.is_empty();
-    // The operator keeps the local versions without naming any row, not even with `*`.
+    // True if the operator wants this datacenter's version to win every conflict, but has given
+    // neither row names nor `*`. That gets extra safety checks below.
     let keeps_unnamed_rows = settlement.keep == Side::Copy && names.is_empty();
     let mut skipped_token_error = None;
 
     for (scope, stream) in copies.streams() {
         let is_source_unrelated = keeps_unnamed_rows && may_be_promoted_early(context.view, scope);
         for (id, conflict) in copies.conflicts(scope) {
-            // In `settlement.names`, the operator may identify a conflicting row as `kind/name`, or
-            // by its name alone.
+            // The operator's request may refer to a row either as `kind/name` or just by its name.
+            // Accept both.
             let row_label = label(context, id, conflict);
             let (_, row_name) = kind_and_name(context.view, id, conflict);
             let is_named = names.contains(&row_label) || names.contains(&row_name);
@@ -172,9 +174,9 @@ pub fn check_links(
     Ok(())
 }
 
-/// Returns, as `kind/name`, the linked policies and roles that differ from the primary datacenter's
-/// and are not in `chosen`. The search starts at `grants`, and also follows the links of each row
-/// that it finds.
+/// Finds the policies and roles that `grants` refers to, directly or through a role, and that
+/// differ from the primary datacenter's. Returns them as `kind/name`. Rows in `chosen` are left
+/// out, because the operator is already resolving their conflicts.
 fn unchosen_links(
     context: ServerContext<'_>,
     grants: &[Grant],
@@ -201,11 +203,12 @@ fn unchosen_links(
     labels
 }
 
-/// Guards against restoring outdated rows to a source datacenter that has lost writes. Checks that
-/// `peer`, a third datacenter, has not replicated more of the lost writes than this one has.
+/// If the datacenter that we replicate from has lost writes, an operator can repair it with our
+/// rows (`chosen`). This checks first that `peer`, a third datacenter, has not received more of the
+/// lost writes than we have.
 ///
 /// # Errors
-/// Fails if it has, because one of those writes may be newer than our version of a row in `chosen`.
+/// Fails if it has, because our rows may then be outdated.
 pub fn check_peer(
     context: ServerContext<'_>,
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
@@ -223,13 +226,15 @@ pub fn check_peer(
         .map(|cursor| cursor.epoch);
 
     for epoch in head.lineage.epochs_beyond(&seen_here) {
-        // Writes from the part of the source datacenter's log that we are still replicating are not
-        // lost. They just have not arrived here yet.
+        // `peer` has writes that we lack. If they are from the stretch of the log (`epoch`) that we
+        // are currently replicating, we are merely lagging, and they will arrive here too.
         if Some(epoch) == current_epoch {
             continue;
         }
-        // Writes that `peer` made itself are harmless, unless a row in `chosen` was also written
-        // there between the same two restores.
+        // `peer` has writes that we lack, so the rows that we want to restore (`chosen`) may be
+        // outdated. We can ignore those writes only if `peer` made them itself, and none of our
+        // rows was written by `peer` in the same period. A period (`Era`) lasts from one restore of
+        // a cluster to the next.
         let era = Era::of(epoch);
         if !head.has_era(era) || has_row_from_era(context, scope, chosen, era) {
             return Err(SettleError::Behind(peer.to_owned()));
@@ -238,8 +243,8 @@ pub fn check_peer(
     Ok(())
 }
 
-/// Returns true if this datacenter's version of any row in `chosen` was written in `era`, one
-/// cluster's lifetime between two restores or recoveries.
+/// Returns true if our version of any row in `chosen` was written during `era`. An era is a period
+/// in the life of one cluster, and ends when that cluster is restored or recovered.
 fn has_row_from_era(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -251,11 +256,12 @@ fn has_row_from_era(
         .any(|row| row.version.changed.era() == era)
 }
 
-/// Before our versions of the rows in `chosen` are written to the datacenter `source`, checks that
-/// it has never seen them. It may have replicated them while it was still a secondary.
+/// Call this before resolving conflicts by writing our rows (`chosen`) to the datacenter `source`.
+/// Checks that `source` did not already have our version of a row in the past, for example while it
+/// was still a secondary.
 ///
 /// # Errors
-/// Fails if it has seen one. That version was then deliberately replaced there, and is outdated.
+/// Fails if it did. Somebody has then replaced that version on purpose, so ours is outdated.
 pub fn check_source(
     context: ServerContext<'_>,
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
@@ -266,8 +272,8 @@ pub fn check_source(
         else {
             continue;
         };
-        // A restore can add permissions to a token without changing its version number. The token
-        // then differs between the two datacenters, but ours is not outdated.
+        // Two datacenters can hold different tokens with the same `RowVersion`, because a restore
+        // can add permissions without updating it. Neither token is newer then, so do not refuse.
         let has_same_version = conflict.kind != ConflictKind::Replaced
             && conflict
                 .other
@@ -324,8 +330,9 @@ pub fn check_users(
     Ok(())
 }
 
-/// Returns this datacenter's side of a replication conflict: its own version of the row, even if
-/// that was since overwritten. Returns `None` if this datacenter deleted the row.
+/// Returns our own version of a row that has a replication conflict, or `None` if we deleted the
+/// row. If replication has overwritten our version, it is taken from `conflict`, where it was
+/// saved.
 fn local_version(
     context: ServerContext<'_>,
     id: &RowId,
@@ -337,7 +344,8 @@ fn local_version(
     }
 }
 
-/// Returns `kind/name`, by which an operator identifies a conflicting row.
+/// Returns `kind/name`, which is how an operator refers to a row when resolving its replication
+/// conflict.
 fn label(context: ServerContext<'_>, id: &RowId, conflict: &Conflict) -> String {
     let (kind, name) = kind_and_name(context.view, id, conflict);
     format!("{kind}/{name}")
@@ -357,9 +365,9 @@ pub fn for_source(
             (id.clone(), row)
         })
         .collect();
-    // Policies and other rows are deleted before anything is stored, because a name must be free
-    // before another row takes it. Only tokens are deleted last, because the operator's token may
-    // be among them and must authorize every batch.
+    // Delete rows before storing any, so that their names become free for the stored rows. Tokens
+    // are the exception and are deleted last. One of them may be the operator's own token, which is
+    // needed to send all of these commands.
     rows.order_by_key(|(id, row)| match (id, row) {
         (RowId::Acl(AclKind::Token, _), None) => WriteStage::DeleteTokens,
         (_, None) => WriteStage::DeleteOtherRows,
@@ -368,7 +376,8 @@ pub fn for_source(
     batches(rows).into_iter().map(adopt_command).collect()
 }
 
-/// The order in which changes are written to the source datacenter.
+/// An operator can resolve replication conflicts by writing this datacenter's rows to the
+/// datacenter that it replicates from. These are the stages of that write, in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum WriteStage {
     DeleteOtherRows,
@@ -390,9 +399,11 @@ fn adopt_command(batch: Vec<(RowId, Option<CopiedRow>)>) -> Command {
     command(CopyCommand::Adopt { put, delete })
 }
 
-/// Prepares a local row to be written back to the primary datacenter. If it is a policy or role
-/// whose name another row has taken, it is renamed, so that the write succeeds and its tokens keep
-/// working. Any other row is returned unchanged.
+/// Prepares one of our rows to be written to the primary datacenter, to resolve a conflict in our
+/// favor.
+///
+/// If a policy or role has the same name as another one, it is renamed. The write then succeeds,
+/// and the tokens that link to it keep working. Other rows are returned unchanged.
 fn with_free_name(
     context: ServerContext<'_>,
     row: &CopiedRow,
@@ -413,8 +424,9 @@ fn with_free_name(
     with_kept_name(acl_row)
 }
 
-/// Checks that the primary datacenter's configuration entries will still be valid after it takes
-/// our version of the entries in `chosen`.
+/// An operator wants to resolve conflicts by writing our version of the configuration entries in
+/// `chosen` to the primary datacenter. Checks that the primary's entries will still be valid
+/// afterwards.
 ///
 /// # Errors
 /// Fails if the primary would refuse an ordinary write of one of those entries.
@@ -426,9 +438,12 @@ pub fn check_entries(
     let mut adopted = Vec::new();
     for (id, conflict) in context.view.copies().conflicts(&CopyScope::Entries) {
         let RowId::Entry(key) = id else { continue };
-        // Turn `entries` into what the primary will have: our version of each entry in `chosen`,
-        // and its own version of the rest. `conflict.other` is the version that is not in effect
-        // here, which is ours in a `Replaced` conflict and the primary's otherwise.
+        // Make `entries` look like the primary's after the conflicts are resolved. It needs this
+        // datacenter's version of the entries that the operator selected (`chosen`), and the
+        // primary's version of the rest.
+        //
+        // `conflict.other` usually holds the primary's version. If replication has overwritten our
+        // edit (`Replaced`), it holds our edit instead.
         let is_chosen = chosen.contains(id);
         let is_other_ours = conflict.kind == ConflictKind::Replaced;
         let takes_other = if is_chosen {
@@ -454,11 +469,11 @@ pub fn check_entries(
     Ok(())
 }
 
-/// Returns the commands that resolve the replication conflicts of the rows in `chosen` in this
-/// datacenter.
+/// Returns the commands to apply in this datacenter to resolve the replication conflicts of the
+/// rows in `chosen`. `keep` says whose version wins.
 ///
-/// If the operator keeps the local versions, the commands from `for_source` must run first. Most
-/// conflicts then disappear only when those writes are replicated back here.
+/// If our version wins, first write it to the other datacenter with the commands from `for_source`.
+/// Most conflicts then disappear only once the rows are replicated back here.
 pub fn for_copy(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -467,13 +482,14 @@ pub fn for_copy(
 ) -> Vec<Command> {
     let mut changes = Vec::new();
     for (id, conflict) in chosen_conflicts(context, scope, chosen) {
-        // A token may have been revoked here since the operator selected it, and must not be
-        // brought back.
+        // Skip a token that was revoked here while the operator's request was being handled. Taking
+        // the primary's version would make it valid again.
         if awaits_primary(context.view.copies(), conflict) {
             continue;
         }
         match (conflict.kind, keep, &conflict.other) {
-            // The source's version is already in effect here, so only the record is removed.
+            // Replication has already overwritten the local row with the other datacenter's
+            // version. All that is left to do is to remove the conflict record.
             (ConflictKind::Replaced, ..) => {}
             (_, Side::Copy, _) => continue,
             (_, Side::Source, None) => changes.push(RowChange::Delete(id.clone())),

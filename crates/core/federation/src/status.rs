@@ -17,15 +17,18 @@ use tribune_state::copies::{Claim, CopyScope, Lineage, RowId};
 
 use crate::ServerContext;
 
-/// A datacenter that announces itself as the new primary proves that it knows the secrets of some
-/// tokens. This is the maximum number of those proofs, one for each token.
+/// A datacenter that announces itself as the new primary authenticates the announcement with hashes
+/// of ACL token secrets. This is the maximum number of hashes, one per token.
 const PROOFS_MAX: usize = 256;
-/// A `FederationStatus` reports at most this many recently deleted tokens. A secondary infers older
-/// deletions from the `lineage` field, which shows whether the primary ever had a token.
+/// The maximum number of recently deleted tokens that a `FederationStatus` lists.
+///
+/// A secondary can still detect an older deletion. If the primary rejects a token although its
+/// version vectors (`lineage`) include the token's creation, it must have deleted the token.
 const REVOKED_MAX: usize = 64;
 
-/// What a datacenter reports about itself to the others: which primary it follows, and what it has
-/// copied. The fields must never change, because servers of different versions exchange them.
+/// What a datacenter reports about itself to the others: which datacenter it regards as the
+/// primary, and how much ACL and configuration data it has replicated. The fields must never
+/// change, because servers of different versions exchange them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FederationStatus {
     pub primary: String,
@@ -36,9 +39,9 @@ pub struct FederationStatus {
     pub lineage: Lineage,
     /// False for a secondary that has only some of the primary's tokens.
     pub has_all_tokens: bool,
-    /// The kinds of replicated data that the datacenter uses: ACLs if they are enabled, and
-    /// configuration entries if the mesh is. A primary that has configuration entries lists them
-    /// even when the mesh is off.
+    /// The kinds of replicated data that the datacenter uses. ACLs are included if they are
+    /// enabled. Configuration entries are included if the mesh is enabled, or if the datacenter is
+    /// the primary and stores any.
     pub scopes: Vec<CopyScope>,
     /// True if the datacenter has finished its first replication from the primary, and no row is
     /// recorded as differing from the primary's.
@@ -64,8 +67,9 @@ pub enum NoStatus {
 }
 
 impl FederationStatus {
-    /// Returns the status of this datacenter. Returns `None` until all its servers are upgraded to
-    /// a version of Tribune that records write history for replication.
+    /// Returns the status of this datacenter. Returns `None` during an upgrade from an older
+    /// version of Tribune, until all its servers support the version vectors that the status
+    /// contains.
     pub fn of(context: ServerContext<'_>) -> Option<FederationStatus> {
         let copies = context.view.copies();
         if !copies.has_begun() {
@@ -110,7 +114,8 @@ fn digest(token: &RowId) -> [u8; 32] {
     Caller::from(token.to_string().as_str()).digest()
 }
 
-/// Returns which writes of ACLs and configuration entries this datacenter has made or replicated.
+/// Returns this datacenter's version vectors for ACL objects and configuration entries. They show
+/// which writes it has made or replicated.
 fn lineage(context: ServerContext<'_>) -> Lineage {
     let mut lineage = context.view.copies().seen(&CopyScope::Access);
     lineage.merge(&context.view.copies().seen(&CopyScope::Entries));
@@ -132,14 +137,18 @@ pub(crate) fn related_peers<'a>(
     answered(peers).filter(move |(_, status)| status.is_related_to(context))
 }
 
-/// Returns the newest announcement of a new primary that `peers` have reported, if it is news to
-/// this datacenter and concerns its primary. An announcement is trusted only if our current primary
-/// reports it, or if its author proves that it knows the secret of a privileged token.
+/// Returns the newest promotion of a primary datacenter that `peers` have reported and that we
+/// should accept. Promotions that we already know, or that are unrelated to our current primary,
+/// are ignored.
+///
+/// A report is trusted if it comes from our current primary. Otherwise the promoted datacenter must
+/// prove that it knows the secret of a privileged ACL token.
 pub fn newer_claim<'a>(context: ServerContext<'_>, peers: &'a [Peer]) -> Option<&'a Claim> {
     let claims = answered(peers).filter_map(|(name, status)| {
         let claim = status.claim.as_ref()?;
-        // If a datacenter reports another primary than the one in its stored announcement, a later
-        // change of `primary_datacenter` has made that announcement obsolete.
+        // `claim` is the last promotion that this peer knows of, and `status.primary` is its
+        // current primary. If they disagree, a later change of `primary_datacenter` has made the
+        // promotion obsolete.
         if claim.primary != status.primary || !supersedes(context, claim) {
             return None;
         }
@@ -149,8 +158,9 @@ pub fn newer_claim<'a>(context: ServerContext<'_>, peers: &'a [Peer]) -> Option<
     claims.max_by_key(|claim| rank(claim))
 }
 
-/// Returns true if `claim`, the announcement of a new primary datacenter, is newer than the last
-/// one known here and concerns our current primary.
+/// Returns true if we should accept `claim`, the announcement of a new primary datacenter. It must
+/// be newer than the last one that we accepted. It must also name our current primary as the new or
+/// a former primary, or come from a rival for the same role.
 pub(crate) fn supersedes(context: ServerContext<'_>, claim: &Claim) -> bool {
     let accepted = context.claim();
     if accepted.is_some_and(|accepted| rank(claim) <= rank(accepted)) {
@@ -159,9 +169,9 @@ pub(crate) fn supersedes(context: ServerContext<'_>, claim: &Claim) -> bool {
     if claim.primary == context.primary() || claim.former.contains(context.primary()) {
         return true;
     }
-    // Two datacenters may have been promoted to replace the same primary, unaware of each other. If
-    // we accepted one of them, the higher-ranked `claim` wins, even though it does not mention our
-    // current primary.
+    // Suppose that B and C were both promoted to replace the primary A, unaware of each other, and
+    // that we follow B. C's announcement (`claim`) does not mention B. Accept it anyway, because it
+    // also replaces A and has won the `rank` comparison above.
     accepted.is_some_and(|accepted| {
         accepted.primary == context.primary() && !accepted.former.is_disjoint(&claim.former)
     })
@@ -192,8 +202,9 @@ fn has_proof(claim: &Claim, secret: &str) -> bool {
     !secret.is_empty() && claim.proofs.contains(&claim.proof(secret))
 }
 
-/// Builds the announcement that this datacenter is the new primary. It outranks every earlier
-/// announcement known here or to the other datacenters of the federation.
+/// Builds the announcement that this datacenter is the new primary. Its sequence number (`term`) is
+/// higher than that of any announcement known here or to the other datacenters, so it takes
+/// precedence.
 pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
     let mut former = BTreeSet::new();
     let mut known_claims: Vec<&Claim> = context.claim().into_iter().collect();
@@ -224,9 +235,11 @@ pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
     claim
 }
 
-/// Fills in `claim.proofs`, which other datacenters check against token secrets that they know. One
-/// without token replication may know only its own replication token. So there is a proof for every
-/// token that could serve as a replication token, the most likely ones first.
+/// Adds hashes of ACL token secrets to `claim`, our announcement that we are the new primary.
+/// Another datacenter trusts the announcement if one hash matches a secret that it knows.
+///
+/// A datacenter may know only its own replication token. So we include every token that could be
+/// used for replication, up to `PROOFS_MAX`, beginning with those that are meant for it.
 fn add_proofs(context: ServerContext<'_>, claim: &mut Claim) {
     let tokens = context.view.acl().list(AclKind::Token).map(|row| &**row);
     let mut candidates: Vec<_> = tokens

@@ -30,7 +30,8 @@ pub enum Lookup {
     AskAgain,
 }
 
-/// Returns true if a request must wait until its token has been looked up in the primary.
+/// Returns true if a request must wait while this secondary datacenter asks the primary datacenter
+/// for the caller's ACL token. That is needed when the token is not stored here.
 pub fn is_needed(context: ServerContext<'_>, caller: &Caller) -> bool {
     let Caller::Token(secret) = caller else {
         return false;
@@ -39,7 +40,9 @@ pub fn is_needed(context: ServerContext<'_>, caller: &Caller) -> bool {
     is_unknown && !context.is_primary() && !context.has_own_tokens()
 }
 
-/// Decides the next step, given the primary's answer about the caller's token.
+/// A client has presented an ACL token that is unknown here, and we have asked the primary
+/// datacenter for it. Given the primary's `answer`, decides whether to store the token, wait, ask
+/// again or stop.
 pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
     let copies = context.view.copies();
     let Some(token) = answer.rows.first() else {
@@ -61,7 +64,9 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
         return Lookup::Done;
     }
 
-    // Wait until replication has reached the epoch of the answer, and the token's last change.
+    // Wait until ACL replication has caught up with the primary's last write to this token. Log
+    // indexes are comparable only within one `epoch` (a stretch of the log under one leader). So
+    // replication must first reach the epoch in which the primary answered.
     let answered_at = answer.head.position;
     let Some(cursor) = stream
         .cursor
@@ -74,7 +79,8 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
         return Lookup::Wait;
     }
 
-    // If all tokens are replicated, this one would have arrived by now.
+    // Replication has caught up, but the token is still missing here. If full token replication is
+    // on, it has left the token out on purpose, so do not store it.
     let replicates_all_tokens = !stream.settings.lacks_tokens;
     if replicates_all_tokens || is_id_in_use(context, &id) {
         return Lookup::Done;

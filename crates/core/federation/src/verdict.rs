@@ -20,16 +20,17 @@ use tribune_state::copies::{
     VersionedRow,
 };
 
-/// Whether the rows that this datacenter has replicated so far share a history with the current
-/// data of the source datacenter. This determines which of the source's writes are trusted.
+/// How the datacenter that we replicate from (the source) relates to the rows that we already have.
+/// For example, it may be the cluster that they came from, or an unrelated one. This decides
+/// whether its writes may overwrite our rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SourceRelation {
-    /// Replicating from the source datacenter cannot lose local data. Either the two datacenters
-    /// share a history, or this is the first replication, or the source already has every local
-    /// row.
+    /// The normal case, in which the other datacenter's writes are trusted. It applies if the two
+    /// datacenters have past writes in common, if this is the first replication, or if the other
+    /// datacenter already has every local row.
     Related,
-    /// An older version of Tribune replicated the local rows from the same source datacenter. That
-    /// version did not record which of the source's writes it had seen.
+    /// Our rows came from the cluster that we still replicate from, but an older version of Tribune
+    /// copied them. It kept no record of which writes it had copied.
     Unrecorded,
     /// The datacenter that this one replicates from was restored from an unrelated backup. Only its
     /// writes since that restore are known to be new. The `Era` identifies that part of its log.
@@ -66,7 +67,8 @@ pub(crate) struct RowPair<'a> {
 /// source datacenter.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Make the local row match the source datacenter, by overwriting or deleting it.
+    /// Accept the other datacenter's state of the row: overwrite the local row, or delete it. No
+    /// conflict is reported.
     Follow,
     /// Make the local row match the source datacenter, although that may undo a write. The
     /// discarded local version is recorded as a conflict, for an operator to review.
@@ -92,9 +94,9 @@ pub(crate) struct Comparison<'a> {
     /// The intentions that the source datacenter has deleted, except for deletions that this
     /// datacenter has already replicated.
     pub deleted_intentions: SortedSet<&'a IntentionId>,
-    /// True if the source datacenter has sent only the changes since its previous reply. Before
-    /// these changes, every row was equal in both datacenters, unless a conflict is recorded for
-    /// it.
+    /// True if the other datacenter has sent only the changes since its previous reply, rather than
+    /// all rows. We can then assume that our rows matched its rows as of that previous reply,
+    /// except where a conflict is recorded.
     pub is_incremental: bool,
 }
 
@@ -131,8 +133,9 @@ impl Comparison<'_> {
         if self.is_incremental {
             return true;
         }
-        // Rows that an older version of Tribune replicated have no version numbers to compare. So
-        // the source datacenter's row is accepted, unless that would bring back a revoked token.
+        // If an older version of Tribune replicated our rows, we cannot tell which datacenter's row
+        // is newer. So accept the other datacenter's row, unless that would bring back a revoked
+        // token.
         self.relation == SourceRelation::Unrecorded && !self.copies.was_revoked(pair.id)
     }
 
@@ -150,12 +153,13 @@ impl Comparison<'_> {
             .is_some_and(|copy| self.seen_by_source.knows(pair.id, copy.version.created))
     }
 
-    /// Returns true if the source datacenter has seen the local version of the row, and
-    /// `source_row` takes that version into account. Replacing the local row then loses no write by
-    /// accident.
+    /// Returns true if the other datacenter has replicated our version of the row, and then chose
+    /// `source_row` over it, for example by editing it. Overwriting our row then loses no write
+    /// that the other datacenter has overlooked.
     fn supersedes_copy(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> bool {
-        // A restore can add permissions to a token without changing its version. So equal versions
-        // do not prove that the source datacenter has seen the token as it is stored locally.
+        // A restore can add permissions to a token without updating `version.changed`. So even if
+        // that field is equal in both datacenters, the other datacenter may never have had our
+        // token's content.
         let is_token = matches!(pair.id, RowId::Acl(AclKind::Token, _));
         let has_same_version = pair
             .copy
@@ -166,9 +170,11 @@ impl Comparison<'_> {
         self.source_has_seen_version(pair) && !is_other_branch(pair.copy, source_row)
     }
 
-    /// Returns true if a write from the source datacenter can be assumed to be recent when this
-    /// datacenter sees it for the first time. A write from an unrelated cluster or backup cannot,
-    /// because it may be older than the local rows.
+    /// Returns true if `write`, from the datacenter that we replicate from, can be assumed to be
+    /// newer than our rows, and may thus replace them.
+    ///
+    /// That is not so if the datacenter has become an unrelated cluster. If it was restored from an
+    /// unrelated backup, only the writes since the restore qualify.
     fn trusts(&self, write: EpochIndex) -> bool {
         match self.relation {
             SourceRelation::Related | SourceRelation::Unrecorded => true,
@@ -177,27 +183,28 @@ impl Comparison<'_> {
         }
     }
 
-    /// Decides whether to take, reject or merge `theirs`, the source datacenter's version of a row.
-    /// `is_later` is true if `theirs` is known to take the local version into account.
+    /// Decides whether to accept, reject or merge `theirs`, the other datacenter's version of a
+    /// row. `is_later` is true if that datacenter had our version, and chose `theirs` over it.
     fn for_write(&self, pair: &RowPair<'_>, theirs: &VersionedRow, is_later: bool) -> Verdict {
         let verdict = if !is_later {
             self.for_conflicting_write(pair, theirs)
         } else if self.is_new(pair.id, theirs) {
             Verdict::Follow
         } else {
-            // The source datacenter has seen the local version of the row, but has kept an older
-            // version.
+            // The other datacenter knew our version of the row, but chose to keep an older one.
+            // Accept its choice, and save our version as a conflict for the operator.
             Verdict::Overrule
         };
         let applies_local_deletions = is_later || !self.is_incremental;
         self.apply_intention_deletions(pair, theirs, verdict, applies_local_deletions)
     }
 
-    /// Adjusts `verdict` so that a deleted `allow` intention stays deleted, whichever version of a
-    /// `service-intentions` entry was chosen. Writes are tracked per entry, so a comparison of
-    /// versions misses the deletion of a single intention.
+    /// `verdict` says whether the local or the replicated version of a `service-intentions` entry
+    /// wins. This adjusts it, so that the winner does not bring back an `allow` intention that was
+    /// deleted. Comparing versions cannot catch that, because they are tracked only for whole
+    /// entries.
     ///
-    /// The source datacenter's deletions always apply, and this datacenter's only if
+    /// Deletions in the other datacenter always apply. Deletions made here apply only if
     /// `applies_local_deletions` is true.
     fn apply_intention_deletions(
         &self,
@@ -233,11 +240,12 @@ impl Comparison<'_> {
         }
     }
 
-    /// Decides whether to take, reject or merge the source datacenter's row in two cases: the row
-    /// does not exist locally, or the source's row may not take the local version into account.
+    /// Decides whether to accept, reject or merge a row from the other datacenter that is not known
+    /// to be a successor of ours. Either we do not have the row, or it might have been written
+    /// without knowledge of our version.
     fn for_conflicting_write(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> Verdict {
-        // This datacenter has seen the write that produced `source_row` before, so the local state
-        // is the more recent one.
+        // We have already received the write that produced `source_row`. If our row differs, it was
+        // changed or deliberately kept after that write, so keep it.
         if !self.is_new(pair.id, source_row) {
             return Verdict::Keep;
         }
@@ -273,8 +281,9 @@ impl Comparison<'_> {
         }
         match pair.open_conflict {
             Some(conflict) if only_relabels(conflict, source_row, pair.copy) => Verdict::Keep,
-            // The operator was told that the two datacenters disagree on this row, and has since
-            // written it in the source datacenter. That write counts as the operator's decision.
+            // A conflict was reported for this row, and the row has since been written again in the
+            // other datacenter. Assume that the operator did so to resolve the conflict, and accept
+            // the new row.
             Some(_) => Verdict::Follow,
             // The source datacenter's change to an ACL row may revoke a permission. Ignoring it
             // would be unsafe, so it overwrites the conflicting local version.
@@ -289,12 +298,14 @@ impl Comparison<'_> {
             return Verdict::Follow;
         }
 
-        // This datacenter may have heard of the deletion through a third datacenter, and still have
-        // the row. So even a deletion that it has seen before may have to be applied.
+        // Our version vector may include this deletion although we still have the row. That happens
+        // if the vector was passed on by a third datacenter. So do not skip the deletion just
+        // because it is not new to us.
         let is_new_deletion = !self.seen_by_copy.knows(pair.id, deletion);
         if is_acl_row(pair.id) {
-            // ACL ids are unique, so the row that the source datacenter deleted is the same as the
-            // local one. The local row is therefore deleted in both cases.
+            // ACL ids are never shared by unrelated rows, so the other datacenter has deleted this
+            // very row. Always delete it here too. If we already knew of the deletion, also save
+            // our row as a conflict for the operator.
             return if is_new_deletion {
                 Verdict::Follow
             } else {
@@ -310,14 +321,14 @@ impl Comparison<'_> {
         Verdict::Keep
     }
 
-    /// Decides whether to delete a local row that is missing in the source datacenter, which
-    /// reports no deletion. The source may have deleted the row, or never had it. Only its record
-    /// of the writes that it has seen can tell which.
+    /// Decides whether to delete a local row that the other datacenter neither has nor reports as
+    /// deleted. That datacenter may have deleted the row earlier, or may never have had it. Its
+    /// version vector shows which is the case.
     fn for_absent_row(&self, pair: &RowPair<'_>) -> Verdict {
         if self.source_has_seen_version(pair) {
-            // The source datacenter has seen this row and dropped it. If a conflict is still
-            // recorded here, the source resolved the same conflict in its own way, and was then
-            // promoted to primary.
+            // The other datacenter once had our version of the row and now lacks the row, so delete
+            // it here too. If we still have a conflict for the row, the other datacenter resolved
+            // it differently before it became the primary. Then save our version for the operator.
             return if pair.open_conflict.is_some() {
                 Verdict::Overrule
             } else {
@@ -325,15 +336,16 @@ impl Comparison<'_> {
             };
         }
 
-        // The source datacenter once had this ACL row, so it must have deleted it. That revokes
-        // access, so the local row is deleted too, although the source never saw its latest change.
+        // The other datacenter once had this ACL row and now lacks it, so the row was deleted
+        // there. A deletion revokes access, so apply it here too, even though the row has a later
+        // edit.
         if is_acl_row(pair.id) && self.source_has_seen_creation(pair) {
             return Verdict::Overrule;
         }
 
-        // If the source datacenter had the row when a conflict was recorded for it, it may have
-        // deleted the row since. But a restore from a backup could also have lost the row. So
-        // assume a deletion only if the source's history still includes the write of that row.
+        // The other datacenter had this row when we recorded a conflict for it, but lacks it now.
+        // It has either deleted the row, or lost it in a restore. A restore would also have removed
+        // the row's last write from its version vector, so check for that write.
         let has_deleted_conflicting_row = previous_source_row(pair)
             .is_some_and(|row| self.seen_by_source.knows(pair.id, row.version.changed));
         if has_deleted_conflicting_row {
@@ -345,8 +357,8 @@ impl Comparison<'_> {
     /// Decides what to keep of a local row that the source datacenter has deleted without having
     /// seen the latest local change.
     fn for_conflicting_deletion(&self, pair: &RowPair<'_>) -> Verdict {
-        // If a conflict was already reported for this row, assume that the operator deleted the row
-        // in the source datacenter in order to resolve that conflict.
+        // The other datacenter has deleted a row that differs here. If that difference was already
+        // reported as a conflict, assume that the operator deleted the row to resolve it.
         let is_operator_decision =
             pair.open_conflict.is_some() && self.relation != SourceRelation::Foreign;
 
@@ -384,8 +396,8 @@ impl Comparison<'_> {
             || !self.trusts(created)
     }
 
-    /// Returns true if this datacenter has deleted `intention`, and the source datacenter's entry
-    /// (`source_row`) may not take that deletion into account.
+    /// Returns true if we have deleted `intention`, and the other datacenter might have written its
+    /// entry (`source_row`) without applying that deletion.
     fn source_missed_deletion(
         &self,
         pair: &RowPair<'_>,
@@ -400,9 +412,9 @@ impl Comparison<'_> {
         }
     }
 
-    /// Adjusts `verdict` for a row that is missing in the source datacenter. If `verdict` keeps a
-    /// local `service-intentions` entry, the `allow` intentions that the source has deleted are
-    /// still removed from that entry.
+    /// Handles a `service-intentions` entry that the other datacenter no longer has, but that
+    /// `verdict` keeps here. The returned verdict also removes the `allow` intentions that the
+    /// other datacenter has explicitly deleted. Other verdicts are returned unchanged.
     fn apply_source_deletions(&self, pair: &RowPair<'_>, verdict: Verdict) -> Verdict {
         let kept_entry = match &verdict {
             Verdict::Follow | Verdict::Overrule => None,
@@ -451,9 +463,11 @@ fn previous_source_row<'a>(pair: &RowPair<'a>) -> Option<&'a VersionedRow> {
     pair.open_conflict?.other.as_ref()
 }
 
-/// Returns true if, since `conflict` was recorded, the source datacenter has changed only the name
-/// or the description of an ACL row. The permissions must also still differ from those of the local
-/// row (`copy`). Such a cosmetic edit does not count as resolving the conflict.
+/// Returns true if the other datacenter has made only a cosmetic edit to an ACL row since
+/// `conflict` was recorded. That edit does not resolve the conflict.
+///
+/// An edit is cosmetic if it changes only the name or the description, and the row's permissions
+/// still differ from ours (`copy`).
 fn only_relabels(
     conflict: &Conflict,
     source_row: &VersionedRow,
@@ -482,11 +496,12 @@ fn has_same_details(row: &AclRow, other: &AclRow) -> bool {
     with_other_details.has_content_of(row)
 }
 
-/// Returns true if `source_row` may lack writes to the local row, even though the source datacenter
-/// has seen those writes.
+/// Returns true if `source_row` might ignore our writes to the row, even if the other datacenter's
+/// version vector includes them.
 ///
-/// When a datacenter rejects a replicated write, it gives its own row a random `branch` number,
-/// which later versions inherit. The number is 0 if that has never happened.
+/// That happens when a datacenter receives a conflicting write, but keeps its own row. It then
+/// marks the row with a random `branch` number, which later versions inherit. The number is 0 for a
+/// row that was never marked.
 fn is_other_branch(copy: Option<&VersionedRow>, source_row: &VersionedRow) -> bool {
     let source_branch = source_row.version.branch;
     let has_branched = source_branch != 0;

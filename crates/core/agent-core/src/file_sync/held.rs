@@ -14,10 +14,11 @@ use tribune_api::push::KeysOrigin;
 pub struct HeldKeys {
     /// The names of the synced KV keys, relative to the prefix that they share.
     pub names: BTreeSet<String>,
-    /// The cluster's index when the keys were read, or 0 if an older version saved only the names.
+    /// The cluster's index when the keys in `names` were read. It is 0 if this record was saved by
+    /// an older version of Tribune, which did not store the index.
     pub index: u64,
-    /// True if the cluster was restored from a backup, and at least one of these keys was created
-    /// before its most recent restore.
+    /// True if at least one of the keys in `names` came from a backup. A key counts as such if it
+    /// was created before the cluster was last restored.
     #[serde(skip)]
     pub has_restored_key: bool,
     /// The cluster that the keys came from. `None` if an agent or server is too old to report it.
@@ -28,8 +29,8 @@ pub struct HeldKeys {
 /// cluster, but may not have been deleted on purpose. The node keeps its current files.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LostKey {
-    /// The key is missing, but no server has confirmed yet that it was deleted. This resolves
-    /// itself once a server answers.
+    /// A key that the node has synced is missing from the latest read, but no server has confirmed
+    /// that it was deleted. This error goes away once a server answers.
     #[error("{0:?} is missing, and no server confirms yet that it was deleted")]
     Unconfirmed(String),
     #[error(
@@ -40,15 +41,16 @@ pub enum LostKey {
 }
 
 impl HeldKeys {
-    /// Checks that the node may replace these synced keys with `new`, the keys that it has just
-    /// read. Returns the value to store in place of `self` once the files are updated.
+    /// Checks that the node may update its files from the keys in `self` to the keys in `new`,
+    /// which it has just read. Returns the value to store in place of `self` afterwards.
     ///
     /// # Errors
-    /// If a key is missing from `new`, and the cluster may have lost it rather than deleted it.
+    /// If a key in `self` is missing from `new`, and the cause may be data loss in the cluster
+    /// rather than a deliberate deletion.
     pub fn replaced_by(&self, mut new: HeldKeys) -> Result<HeldKeys, LostKey> {
-        // Older versions of Tribune saved only the names of the synced keys, and not which cluster
-        // they came from. In that case, assume that the cluster has lost its data only if all keys
-        // are missing.
+        // Older versions of Tribune did not save which cluster the synced keys came from. Without
+        // that, a deleted key looks the same as a lost one. So report data loss only if every key
+        // has vanished.
         let has_only_names = self.index == 0 && self.origin.is_none() && new.origin.is_some();
         if has_only_names
             && new.names.is_empty()
@@ -67,8 +69,9 @@ impl HeldKeys {
             let is_same_cluster = new_origin.cluster == old_origin.cluster;
             let was_restored_meanwhile = new_origin.start_index != old_origin.start_index;
             let is_up_to_date = new.index >= self.index;
-            // A rebuilt or restored cluster is believed only if a backup has brought back some of
-            // the keys. That backup then shows that the missing key was deleted.
+            // Decide whether the key `missing` was deleted on purpose, or lost. If the cluster was
+            // rebuilt or restored, some of the remaining keys must have come from a backup. We then
+            // assume that `missing` was deleted before that backup was taken.
             let is_deleted = if !is_same_cluster {
                 new.has_restored_key
             } else if was_restored_meanwhile {

@@ -28,7 +28,7 @@ pub const ERROR_BYTES_MAX: usize = 1024;
 pub enum Step {
     /// Write the new files next to the old ones, and make them durable.
     Stage,
-    /// Run the check command on the staged files.
+    /// Run the user's validation command on the new files, before they replace the old ones.
     Check,
     /// Rename the staged files over the old ones.
     Rename,
@@ -40,8 +40,8 @@ pub enum Step {
 #[derive(Clone, Debug)]
 pub struct Updater {
     status: SyncStatus,
-    /// The update in progress: the version of the KV keys that is being written to files, and the
-    /// hash of the new files' content.
+    /// The update in progress: which state of the KV store is being written to the files, and the
+    /// hash of the files' new content.
     update: (KeysVersion, String),
     /// True if new files were renamed into place, but the program that uses them has not
     /// successfully reloaded them yet.
@@ -81,8 +81,9 @@ impl Updater {
         Some((RETRY_AFTER * 2_u32.pow(doublings)).min(RETRY_AFTER_MAX))
     }
 
-    /// Begins to update the files to `version` of the KV keys. `hash` is the hash of the new
-    /// content. Returns the first step to perform.
+    /// Begins to update the files from the KV store. `version` identifies the state of the store
+    /// that is being written, and `hash` is the hash of the new content. Returns the first step to
+    /// perform.
     pub fn begin(&mut self, version: KeysVersion, hash: String) -> Step {
         self.update = (version, hash);
         Step::Stage
@@ -94,7 +95,8 @@ impl Updater {
     /// For [`Step::Stage`], `Ok(false)` means that the files are already up to date.
     pub fn next(&mut self, done: Step, result: Result<bool, String>) -> Option<Step> {
         if done == Step::Rename {
-            // Even a failed rename may have replaced some files.
+            // This step renames the files one by one, so it may have replaced some of them even if
+            // it failed.
             self.status.applied = None;
             self.owes_reload = true;
             self.status.hash.clear();
@@ -123,8 +125,9 @@ impl Updater {
         self.status.error.clear();
     }
 
-    /// Records that the files could not be updated. `version` is the version of the KV keys that
-    /// the error refers to, or `None` if the error may be temporary. See [`SyncStatus::failed`].
+    /// Records that the files could not be updated. `version` identifies the KV data that could not
+    /// be applied. Pass `None` if the error may be temporary, so that the data is not blamed. See
+    /// [`SyncStatus::failed`].
     pub fn fail(&mut self, version: Option<KeysVersion>, error: &str) {
         self.failures = self.failures.saturating_add(1);
         self.status.failed = version;

@@ -30,7 +30,8 @@ enum OldLine {
     State(State),
 }
 
-/// Reads one line of a journal in the old format.
+/// Parses one line of the agent's file of saved services and checks, in the format of the earliest
+/// versions of Tribune.
 ///
 /// # Errors
 /// If the text is not a valid line.

@@ -145,8 +145,9 @@ fn merge_services(
     }
 }
 
-/// Adds the checks to `saved` that were registered with Consul's agent since the last import.
-/// Returns the checks that were not imported again, because Tribune has deregistered them.
+/// Imports a Consul agent's `checks` into `saved`, if they are new since the last import. Returns
+/// the ids of the checks that were imported earlier and have since been deregistered in Tribune.
+/// Those stay deregistered.
 fn merge_checks(
     checks: Vec<ImportedCheck>,
     added_services: &SortedSet<ServiceId>,

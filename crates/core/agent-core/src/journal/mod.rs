@@ -77,15 +77,16 @@ pub(crate) struct Journal {
     lines: Vec<u8>,
     /// The checks whose state has changed since the last save.
     states: SortedSet<CheckId>,
-    /// States from the disk whose checks are not registered yet.
+    /// The check statuses that were loaded from disk when the agent started. Each is kept here
+    /// until its check is registered.
     pub restored: SortedMap<CheckId, PersistedState>,
-    /// The number of lines queued for the journal file so far. All check statuses that are written
-    /// together count as one line.
+    /// Counts the lines that have been queued for the journal file, for comparison with `saved`. A
+    /// batch of check statuses adds only 1, however many lines it has.
     pub put: u64,
     /// The number of lines on disk.
     pub saved: u64,
-    /// While a write to the file is in progress, the number of lines that will be on disk once it
-    /// succeeds.
+    /// The value that `saved` will take when the current write to disk succeeds, or `None` if no
+    /// write is in progress.
     put_being_saved: Option<u64>,
     /// The length of the file, including a write that is in progress.
     file_bytes: usize,
@@ -150,7 +151,8 @@ const FORMAT_OF_FIRST_AGENTS: u32 = 2;
 const STATES_WAIT: Duration = Duration::from_secs(1);
 /// The wait after a failed save.
 const RETRY: Duration = Duration::from_secs(5);
-/// The file is rewritten once it has grown by this factor plus this many bytes.
+/// The journal file is compacted once it is larger than `GROWTH_FACTOR` times its live data, plus
+/// `GROWTH_BYTES`.
 const GROWTH_FACTOR: usize = 4;
 const GROWTH_BYTES: usize = 1024 * 1024;
 

@@ -17,7 +17,7 @@ pub struct ProbesMax {
     /// than `SLOW`. The default allows more than a thousand probes a second, even if each takes a
     /// second.
     pub quick: usize,
-    /// How many network probes may run concurrently, counting only checks whose last run took
+    /// The limit on concurrent runs of slow network checks. A check is slow if its last run took
     /// `SLOW` or longer. Slow script and Docker checks have a separate limit of the same size.
     pub slow: usize,
     /// How many script and Docker checks may run concurrently, counting only those whose last run
@@ -67,7 +67,8 @@ pub(crate) struct ProbeLimiter {
     classes: SortedMap<ProbeClass, ClassState>,
 }
 
-/// The number of running probes of one class, and the queue of those that wait.
+/// The running and waiting health check probes that share one concurrency limit, such as all slow
+/// network probes.
 #[derive(Debug, Default)]
 struct ClassState {
     running_count: usize,

@@ -103,7 +103,8 @@ impl Service {
         if own_addresses(&self.row).ne(own_addresses(in_catalog)) {
             return false;
         }
-        // Copy the fields that do not count from the catalog, so that whole rows can be compared.
+        // Some fields, such as the indexes, may differ without the service being out of sync. Give
+        // them the catalog's values, so that `==` ignores them.
         let mut desired = self.row.as_ref().clone();
         desired.node = in_catalog.node.clone();
         desired.uuid = in_catalog.uuid;
@@ -135,7 +136,8 @@ impl Service {
     }
 }
 
-/// The tags of addresses that servers add, such as virtual IP addresses, start with this prefix.
+/// Servers add their own entries to a service's tagged addresses, such as a virtual IP address. The
+/// keys of those entries start with this prefix.
 const SERVER_ADDRESS_PREFIX: &str = "consul-";
 
 /// The tagged addresses of a row, without those that servers add.

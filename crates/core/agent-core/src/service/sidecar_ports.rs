@@ -5,7 +5,8 @@ use tribune_sorted::{SortedMap, SortedSet};
 
 use crate::state::State;
 
-/// A start for the search that lies beyond every port, for when no port is free.
+/// The value of `SidecarPorts::search_start` once no port is free. It is higher than any port, so
+/// later searches for a free port end immediately.
 const RANGE_EXHAUSTED: i64 = i64::MAX;
 
 /// The port assignments of one registration or reload. The agent's state must not change while this
@@ -25,8 +26,11 @@ impl SidecarPorts {
         self.reserved.insert(port);
     }
 
-    /// The sidecar's current port, or else the first one that no service uses and no other proxy
-    /// still listens on. A range that starts at 0 disables the assignment.
+    /// Chooses a port for a sidecar from the configured range. The sidecar keeps its current port
+    /// if possible. Otherwise it gets the lowest port that no service or other running proxy uses.
+    ///
+    /// Returns `None` if no port is free, or if the range starts at 0, which disables the
+    /// assignment.
     pub fn choose(&mut self, state: &State, sidecar_id: &str) -> Option<i64> {
         let range = &state.settings.proxy_ports.sidecar;
         let range = i64::from(*range.start())..=i64::from(*range.end());
@@ -48,8 +52,8 @@ impl SidecarPorts {
             unsearched.find(|port| is_allowed(port) && !user_counts.contains_key(port));
         self.search_start = first_free.unwrap_or(RANGE_EXHAUSTED);
 
-        // A proxy that was registered as `sidecar_id` may still be running and listening on its old
-        // port. That port can be assigned to the same sidecar again, if nothing else uses it.
+        // If this sidecar was deregistered earlier, its proxy may still be listening on the old
+        // port. The sidecar may get that port back, as long as nothing else uses it.
         let former_port = state
             .proxies
             .ports

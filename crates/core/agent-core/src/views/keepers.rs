@@ -5,8 +5,8 @@
 use tribune_ordering::Order;
 use tribune_state::ServiceName;
 
-/// How many keepers store a copy of each service. A keeper is a client agent that stores services
-/// for other agents to use while no server is reachable.
+/// The number of keepers that cache each service's list of instances. A keeper is a client agent
+/// that answers other agents' service lookups while no server is reachable.
 pub const HOLDERS: usize = 2;
 
 /// Chooses which of `keepers` store a copy of `service`, in the order in which to ask them. A

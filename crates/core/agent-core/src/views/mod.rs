@@ -40,8 +40,8 @@ pub const TOKENS_MAX: usize = 1024;
 /// A client agent drops its local copy of some server data if nobody has read the copy for this
 /// long. It does so only while a server is reachable.
 pub const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
-/// A local copy of server data that was read within this time is not evicted to make room for
-/// another one.
+/// When the agent's cache is full, an entry that a client has used within this time is not evicted
+/// to make room for a new one.
 const BUSY_TIME: Duration = Duration::from_secs(10);
 /// If a server refuses to stream some data, or the data is too large, the agent waits this long
 /// before it tries again to keep a local copy.
@@ -53,13 +53,14 @@ pub type TokenId = [u8; 32];
 /// Identifies a stream of changes from a server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StreamId {
-    /// The stream that reports a token's permissions.
+    /// The stream on which a server tells the agent when this ACL token's permissions change.
     Token(TokenId),
-    /// The stream that keeps one local copy current.
+    /// The stream that updates one entry in the agent's cache, such as the instances of a service.
     View(FeedTopic, Scope),
 }
 
-/// An action that `Views` asks its owner to perform, because it does no IO itself.
+/// An action for the caller to perform on behalf of the agent's cache (`Views`). The cache does no
+/// I/O itself.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ViewEffect {
     /// Open a stream of changes from a server, using the query from [`Views::subscription`]. Reopen
@@ -75,29 +76,32 @@ pub enum ViewEffect {
 #[derive(Clone, Debug)]
 pub struct Found {
     pub content: Content,
-    /// A number that changes whenever `content` does. No two of the agent's local copies share a
-    /// number.
+    /// A number that changes whenever `content` does. It is unique across all entries in the
+    /// agent's cache.
     pub version: u64,
-    /// The time since this local copy was last known to be up to date. It is `None` while a server
-    /// is streaming every change to the agent.
+    /// The time since the cached `content` was last known to be up to date. It is `None` while a
+    /// server is streaming every change to the agent.
     pub age: Option<Duration>,
-    /// True if this local copy is updated whenever a server is reachable. That takes two streams:
-    /// one for the data, and one for the token's permissions. Both must have been started, and not
-    /// turned away by an overloaded server.
+    /// True if the agent is subscribed to changes of both the cached data and the reading token's
+    /// permissions. It is false if an overloaded server has turned either subscription away, but
+    /// stays true while the servers are merely unreachable.
     pub is_followed: bool,
 }
 
-/// All local copies of a client agent, and the tokens that read them.
+/// A client agent's cache of services, nodes and keys. It also tracks which ACL tokens may read
+/// each entry.
 #[derive(Debug, Default)]
 pub struct Views {
     tokens: SortedMap<TokenId, Token>,
     views: SortedMap<(FeedTopic, Scope), TopicView>,
-    /// The data of which the agent keeps no local copy for now, because it was too large or a
-    /// server refused to stream it. Each value is the time at which the agent may try again.
+    /// The services, keys and other data that must not be cached for now, each with the time at
+    /// which the agent may try again. Data is listed here if it was too large, or if a server
+    /// refused to stream it.
     paused: SortedMap<FeedTopic, Duration>,
     /// The memory that all of `views` use.
     bytes: usize,
-    /// The version number that was given to the most recently changed copy.
+    /// The highest version number given out so far. Whenever an entry in `views` changes, it gets
+    /// the next number.
     last_version: u64,
     /// A counter that increases when a token gains or loses access to one of the local copies in
     /// `views`.
@@ -224,25 +228,27 @@ impl Views {
         services
     }
 
-    /// Returns this agent's newest server-signed list of a service's instances, for another agent
-    /// that cannot reach a server.
+    /// Returns the newest cached list of a service's instances that a server has signed. The list
+    /// is for another agent that cannot reach a server.
     ///
-    /// `keepers` are the client agents that store services for this purpose, and `own_name` is this
-    /// agent's name. Returns `None` if the service is not assigned to this agent.
+    /// `keepers` names the client agents that cache services for others, and each service is
+    /// assigned to a few of them. Returns `None` unless `service` is assigned to this agent, whose
+    /// name is `own_name`.
     pub fn hand_out<'a>(
         &self,
         service: &ServiceName,
         own_name: &str,
         keepers: impl Iterator<Item = &'a str>,
     ) -> Option<&SealedRows> {
-        // Each service is assigned to a few of the agents in `keepers`. If this agent is not among
-        // them, nothing keeps its copy of the service current, and the assigned agents have a newer
-        // one.
+        // Only a few agents are responsible for caching each service for others. If this agent is
+        // not one of them, its cached instances may be outdated, so do not return them.
         if !keepers::holders(service, keepers).contains(&own_name) {
             return None;
         }
         let topic = FeedTopic::Service(service.folded());
-        // The copies are sorted by topic, and the default scope is the first within a topic.
+        // The service may be cached several times, for example once for each set of ACL
+        // permissions. Those entries are adjacent in the map, and `Scope::default()` sorts before
+        // them all.
         let from_topic_on = self
             .views
             .iter_from(Included(&(topic.clone(), Scope::default())));
@@ -310,9 +316,9 @@ impl Views {
         true
     }
 
-    /// Applies the changes that a server has returned for a one-off query, rather than on a stream.
-    /// Also records that the local copy of the data and the token's permissions were current at the
-    /// time in `confirmed`.
+    /// Updates the cache with `batch`, a server's response to a single request for changes. Also
+    /// records that the cached data and the caller's permissions were up to date at the time in
+    /// `confirmed`.
     pub fn confirm(
         &mut self,
         confirmed: Confirmation,
@@ -331,9 +337,9 @@ impl Views {
             .end
             .scope
             .and_then(|scope| self.views.get(&(topic.clone(), scope)));
-        // The local copy may have been replaced while the query was under way. If the copy is older
-        // than the point at which the query began, applying `batch` would skip the changes in
-        // between.
+        // `batch` holds only the changes after `query_start`. The cache entry may have been
+        // replaced by an older one while the query was under way. Applying `batch` to that entry
+        // would leave a gap.
         let position = view.and_then(TopicView::position);
         if position.is_none_or(|position| position.index < query_start.index) {
             return;
@@ -345,8 +351,9 @@ impl Views {
         }
     }
 
-    /// Stores a server's signature for the local copy of a service that the stream `id` keeps
-    /// current. With the signature, other agents can trust the copy while no server is reachable.
+    /// Stores a server's signature of a service's cached instances. `id` is the stream that
+    /// delivers those instances. The signature lets other agents trust them while no server is
+    /// reachable.
     pub fn seal(&mut self, id: &StreamId, seal: Seal, signature: Bytes) {
         if let StreamId::View(topic, scope) = id
             && let Some(view) = self.views.get_mut(&(topic.clone(), *scope))
@@ -355,8 +362,8 @@ impl Views {
         }
     }
 
-    /// Records that a stream of changes from a server has broken, so that the local data starts to
-    /// age. `confirmed` says when the agent last heard from that server.
+    /// Records that the stream of changes `id` has broken. The cached data that depends on it
+    /// counts as stale from the time in `confirmed`, when the agent last heard from the server.
     pub fn lose(&mut self, id: &StreamId, confirmed: Confirmation) {
         if let Some(stream) = self.stream(id).filter(|stream| stream.is_live) {
             stream.is_live = false;
@@ -364,8 +371,9 @@ impl Views {
         }
     }
 
-    /// Removes a caller's access to a topic that it may no longer read or does not need. If `topic`
-    /// is `None`, this applies to all of the caller's topics.
+    /// Stops serving the cached data for `topic` (such as a service or a key prefix) to `caller`,
+    /// who may no longer read it or does not need it. If `topic` is `None`, this applies to all
+    /// cached data.
     pub fn revoke(&mut self, topic: Option<&FeedTopic>, caller: &Caller) {
         let Some(token) = self.tokens.get_mut(&caller.digest()) else {
             return;
@@ -381,8 +389,9 @@ impl Views {
         self.remove_unused_tokens();
     }
 
-    /// Handles a server's refusal to send the stream of changes `id`. The local copies that depend
-    /// on the stream are dropped, and their data is read from the servers for `PAUSE_TIME`.
+    /// Call this when a server refuses to open the stream `id`. Drops the cache entries that depend
+    /// on the stream. Their data is not cached again for `PAUSE_TIME`, so queries for it go to the
+    /// servers.
     pub fn refuse(&mut self, now: Duration, id: &StreamId) {
         for topic in self.topics_of(id) {
             self.pause(now, &topic);
@@ -390,9 +399,9 @@ impl Views {
         self.remove_unused_tokens();
     }
 
-    /// Handles a server that is too busy to send the stream of changes `id`. The local copies that
-    /// depend on the stream are kept, but get no updates for now. Blocking queries that wait on
-    /// those copies are woken, because they would miss changes.
+    /// Call this when a server is too busy to open the stream `id`. The cache entries that depend
+    /// on the stream are kept, but get no updates for now. Blocking queries that wait on those
+    /// entries are woken, because they would miss changes.
     pub fn delay(&mut self, id: &StreamId) {
         if let Some(stream) = self.stream(id) {
             stream.is_delayed = true;
@@ -411,7 +420,7 @@ impl Views {
         }
     }
 
-    /// Lists the topics whose local copies depend on the stream `id`.
+    /// Lists the cached services, key prefixes and other data that depend on the stream `id`.
     fn topics_of(&self, id: &StreamId) -> Vec<FeedTopic> {
         match id {
             StreamId::View(topic, _) => vec![topic.clone()],
@@ -422,14 +431,16 @@ impl Views {
         }
     }
 
-    /// Drops the local copies of `topic`, and makes no new ones for `PAUSE_TIME`.
+    /// Removes `topic` (such as a service or a key prefix) from the cache, and keeps it from being
+    /// cached again for `PAUSE_TIME`.
     fn pause(&mut self, now: Duration, topic: &FeedTopic) {
         self.paused.insert(topic.clone(), now + PAUSE_TIME);
         self.remove_topic(topic);
     }
 
-    /// Drops the local copies and tokens that nobody has used for `IDLE_MAX`, and removes the
-    /// expired entries from `paused`. Call this periodically while a server is reachable.
+    /// Removes the cache entries and ACL tokens that nobody has used for `IDLE_MAX`. Also lifts the
+    /// temporary bans on caching (`paused`) that have expired. Call this periodically while a
+    /// server is reachable.
     pub fn sweep(&mut self, now: Duration) {
         self.paused.retain(|_, until| now < *until);
         let mut idle = Vec::new();
@@ -456,7 +467,9 @@ impl Views {
         saved::restore(saved, wall_ms, age_max)
     }
 
-    /// Creates the local copy of `topic` for `scope` if it is missing, and has its stream started.
+    /// Starts to cache `topic` (such as a service) for the cluster and the ACL permissions in
+    /// `scope`. Creates the cache entry and requests its stream of updates, unless that was already
+    /// done.
     fn start_view(&mut self, now: Duration, topic: FeedTopic, scope: Scope) {
         let view = self.views.entry((topic.clone(), scope)).or_insert_with(|| {
             let view = TopicView::default();
@@ -471,11 +484,11 @@ impl Views {
         }
     }
 
-    /// Updates the scope (the cluster and the permissions) of the caller's token to the one that a
-    /// server has reported in `batch`. The agent keeps separate copies of data for each scope, so
-    /// after a change the token switches to the copies of its new scope.
+    /// Records the cluster and the permissions that a server has reported in `batch` for the
+    /// caller's ACL token. Data is cached separately for each cluster and set of permissions. So if
+    /// either has changed, the token reads different cache entries from now on.
     ///
-    /// Returns the state of the stream on which the server reports changes of this token.
+    /// Returns the state of the agent's subscription to changes of the token.
     fn set_scope(&mut self, now: Duration, caller: &Caller, batch: &Batch) -> Option<&mut Stream> {
         let id = caller.digest();
         let scope = batch.end.scope?;
@@ -566,7 +579,8 @@ impl Views {
         true
     }
 
-    /// Takes `topic` away from every token, which drops all of its local copies.
+    /// Removes `topic` (such as a service or a key prefix) from the cache, together with every
+    /// token's access to it.
     fn remove_topic(&mut self, topic: &FeedTopic) {
         let mut scopes = Vec::new();
         for token in self.tokens.values_mut() {
@@ -580,7 +594,8 @@ impl Views {
         }
     }
 
-    /// Notes that a token no longer reads a view, and drops the view if no other token reads it.
+    /// Call this when an ACL token stops using the cache entry for `topic` and `scope`. Drops the
+    /// entry if no other token uses it.
     fn release_view(&mut self, topic: FeedTopic, scope: Option<Scope>) {
         self.grants += 1;
         self.effects.push(ViewEffect::Changed(topic.clone()));

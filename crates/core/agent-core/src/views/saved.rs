@@ -24,10 +24,11 @@ pub struct SavedViews {
 #[derive(Debug, Serialize, DeserializePositional)]
 struct SavedToken {
     id: TokenId,
-    /// Where in the stream of changes a server last reported on the token.
+    /// The position in the servers' log of changes at which the token's permissions were last
+    /// confirmed. It includes a fingerprint of those permissions.
     position: Option<Position>,
     expires_ms: Option<u64>,
-    /// How stale the token's permissions were at the time of the save.
+    /// The age of the token's cached permissions when this record was written to disk.
     age: Duration,
     /// The topics that a server has allowed the token to read.
     topics: Vec<FeedTopic>,
@@ -37,7 +38,8 @@ struct SavedToken {
 struct SavedView {
     topic: FeedTopic,
     content: Content,
-    /// The last copy of the data that a server has signed, if any.
+    /// If this cache entry is for a service: the most recent list of its instances that came with a
+    /// server's signature.
     sealed: Option<SealedRows>,
     /// How stale the data was at the time of the save.
     age: Duration,
@@ -52,8 +54,8 @@ impl SavedViews {
 /// Collects the cached query data and token permissions that the agent may save across a restart.
 /// KV entries are left out.
 ///
-/// Each item is saved with its age. An item that a server is still keeping up to date has no age of
-/// its own, and is saved with `live_age`.
+/// Each item is saved with its age, which says how stale it is. For the items that a server is
+/// currently keeping up to date, `live_age` is used as the age.
 pub(super) fn save(cache: &Views, now: Duration, wall_ms: u64, live_age: Duration) -> SavedViews {
     let mut tokens = Vec::new();
     for (id, token) in cache.tokens.iter() {
@@ -97,9 +99,10 @@ pub(super) fn save(cache: &Views, now: Duration, wall_ms: u64, live_age: Duratio
     }
 }
 
-/// True if the agent may remember across a restart that `token` can read the cached data for
-/// `topic`. That is never the case for KV entries, or for data that arrived when the token may
-/// already have been revoked.
+/// True if the agent may save to disk that `token` can read the cached data for `topic`.
+///
+/// This is false for KV entries. It is also false if the data changed after the agent stopped
+/// getting updates about the token, because the token may have been revoked by then.
 fn may_save_access(cache: &Views, token: &Token, topic: &FeedTopic) -> bool {
     if topic.has_keys() {
         return false;
@@ -111,7 +114,8 @@ fn may_save_access(cache: &Views, token: &Token, topic: &FeedTopic) -> bool {
     view.is_some_and(|view| token.is_confirmed_for(view))
 }
 
-/// Rebuilds the cache. Drops each view that is older than `age_max`, or that no token may read.
+/// Rebuilds the agent's cache from what was saved to disk. Skips each entry that is older than
+/// `age_max`, or that no ACL token may read.
 pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Views {
     // If the clock was set back since the save, the age of the saved data and permissions is
     // unknown, so none of them are restored.
@@ -134,7 +138,8 @@ pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Vie
 fn restored_token(saved: SavedToken, downtime: Duration) -> Token {
     let last_used_at = Duration::ZERO;
     Token {
-        // The token's secret is unknown until a client sends it again.
+        // Only a hash of the ACL token was saved to disk. Its secret stays unknown until a client
+        // sends it again.
         caller: None,
         position: saved.position,
         expires_ms: saved.expires_ms,
@@ -147,7 +152,8 @@ fn restored_token(saved: SavedToken, downtime: Duration) -> Token {
     }
 }
 
-/// Adds a saved view to `cache`, unless it is too old or none of the cache's tokens may read it.
+/// Adds an entry that was loaded from disk to `cache`. Skips the entry if it is older than
+/// `age_max`, or if no ACL token in `cache.tokens` may read it.
 fn restore_view(cache: &mut Views, saved: SavedView, downtime: Duration, age_max: Duration) {
     let scope = saved.content.position.scope.unwrap_or_default();
     let stream = restored_stream(saved.age, downtime);
@@ -170,8 +176,8 @@ fn restore_view(cache: &mut Views, saved: SavedView, downtime: Duration, age_max
     cache.views.insert((saved.topic, scope), view);
 }
 
-/// Returns the update state for cached data that was loaded from disk. No server is sending updates
-/// yet, and the data's age is its saved age plus the time that the agent was down.
+/// Returns a disconnected `Stream` for cached data that was loaded from disk. The data's age starts
+/// at `saved_age` plus the time that the agent was down.
 fn restored_stream(saved_age: Duration, downtime: Duration) -> Stream {
     Stream {
         confirmed: Confirmation {

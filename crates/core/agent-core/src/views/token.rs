@@ -12,9 +12,11 @@ use tribune_state::feed::{FeedTopic, Position, Scope};
 
 use super::view::{Stream, TopicView};
 
-/// When the connection to a server is lost, all update streams on it end within this time of each
-/// other. So a token may still read cached data that changed up to this long after a server last
-/// confirmed the token.
+/// How long after the last update about an ACL token the cached data may change, and still be
+/// served to that token.
+///
+/// Token updates and data updates arrive on separate streams. When the connection is lost, the
+/// streams end up to this far apart, which should not lock the token out of the cache.
 const LOSS_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -22,11 +24,11 @@ pub(super) struct Token {
     /// The token's secret. It is not saved, so it is `None` after a restart until a client sends
     /// it.
     pub caller: Option<Caller>,
-    /// The point in the servers' stream of changes at which a server last reported on this token.
-    /// It includes a fingerprint of the token's ACL rules.
+    /// The position in the servers' log of changes at which this token's permissions were last
+    /// confirmed. It includes a fingerprint of the token's ACL rules.
     pub position: Option<Position>,
     pub expires_ms: Option<u64>,
-    /// The state of the stream of updates about this token.
+    /// The state of the agent's subscription to changes of this token's permissions.
     pub stream: Stream,
     /// The data that a server has allowed the token to read, such as one service or one key prefix.
     /// Each value is the time at which the token last asked for that data.
@@ -38,19 +40,23 @@ impl Token {
         self.position?.scope
     }
 
-    /// True if a server has allowed the token to read `topic`, and the token has this scope.
+    /// True if this token uses the cache entry for `topic` and `scope`. A server must have allowed
+    /// the token to read `topic`, and `scope` must match the token's cluster and ACL permissions.
     pub fn reads(&self, topic: &FeedTopic, scope: Scope) -> bool {
         self.scope() == Some(scope) && self.topics.contains_key(topic)
     }
 
-    /// True if the token has not expired at the time `wall_ms`, and is confirmed for `view`.
+    /// True if the cached data in `view` may be served to this token at the time `wall_ms`. The
+    /// token must not have expired, and must be known to have been valid when the data last
+    /// changed.
     pub fn is_valid_for(&self, view: &TopicView, wall_ms: u64) -> bool {
         let is_expired = self.expires_ms.is_some_and(|at_ms| wall_ms >= at_ms);
         self.is_confirmed_for(view) && !is_expired
     }
 
-    /// False if the cached data in `view` changed after the agent stopped getting updates about
-    /// this token. The token may have been revoked by then, so it must not see the newer data.
+    /// True if this ACL token is known to have been valid when the cached data in `view` last
+    /// changed. If the agent stopped hearing about the token before that change, the token may have
+    /// been revoked, and must not see the new data.
     pub fn is_confirmed_for(&self, view: &TopicView) -> bool {
         if self.stream.is_live {
             return true;
@@ -58,8 +64,8 @@ impl Token {
         let Some(changed_at) = view.changed_at else {
             return true;
         };
-        // `caller` is `None` for a token that was loaded from disk. A server last confirmed that
-        // token before the restart, and thus before any change that this process has received.
+        // A token that was loaded from disk (`caller` is `None`) has not been verified since the
+        // restart. So it must not see data that has changed since then.
         let is_from_disk = self.caller.is_none();
         !is_from_disk && changed_at <= self.stream.confirmed.at + LOSS_TIME_MAX
     }

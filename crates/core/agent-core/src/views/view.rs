@@ -20,13 +20,13 @@ use tribune_state::{Answer, Index, LogIndex, Permissions, Query};
 #[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct Content {
     pub rows: TopicRows,
-    /// The index that a query for these rows reports, and whether ACLs have hidden any rows.
+    /// The blocking-query index to return with `rows`, and whether ACLs have filtered out any rows.
     pub index: TopicIndex,
     /// How far into the stream of changes `rows` have been updated.
     pub position: Position,
     /// The index of the Raft log entry as of which `rows` are current.
     pub at: LogIndex,
-    /// The index of the Raft log entry at which `rows` or the `index` field last changed.
+    /// The position in the Raft log at which this struct's `rows` or `index` field last changed.
     pub changed_at: LogIndex,
 }
 
@@ -51,7 +51,7 @@ impl Content {
 pub struct SealedRows {
     /// The server's statement about `rows`: their hash, their index and the time.
     pub seal: Seal,
-    /// The server's signature of `seal`.
+    /// The server's signature over the `seal` field, which holds the hash of `rows`.
     pub signature: Bytes,
     pub rows: TopicRows,
 }
@@ -85,7 +85,8 @@ impl SealedRows {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Confirmation {
     pub at: Duration,
-    /// How stale the server's own data was when it gave the confirmation.
+    /// How stale the server's own data was at the time `at`, when the server told the agent that
+    /// its cache was current.
     pub age: Duration,
 }
 
@@ -127,18 +128,21 @@ impl Stream {
         Some(self.confirmed.age(now))
     }
 
-    /// True if the agent can count on this stream for updates whenever a server is reachable.
+    /// True if the agent is trying to keep this stream open, and no server has turned it away for
+    /// being too busy. The stream need not be connected at the moment.
     pub fn is_followed(self) -> bool {
         self.is_started && !self.is_delayed
     }
 }
 
-/// The cached data behind one query, and the stream that keeps it up to date.
+/// One entry in a client agent's cache, such as the instances of a service, with the state of the
+/// stream that updates it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TopicView {
     /// The cached data, or `None` until a server has sent the first full snapshot of it.
     pub content: Option<Content>,
-    /// The last copy of the data that a server has signed, if any.
+    /// If this cache entry is for a service: the most recent list of its instances that came with a
+    /// server's signature.
     pub sealed: Option<SealedRows>,
     pub stream: Stream,
     /// A number that changes whenever the cached data does. No two `TopicView`s with data have the
@@ -146,7 +150,7 @@ pub(super) struct TopicView {
     pub version: u64,
     /// When the cached data last changed, or `None` if it has not changed since the agent started.
     pub changed_at: Option<Duration>,
-    /// When the view was last used. Views that stay unused are evicted.
+    /// When this cache entry was last used. Entries that stay unused are evicted.
     pub used_at: Duration,
 }
 
@@ -175,9 +179,10 @@ impl TopicView {
     /// same permissions. No change may be missing between the cached data and the batch.
     pub fn apply(&mut self, batch: &Batch, at: LogIndex, sender: BatchSender) -> bool {
         if let Some(position) = self.position() {
-            // Only the stream may reset the cached data to an older index. A response to a single
-            // request may simply be late. Applying it would undo newer changes, and the stream
-            // would not send those again.
+            // If the servers may have lost writes, for example in a restore, the cached data must
+            // go back to an older index. Accept that only from the long-lived stream of updates. A
+            // response to a single request may simply be late, and would undo changes that are
+            // never sent again.
             let is_rewind = sender == BatchSender::Stream && batch.rewinds(position);
             if is_rewind {
                 self.sealed = None;
@@ -217,12 +222,13 @@ impl TopicView {
         has_changed
     }
 
-    /// Stores a server's signed hash of a service's instances, if the cached instances have the
-    /// same index and ACLs have hidden none of them. Otherwise the call does nothing.
+    /// Stores a server's signed hash of a service's instances (`seal` and `signature`), together
+    /// with the cached instances. Does nothing if the cached instances are not at `seal.index`, or
+    /// if ACLs have hidden some of them.
     pub fn seal(&mut self, seal: Seal, signature: Bytes) {
-        // The signature is for all instances of the service. A lagging server may send it without
-        // knowing that ACLs hide some instances from our token, so check here that none were
-        // hidden.
+        // The server has signed the complete list of the service's instances, so `signature` does
+        // not match a list that ACLs have filtered. A lagging server may not know that our list is
+        // filtered, so check that here.
         let unfiltered_index = TopicIndex {
             index: seal.index,
             is_filtered: false,
