@@ -50,9 +50,9 @@ pub(crate) enum Topic {
     Intent,
     /// A user event or a serf query.
     EventOrQuery,
-    /// A node is alive according to the reply in a push/pull exchange. Most nodes already know
-    /// that, so the message is retransmitted less often. The queue holds at most one message per
-    /// node in this topic and [`Topic::Liveness`] together.
+    /// A node is alive, as learned from the reply in a push/pull exchange. This is rarely news to
+    /// the rest of the pool, so the message is retransmitted fewer times. Such a message replaces
+    /// any [`Topic::Liveness`] message about the same node, and vice versa.
     OldLiveness,
 }
 

@@ -9,7 +9,7 @@ use crate::keyring::Keyring;
 use crate::tags::Tags;
 use crate::wire::envelope::LABEL_BYTES_MAX;
 
-/// How an agent takes part in a pool.
+/// This node's name, address and settings in a gossip pool.
 #[derive(Debug)]
 pub struct PoolConfig {
     /// The name of this node, unique in the pool.
@@ -77,10 +77,12 @@ pub struct Timing {
     /// How often this node exchanges its whole state with one other node. The interval grows in
     /// pools of more than 32 nodes.
     pub push_pull_interval: Duration,
-    /// Sets how long a suspected node has to answer before it is declared dead. The time is
-    /// `suspicion_mult` probe intervals, multiplied by the base-32 logarithm of the pool size (at
-    /// least 1). Until other nodes confirm the suspicion, the time is `suspicion_max_mult` times as
-    /// long. Default: 3 (memberlist: 4, with a base-10 logarithm).
+    /// The number of probe intervals that a suspected node has to answer before it is declared
+    /// dead. Default: 3 (memberlist: 4).
+    ///
+    /// In a pool of more than 32 nodes, this time is multiplied by the base-32 logarithm of the
+    /// pool size (memberlist uses base 10). Until other nodes confirm the suspicion, it is also
+    /// multiplied by `suspicion_max_mult`.
     pub suspicion_mult: u32,
     pub suspicion_max_mult: u32,
     /// A broadcast is sent this many times, multiplied by the base-10 logarithm of the pool size.

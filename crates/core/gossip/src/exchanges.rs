@@ -98,7 +98,8 @@ pub(crate) fn check_conflict(state: &mut State, conflict: Conflict) {
     }
 }
 
-/// Returns the name conflicts that are being checked at present.
+/// Returns the name conflicts (two addresses that claim one node name) for which this node is still
+/// waiting for the reply to a ping.
 fn open_conflicts(state: &State) -> impl Iterator<Item = &Conflict> {
     state
         .exchanges
@@ -318,9 +319,9 @@ fn answer_push_pull(state: &mut State, request: &PushPull<'_>) -> Result<Vec<u8>
     }
     let reply = encode_own_state(state, request.is_join);
     merge(state, request, Topic::Liveness)?;
-    // A sender that lists only itself has told this node nothing about the pool, so this node does
-    // not count as joined yet. It requests the sender's state again when the first UDP packet from
-    // the sender arrives.
+    // This node counts as joined only once it has learned the pool's members, and a sender that
+    // lists only itself has told it none. In that case, this node asks for the member list later,
+    // when the sender's first UDP packet arrives.
     if request.nodes.len() > 1 && partner_of(state, request).is_some() {
         mark_joined(state);
     }
@@ -408,8 +409,8 @@ enum JoinConflict {
     },
 }
 
-/// Checks that the nodes which a join would add do not clash with this pool's nodes in their names
-/// or tags. Nodes that are already known are not checked, even if they break the rules.
+/// Checks that the new nodes in a join can be added to this pool. Their names must be unique, and
+/// their tags must satisfy `state.tag_rules`. Nodes that are already known are not checked.
 fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), JoinConflict> {
     let is_known = |name: &str| name == &*state.local.name || state.nodes.get(name).is_some();
     let new_nodes: Vec<(&str, Tags)> = other
@@ -511,11 +512,11 @@ fn check_unique_tag(
     Ok(())
 }
 
-/// Handles the case that a push/pull reply lists this node's name at a different address. This node
-/// then announces itself with a higher incarnation, so that the pool switches to this node's
-/// address once the listed one has failed.
+/// Handles a push/pull reply that lists this node's name at an address other than its own. This
+/// node announces itself with a higher incarnation. The pool then switches to this node's address
+/// as soon as the node at the other address has failed.
 ///
-/// If the listed node is still alive, the pool's caller is told which address is using the name.
+/// While the node at the other address is alive, `Effect::NameHolder` reports that address.
 fn reclaim_own_name(state: &mut State, reply: &PushPull<'_>) {
     let namesake = reply
         .nodes

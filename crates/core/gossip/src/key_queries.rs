@@ -61,9 +61,9 @@ pub(crate) fn on_query(state: &mut State, query: &QueryMessage<'_>) -> bool {
 
 fn is_safe_to_forward(keyring: &Keyring, action: KeyAction) -> bool {
     if keyring.keys.is_empty() {
-        // Without encryption, an outsider may have forged the request. A request to list the keys
-        // is still safe to forward, because it contains no key. This member also forwards it in
-        // plain text, so a forged request cannot pass for an authenticated one.
+        // Without encryption, an outsider may have forged the request, so forward only requests to
+        // list the keys. Those contain no key. They are forwarded unencrypted, so no member
+        // mistakes a forged one for an authenticated one.
         return action == KeyAction::List;
     }
     keyring.is_strict()
@@ -106,7 +106,7 @@ fn choose_relays(state: &mut State, destination: SocketAddr, relay_factor: u8) -
     relays
 }
 
-/// Passes another member's answer to a key request on to the caller of the pool.
+/// Handles another member's answer to a key request, by emitting it as an `Effect::KeyAnswer`.
 pub(crate) fn on_response(state: &mut State, response: &QueryResponse<'_>) {
     if let Ok(answer) = KeyAnswer::decode(response.payload) {
         let id = response.id;

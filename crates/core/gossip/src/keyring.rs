@@ -61,8 +61,8 @@ impl KeyError {
         KeyError::Full,
     ];
 
-    /// Decodes the failure in a member's answer, which carries only the message. Returns `None` for
-    /// any other message, such as an error of the member's disk.
+    /// Returns the `KeyError` whose text is `message`. Members send their errors to each other only
+    /// as text. Returns `None` if no variant matches, as with a disk error.
     pub fn decode(message: &str) -> Option<KeyError> {
         KeyError::ALL
             .into_iter()

@@ -41,7 +41,7 @@ pub(crate) fn on_alive(state: &mut State, alive: &Alive<'_>, topic: Topic) {
         Some(node) if node.description.address == alive.address => {
             !is_later(alive.incarnation, node.incarnation)
         }
-        // The name of a node that is gone may move to another address.
+        // The known node has failed or left, so a node at another address may take over its name.
         Some(node) if node.is_gone() => false,
         Some(_) => return on_claimed_name(state, alive),
     };
@@ -208,7 +208,7 @@ fn reschedule_suspicions(state: &mut State) {
     }
     let small_pool_max = usize::try_from(state.timing.suspicion_mult).unwrap_or(usize::MAX);
     let alive = state.nodes.iter().filter(|(_, node)| is_alive(node));
-    // Counting stops as soon as the answer is known.
+    // `take` avoids counting all the nodes of a large pool.
     let are_many_alive = alive.take(small_pool_max.saturating_add(1)).count() > small_pool_max;
     if are_many_alive {
         return;
@@ -327,10 +327,11 @@ fn on_accused(state: &mut State, accusation: &Accusation<'_>) {
         return;
     }
     if !is_later(state.local.incarnation, accusation.incarnation) {
-        // If the accuser has this node's own name, the message is about an earlier process of this
-        // node. It is then no sign that this process is slow.
+        // Being accused usually suggests that this node answers probes too slowly. The exception is
+        // a message sent under this node's own name, which comes from before a restart.
         if *accusation.from != *state.local.name {
-            // A higher "awareness" score means that this node considers itself slower.
+            // This node was accused, so it may be slow. Raise its Lifeguard awareness score, which
+            // gives its own probes more time.
             state.change_awareness(1);
             state.notice(Notice::Accused {
                 by: accusation.from.into(),
@@ -343,7 +344,8 @@ fn on_accused(state: &mut State, accusation: &Accusation<'_>) {
     }
 }
 
-/// Overrides a claim about this node, by announcing the incarnation that follows the claim's.
+/// Refutes a gossip message about this node, such as a suspicion, that carries `incarnation`. This
+/// node announces that it is alive with the next higher incarnation.
 fn refute(state: &mut State, incarnation: u32) {
     if !state.local.stage.is_member() {
         return;

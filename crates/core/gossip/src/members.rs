@@ -403,9 +403,9 @@ pub(crate) fn on_join_intent(state: &mut State, intent: &JoinIntent<'_>) -> bool
         return false;
     }
     if *intent.node == *state.local.name && state.local.stage.is_member() {
-        // This join intent carries this node's name, but this process did not send it. Other nodes
-        // may also hold a leave intent for the name that this process has not seen. To override
-        // that, this node broadcasts a newer join intent.
+        // Someone else has sent a join intent in this node's name, so a leave intent in its name
+        // may be circulating too. Broadcast a newer join intent, so that no node marks this one as
+        // leaving.
         spread_join_intent(state);
         return false;
     }
@@ -458,8 +458,9 @@ pub(crate) fn merge(state: &mut State, other: &SerfState<'_>) -> Result<(), Wire
         if is_present || !state.members.listed.contains_key(node) {
             continue;
         }
-        // Mark the member as left, as the sender has. This node may have seen the intent that the
-        // member sent when it left, and would ignore a repetition. So use a later Lamport time.
+        // The push/pull partner lists this member as left, so mark it as left here too. Add to the
+        // Lamport time, because `on_leave_intent` ignores a leave message that is no newer than the
+        // last one it saw for the member.
         let intent = LeaveIntent {
             time: time.saturating_add(2),
             node,

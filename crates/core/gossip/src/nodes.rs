@@ -190,7 +190,8 @@ impl Nodes {
     /// Returns the next node in the probe order that has not failed or left. The order is shuffled
     /// after each round.
     fn next_in_order(&mut self, rng: &mut ChaCha12Rng) -> Option<NodeName> {
-        // This is enough for the rest of this round, one shuffle, and the whole next round.
+        // In the worst case, the loop walks to the end of `order`, spends one iteration on
+        // shuffling it, and then walks through all of it again.
         let attempts_max = 2 * self.order.len() + 1;
         for _ in 0..attempts_max {
             let Some(name) = self.order.get(self.next_probe).cloned() else {
@@ -299,7 +300,7 @@ impl Nodes {
 
 #[cfg(test)]
 impl Nodes {
-    /// Copies all nodes that another node knows, except for this node itself.
+    /// Replaces the nodes in `self` with those in `other`, leaving out the node called `own_name`.
     pub fn copy(&mut self, other: &Nodes, own_name: &str, rng: &mut ChaCha12Rng) {
         let others = other
             .by_name

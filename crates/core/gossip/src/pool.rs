@@ -31,12 +31,12 @@ use crate::{dissemination, exchanges, key_queries, leave, liveness, members, mes
 #[derive(Debug)]
 pub struct Pool {
     pub(crate) state: State,
-    /// How far the pool's clock is behind the caller's clock: the caller's time at the start, plus
-    /// all the time during which this process was paused.
+    /// The amount to subtract from the `now` that is passed to `step`, to get the pool's own time.
+    /// The pool's clock starts at zero, and stands still while this process is paused.
     clock_offset: Duration,
-    /// When this process has been stalled, the next timer is postponed so that waiting packets are
-    /// read first. This is the deadline of the last postponed timer, so that none is postponed
-    /// twice.
+    /// The deadline of the timer that was last postponed. After this process has been stalled, the
+    /// next timer is postponed so that waiting packets are read first. Remembering the deadline
+    /// keeps the same timer from being postponed again.
     postponed_deadline: Duration,
 }
 
@@ -84,8 +84,8 @@ pub enum Input {
     /// Marks the named member as left, because it has stopped permanently. The news is sent
     /// directly to every member, without waiting for gossip.
     Stopped(NodeName),
-    /// Sends every member a join intent on behalf of the named live member. This keeps Consul's
-    /// agents from treating it as leaving because it once left the pool.
+    /// Tells every member that the named member, which once left the pool, has rejoined. Otherwise,
+    /// Consul's agents could keep showing it as leaving.
     Returned(NodeName),
     /// Sends a user event of at most [`EVENT_BYTES_MAX`] bytes to all other members.
     /// [`Effect::EventSent`] follows in the same step.
@@ -102,7 +102,8 @@ pub enum Input {
         request: KeyRequest,
         relay_factor: u8,
     },
-    /// Answers [`Effect::KeyRequest`].
+    /// This node's answer to a member that asked it to list or change its gossip keys. The request
+    /// arrived as an [`Effect::KeyRequest`].
     AnswerKeys(QueryOrigin, KeyAnswer),
 }
 
@@ -236,9 +237,9 @@ impl Pool {
             self.clock_offset += lateness;
             let deadline = self.state.timers.next().unwrap_or_default();
             if deadline > self.postponed_deadline {
-                // Postpone the timer so that the waiting packets are read first. Each timer is
-                // postponed only once, because a machine that is always late must still detect
-                // failures.
+                // Postpone the overdue timer, so that packets which arrived during the pause are
+                // read before it fires. Do this only once per timer. Otherwise, a constantly
+                // overloaded machine would never fire a timer, and never detect a failure.
                 self.clock_offset += self.state.timing.probe_timeout;
                 self.postponed_deadline = deadline;
             }
@@ -333,8 +334,10 @@ fn force_leave(state: &mut State, name: &str, prune: bool) {
     }
 }
 
-/// Replaces this node's tags. While the node pretends to have failed (an "absence"), the tags are
-/// only stored for its return.
+/// Replaces this node's tags.
+///
+/// A server sometimes announces itself as dead for a moment, so that Consul's agents drop it from
+/// their server lists. Tags that are set during that `absence` take effect when it rejoins.
 fn set_tags(state: &mut State, tags: Tags) {
     if let Some(absence) = &mut state.local.absence {
         absence.tags = tags;
@@ -345,5 +348,6 @@ fn set_tags(state: &mut State, tags: Tags) {
 
 /// If a deadline is missed by more than this, the pool assumes that the process was paused.
 const LATE_MAX: Duration = Duration::from_millis(100);
-/// Only pauses longer than this are reported, because shorter ones are normal on a busy machine.
+/// If this process stalls for longer than this, the pool emits a `Notice::Paused`. Shorter stalls
+/// are normal on a busy machine.
 const PAUSE_NOTICED: Duration = Duration::from_secs(1);

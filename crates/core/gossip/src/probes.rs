@@ -122,10 +122,11 @@ pub(crate) fn on_end(state: &mut State) {
         return;
     }
 
-    // The nodes that were asked to probe the target send a nack if they get no answer. A missing
-    // nack suggests a problem on this node, so its Lifeguard awareness score rises. The score rises
-    // by only 1 however many are missing, because agents built on memberlist send their nacks too
-    // late for this probe.
+    // Each node that was asked to probe the target sends a nack if it gets no answer. A missing
+    // nack suggests that this node is at fault, so raise its Lifeguard awareness score.
+    //
+    // Add 1 in total, and not 1 for each missing nack. Agents built on memberlist send their nacks
+    // too late, so they would inflate the score.
     let has_all_nacks = probe.nacks_expected > 0 && probe.nacks >= probe.nacks_expected;
     if !has_all_nacks {
         state.change_awareness(1);

@@ -62,7 +62,8 @@ pub(crate) struct Local {
     /// The address of another live node that holds this node's name. The pool ignores this node for
     /// as long as that node is alive.
     pub name_holder: Option<SocketAddr>,
-    /// Set while this node pretends to have failed.
+    /// Set during the moment in which this server announces itself as dead and then rejoins. That
+    /// is the only way to make Consul's agents drop it from their server lists.
     pub absence: Option<FeignedFailure>,
 }
 
@@ -167,10 +168,11 @@ impl Local {
 /// from their server lists. The node does not refute accusations during that time.
 #[derive(Debug)]
 pub(crate) struct FeignedFailure {
-    /// The tags that this node announces when it stops pretending to have failed.
+    /// The tags with which this node rejoins the pool, after it has faked a failure to get off the
+    /// server lists of Consul's agents.
     pub tags: Tags,
-    /// How many more dead messages this node sends about itself before it announces that it is
-    /// alive.
+    /// How many more times this node announces itself as dead before it rejoins. It fakes this
+    /// failure so that Consul's agents drop it from their server lists.
     pub reports_left: u8,
 }
 
@@ -201,7 +203,8 @@ impl Stage {
     }
 }
 
-/// The running attempts to reach other nodes, and the network coordinates that they measure.
+/// The SWIM probes that are in progress, and the network coordinates that are computed from their
+/// round-trip times.
 #[derive(Debug, Default)]
 pub(crate) struct Probes {
     last_sequence: u32,
@@ -270,7 +273,8 @@ pub(crate) enum Purpose {
     Compare,
     /// The exchange is the fallback ping over TCP to a node that has not answered over UDP.
     Probe,
-    /// The exchange pings one of the two addresses that claim the same node name.
+    /// Two addresses claim the same node name. This TCP connection pings one of them, to find out
+    /// whether a node is still running there.
     CheckConflict(Conflict, SocketAddr),
 }
 

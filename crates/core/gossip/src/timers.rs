@@ -34,8 +34,8 @@ pub(crate) enum Timer {
     /// While this node is leaving the pool, the wait for the current step of that procedure is
     /// over.
     Leave,
-    /// This node is pretending to have failed, so that Consul's agents stop using it as a server.
-    /// It is time to send the next dead message about itself, or to rejoin after the last one.
+    /// The next step of a faked failure is due. To get off the server lists of Consul's agents, a
+    /// server announces itself as dead a few times, and then rejoins.
     Absence,
 }
 

@@ -34,9 +34,8 @@ pub struct LaggingDatacenters(pub Vec<String>);
 /// `cross_signature` is the new root, signed by the currently active root.
 ///
 /// # Errors
-/// The chain has a length limit, beyond which its oldest certificates are dropped. Fails if another
-/// datacenter might then be unable to verify the chain, because it is not known to have any root
-/// that the chain still reaches.
+/// If the chain grows too long, its links to the oldest roots are dropped. Fails if another
+/// datacenter may know only those oldest roots, because it could then not verify the chain.
 pub fn plan_rotation(
     context: CaContext<'_>,
     wan: &WanDatacenters,
@@ -45,16 +44,17 @@ pub fn plan_rotation(
     let own = Trust::of_own_roots(context.view.connect());
     let mut chain = vec![cross_signature];
     chain.extend(own.chain.iter().cloned());
-    // Drop the signatures by retired roots from the end of the chain, since nobody trusts
-    // those roots.
+    // The oldest certificates in the chain may be signed by roots that nobody trusts any more. Drop
+    // them, since they are of no use.
     let has_retired_issuer = |pem: &String| issuer(context, pem, &own).is_none();
     while chain.len() > 1 && chain.last().is_some_and(has_retired_issuer) {
         chain.pop();
     }
 
-    // When a secondary datacenter becomes the primary, its old intermediate certificate links its
-    // new root to the earlier roots. That intermediate may not sign CA certificates, so a chain for
-    // the next root cannot pass through it.
+    // If the active root was created when this datacenter became the primary, it is linked to
+    // earlier roots only by the datacenter's former intermediate certificate. That intermediate may
+    // not have CA certificates below it. So keep only the new cross-signature, and drop the rest of
+    // the chain.
     let is_promoted = own
         .active()
         .is_some_and(|root| is_from_promotion(context, root));
@@ -70,8 +70,8 @@ pub fn plan_rotation(
     Ok(chain.concat())
 }
 
-/// Returns the datacenters that may be unable to verify `chain`. For each of them, the last root
-/// that it is known to have received signed none of the certificates in `chain`.
+/// Returns the datacenters that may be unable to verify `chain`. A datacenter can verify it if the
+/// last root that it is known to have received signed one of the chain's certificates.
 fn unreached_datacenters(
     context: CaContext<'_>,
     wan: &WanDatacenters,
@@ -93,9 +93,12 @@ fn unreached_datacenters(
 /// certificate, which the primary signs with its active root.
 ///
 /// # Errors
-/// Fails if another datacenter might be unable to verify the new intermediate. That happens if it
-/// may still lack the primary's active root, and that root may date from a change of primary.
-/// Intermediates under such a root do not chain to earlier roots.
+/// Fails if another datacenter might be unable to verify the new intermediate, because both of
+/// these hold:
+///
+/// - That datacenter may not have received the primary's active root yet.
+/// - The active root may have been created when the primary took over from another datacenter.
+///   Intermediates under such a root cannot be verified with any earlier root.
 pub fn check_new_key(
     context: CaContext<'_>,
     received: PrimaryReport<'_>,
@@ -112,12 +115,12 @@ pub fn check_new_key(
     Err(LaggingDatacenters(lagging))
 }
 
-/// Returns the chain with which a secondary datacenter may continue to sign, or `None` if it needs
-/// a new intermediate certificate.
+/// Returns the certificate chain with which a secondary datacenter may continue to sign, or `None`
+/// if it needs a new intermediate certificate.
 ///
-/// `is_awaited` is true while another datacenter may still be waiting for the primary's active
-/// root. After a change of primary, the secondary then keeps its old chain, which that datacenter
-/// can verify.
+/// `is_awaited` is true if some other datacenter may not have received the primary's active root
+/// yet. If that root is the result of a change of primary, the secondary puts off getting a new
+/// intermediate, which the other datacenter could not verify.
 pub fn reusable_chain(
     context: CaContext<'_>,
     primary_trust: &Trust,
@@ -141,9 +144,9 @@ pub fn reusable_chain(
         ));
     }
 
-    // A secondary that becomes the primary creates a new root. An intermediate issued under that
-    // root does not chain to any earlier root. So this datacenter keeps its old chain until every
-    // datacenter has had time to receive the new root.
+    // A newly promoted primary creates a new root, and an intermediate issued by it cannot be
+    // verified with any earlier root. So the local datacenter, a secondary, keeps signing with its
+    // current intermediate until every datacenter has had time to receive the new root.
     let age_s = context
         .now_s
         .saturating_sub(made_at_s(primary_root.not_before_s));
@@ -190,7 +193,8 @@ pub fn chain_for_intermediate(
     chain
 }
 
-/// Returns the id of the nearest trusted root to which a new service certificate chains.
+/// Returns the id of the root on which a newly signed service certificate depends. This is the
+/// first trusted root that is found by walking up the certificate's chain.
 pub(crate) fn signing_root(context: CaContext<'_>) -> Option<String> {
     let trust = context.view.trust();
     let nearest = signing_chain(context)
@@ -223,8 +227,9 @@ fn issuer<'a>(context: CaContext<'_>, pem: &str, trust: &'a Trust) -> Option<&'a
 /// Returns true if a secondary datacenter created `root` from its intermediate certificate when it
 /// became the primary.
 ///
-/// The old intermediate acts as the cross-signature that links `root` to the earlier roots. It may
-/// sign only leaf certificates, so that link does not work for CA certificates issued under `root`.
+/// The former intermediate links `root` to the earlier roots, but it is valid only for signing leaf
+/// certificates. A peer that trusts only earlier roots can therefore verify leaves issued by
+/// `root`, but not CA certificates.
 fn is_from_promotion(context: CaContext<'_>, root: &PublicCaRoot) -> bool {
     let facts = context.reader.read(&root.root_cert);
     facts.is_some_and(|facts| facts.subject.starts_with(INTERMEDIATE_NAME_START))

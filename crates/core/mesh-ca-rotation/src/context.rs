@@ -45,8 +45,9 @@ impl<'a> CaContext<'a> {
         self.view.connect().ledger()
     }
 
-    /// Returns true once all servers of the datacenter run a version that can store the `CaLedger`,
-    /// the replicated record of what still depends on each CA root.
+    /// Returns true once all servers of the datacenter run a version that can store the `CaLedger`.
+    /// The ledger records how long each CA root must stay trusted, and which root each other
+    /// datacenter has received.
     pub fn has_ledger(self) -> bool {
         self.view.system().level >= LEVEL_EXPIRY
     }

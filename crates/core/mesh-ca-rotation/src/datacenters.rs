@@ -27,22 +27,25 @@ pub struct WanDatacenters {
 /// Datacenters that did not reply are missing.
 pub type Reports = BTreeMap<String, RootReport>;
 
-/// The mesh roots that one datacenter trusts and needs. Servers exchange this report, so its fields
-/// must never change.
+/// The CA roots that one datacenter trusts, and those that are still required to verify its
+/// certificates. Servers exchange this report, so its fields must never change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootReport {
     /// The ids of the roots that the datacenter's proxies trust.
     pub trusted: BTreeSet<String>,
     /// The id of the datacenter's active root, if it has one.
     pub active: Option<String>,
-    /// The ids of the roots on which the datacenter's service certificates may still depend.
+    /// The ids of the roots that may still be required to verify the service certificates that the
+    /// datacenter has signed.
     pub needed: BTreeSet<String>,
-    /// The other datacenters that it knows, each with the id of the root that it last confirmed.
+    /// The other datacenters that the sender of this report knows. Each has the id of the last
+    /// active root that it is known to have received.
     pub datacenters: Confirmations,
 }
 
 impl RootReport {
-    /// Builds this datacenter's own report, which is empty if the mesh is disabled.
+    /// Describes which CA roots this datacenter trusts, and which ones its certificates depend on.
+    /// The result is empty if the mesh is disabled.
     pub fn of(context: CaContext<'_>) -> RootReport {
         if !context.has_mesh {
             return RootReport::default();
@@ -75,8 +78,8 @@ impl RootReport {
         lagging.into_keys().collect()
     }
 
-    /// Returns true if the reporting datacenter belongs to the primary's mesh, but has a different
-    /// active root.
+    /// Returns true if the datacenter that `self` describes is in the same mesh as the primary, but
+    /// has a different active CA root.
     pub(crate) fn lags_behind(&self, primary: &RootReport) -> bool {
         self.shares_mesh_with(primary) && self.active != primary.active
     }
@@ -100,14 +103,15 @@ pub fn known(context: CaContext<'_>, wan: &WanDatacenters) -> Confirmations {
     datacenters
 }
 
-/// Adds the datacenters of the WAN pool to the CA's replicated list of datacenters, where they stay
-/// until an operator removes them. This struct lives only in the leader's memory, and starts empty
-/// after an election.
+/// The state of the leader's task that adds the datacenters of the WAN pool to the CA's replicated
+/// list of datacenters. They stay in that list until an operator removes them.
+///
+/// This state lives only in the leader's memory, and starts empty after an election.
 #[derive(Debug, Default)]
 pub struct Enrollment {
-    /// The datacenters of the WAN pool that this leader has seen in the CA's replicated list of
-    /// datacenters. If one disappears from that list, an operator has removed it, and it will soon
-    /// leave the pool too.
+    /// The WAN datacenters that this leader has at some point seen in the CA's replicated list of
+    /// datacenters. If one of them is later missing from the list, an operator has removed it. The
+    /// leader then does not add it back unless it is alive.
     enrolled: BTreeSet<String>,
 }
 
@@ -153,8 +157,8 @@ pub fn writes_to_confirm(context: CaContext<'_>, reports: &Reports) -> Vec<Comma
     commands
 }
 
-/// The primary datacenter's `RootReport`, which lists the CA roots that it trusts and needs. It
-/// comes with the names of the primary and of the secondary that received the report.
+/// The `RootReport` (a summary of the CA roots in use) that a secondary datacenter has received
+/// from the primary, along with the names of both datacenters.
 #[derive(Clone, Copy, Debug)]
 pub struct PrimaryReport<'a> {
     pub primary: &'a str,
@@ -162,8 +166,9 @@ pub struct PrimaryReport<'a> {
     pub report: &'a RootReport,
 }
 
-/// Returns the commands that copy the primary's list of datacenters into the CA state of a
-/// secondary. The secondary needs that list if it is ever promoted to primary.
+/// Returns the commands with which a secondary datacenter copies the primary's record of which
+/// datacenter has received which CA root. If the secondary is ever promoted to primary, it needs
+/// that record to replace roots safely.
 pub fn writes_to_copy(
     context: CaContext<'_>,
     wan: &WanDatacenters,

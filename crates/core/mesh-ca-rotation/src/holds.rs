@@ -20,17 +20,21 @@ use crate::{CaContext, chains, change_ledger};
 /// The leader counts down, in steps, how long each CA root must stay trusted. This is the longest
 /// step. Each step is written to Raft, so an election loses no more progress than this.
 const STEP_MS_MAX: u64 = 3_600_000;
-/// If a CA root must stay trusted for no longer than this, no certificate relies on the remaining
-/// time. The leader then counts it down to zero in a single step.
+/// The leader gradually lowers the stored time for which an old CA root must stay trusted. Once no
+/// more than this is left, the leader goes to zero in one step. All certificates under the root
+/// have expired by then.
 const LAST_STEP_MS: u64 = 3000;
 
-// The next three constants depend on each other. A server signs a certificate only if the root is
-// set to stay trusted for at least 1.5 certificate lifetimes. The leader counts that time down by
-// at most a third at once, which still leaves one full lifetime.
+// The next three constants depend on each other. Each CA root has a stored time for which it must
+// stay trusted. A server signs a certificate only if that time is at least 1.5 certificate
+// lifetimes. The leader may subtract up to a third of it right afterwards, which still leaves the
+// one lifetime that the new certificate needs.
 
-/// The shortest hold that allows signing, in halves of a certificate's lifetime.
+/// A server signs a certificate only if the CA root will stay trusted for at least this many half
+/// lifetimes of the certificate.
 const SIGNING_HOLD_HALF_LIVES: u64 = 3;
-/// Each step of a countdown, except the last, subtracts at most the hold divided by this.
+/// The leader gradually lowers the stored time for which a CA root must stay trusted. Each step
+/// except the last subtracts at most `1 / STEP_DIVISOR` of that time.
 const STEP_DIVISOR: u64 = 3;
 /// A replaced root stays trusted for twice the lifetime of a certificate, as it does in Consul.
 const FULL_HOLD_LIVES: u64 = 2;
@@ -63,7 +67,8 @@ pub struct Countdown {
     timers: SortedMap<RootUse, StepTimer>,
 }
 
-/// How much longer a CA root must stay trusted, and when the leader first saw that value.
+/// Tells the leader when it may next lower `hold_ms`, the stored time for which a CA root must stay
+/// trusted. `since` is when the leader first saw the current `hold_ms`.
 #[derive(Clone, Copy, Debug)]
 struct StepTimer {
     hold_ms: u64,
@@ -71,9 +76,9 @@ struct StepTimer {
 }
 
 impl Countdown {
-    /// Returns the commands that update how much longer each CA root must stay trusted (its
-    /// "hold"). Holds on roots in use are topped up, and the others are counted down. `now` comes
-    /// from the monotonic clock.
+    /// Returns the commands that update the stored time for which each CA root must stay trusted.
+    /// That time is kept at two certificate lifetimes for roots in use, and gradually lowered to
+    /// zero for all others. `now` comes from the monotonic clock.
     pub fn step(&mut self, context: CaContext<'_>, now: Duration) -> Vec<Command> {
         if !context.has_ledger() {
             return Vec::new();
@@ -82,8 +87,8 @@ impl Countdown {
         let in_use = current_uses(context);
         let mut changes = Vec::new();
 
-        // A root that no longer signs may have no record yet of how long it must stay trusted.
-        // Create that record, so that its countdown can begin.
+        // Each replaced root needs a stored time for which it must stay trusted, which the leader
+        // then lowers to zero. Store an initial value for any replaced root that has none yet.
         for root_use in trusted_uses(context) {
             if !in_use.contains(&root_use) && !holds_ms.contains_key(&root_use) {
                 let hold_ms = first_hold_ms(context, root_use.kind);
@@ -91,13 +96,15 @@ impl Countdown {
             }
         }
 
-        // If the stored remaining time of a root has changed, restart the timer that decides when
-        // to lower it next.
+        // Each timer measures how long a root's entry in `holds_ms` (the time for which the root
+        // must stay trusted) has had its current value. Drop the timers whose entry has changed, so
+        // that they start again.
         self.timers
             .retain(|root_use, timer| holds_ms.get(root_use) == Some(&timer.hold_ms));
 
-        // A root that currently signs must always stay trusted for two more certificate lifetimes.
-        // For every other root, count the remaining time down to zero.
+        // Move `hold_ms`, the time for which each root must stay trusted, towards its floor. The
+        // floor is two certificate lifetimes for a root that still signs, and zero for any other
+        // root.
         for (root_use, &hold_ms) in holds_ms {
             let root_use = root_use.clone();
             let floor_ms = if in_use.contains(&root_use) {
@@ -124,8 +131,9 @@ impl Countdown {
         changes.into_iter().map(change_ledger).collect()
     }
 
-    /// Lowers `hold_ms`, the time for which a root must stay trusted, by one step of its countdown.
-    /// Returns `None` until as much time has really passed as the step would subtract.
+    /// Returns the next lower value for `hold_ms`, the stored time for which a CA root must stay
+    /// trusted. The value falls in steps. Returns `None` until the length of the next step has
+    /// elapsed on the clock.
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
         let new_timer = StepTimer {
             hold_ms,
@@ -163,8 +171,8 @@ pub(crate) fn needed_roots(context: CaContext<'_>, kind: LeafKind) -> BTreeSet<S
     of_kind.map(|root_use| root_use.root_id).collect_set()
 }
 
-/// Returns the roots on which newly signed certificates depend. The time for which these roots must
-/// stay trusted is never counted down below two certificate lifetimes.
+/// Returns the CA roots on which newly signed certificates depend, each paired with the kind of
+/// certificate (agent or service).
 fn current_uses(context: CaContext<'_>) -> SortedSet<RootUse> {
     let own_root_id = context.view.connect().active().map(|root| root.id.clone());
     let mut uses: SortedSet<RootUse> = uses_of(own_root_id, LeafKind::Agent).collect();
@@ -176,8 +184,9 @@ fn current_uses(context: CaContext<'_>) -> SortedSet<RootUse> {
     uses
 }
 
-/// Returns all roots that are currently trusted. Agent certificates use this datacenter's own
-/// roots. Service certificates use the roots of the whole mesh.
+/// Returns every trusted CA root, paired with the kind of certificate that it verifies. This
+/// datacenter's own roots verify agent certificates, and the mesh's shared roots verify service
+/// certificates.
 fn trusted_uses(context: CaContext<'_>) -> SortedSet<RootUse> {
     let own_root_ids = context
         .view
@@ -207,11 +216,10 @@ fn uses_of(
         .map(move |root_id| RootUse { root_id, kind })
 }
 
-/// Returns how long a root must stay trusted if no such time is recorded for it yet.
+/// Returns how long a CA root must stay trusted, for a root that has no such time stored yet.
 ///
-/// An older version of Tribune, or the cluster that a backup came from, may have signed
-/// certificates under the root. Only the expiry of the last of those certificates is known, so the
-/// result lasts at least until then.
+/// The root may have signed certificates under an older version of Tribune, or in the cluster that
+/// a backup came from. The result is long enough for all of those to expire.
 fn first_hold_ms(context: CaContext<'_>, kind: LeafKind) -> u64 {
     // If the wall clock shows a time before the active root was created, the clock is behind, so
     // use the root's creation time instead.

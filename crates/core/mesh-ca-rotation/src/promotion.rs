@@ -19,12 +19,14 @@ pub struct Successor {
     pub cross_signed: String,
 }
 
-/// Describes the root that this datacenter must create after it has been promoted from secondary to
-/// primary. Returns `None` if it still signs with a root of its own that the mesh trusts.
+/// Describes the CA root that this datacenter must create after it has been promoted from secondary
+/// to primary. Returns `None` if it can reuse its old root, because it was the primary before and
+/// the mesh still trusts that root.
 pub fn successor(context: CaContext<'_>) -> Option<Successor> {
     let own_root = context.view.connect().active()?;
     let primary_trust = context.view.mesh_ca().primary.as_ref()?;
-    // The certificate that this datacenter signs with, if it belongs to the key of its own root.
+    // Find the CA certificate with which this datacenter signs. Ignore a certificate that does not
+    // match the private key of `own_root`.
     let signer = primary_trust
         .chain
         .first()
@@ -34,8 +36,8 @@ pub fn successor(context: CaContext<'_>) -> Option<Successor> {
         .iter()
         .any(|root| root.id == own_root.id);
     let has_no_intermediate = signer.is_none_or(|pem| *pem == own_root.root_cert);
-    // This datacenter was the primary before, and got no intermediate certificate from the primary
-    // that replaced it. The mesh still trusts its old root, so it needs no new one.
+    // No new root is needed if the mesh still trusts this datacenter's root from an earlier time as
+    // primary, and the datacenter has not switched to an intermediate certificate since.
     if is_trusted && has_no_intermediate {
         return None;
     }
@@ -86,8 +88,8 @@ pub enum SettingsConflict {
 }
 
 impl<'a> Handover<'a> {
-    /// Returns the settings that the promoted datacenter inherits from the primary. A value that
-    /// was set through the API overrides one from the servers' configuration files.
+    /// Returns the CA settings that the new primary datacenter inherits from the old one. These are
+    /// the settings that were set through the API in the old primary, but not in the new one.
     pub fn inherited(self) -> Vec<(&'a str, &'a SettingValue)> {
         let values = self
             .primary
@@ -99,7 +101,8 @@ impl<'a> Handover<'a> {
             .collect()
     }
 
-    /// Returns the settings that the promotion would override or drop.
+    /// Returns the CA settings that would be overridden or lost if the secondary datacenter became
+    /// the primary.
     pub fn conflicts(self) -> Vec<SettingsConflict> {
         let mut conflicts = Vec::new();
         for (name, of_primary) in &self.primary.values {
@@ -122,7 +125,8 @@ impl<'a> Handover<'a> {
         conflicts
     }
 
-    /// True if the primary's value was set through the API, and the promoted datacenter's was not.
+    /// Returns true if the new primary datacenter inherits the CA setting `name` from the old one.
+    /// It does if the setting was set through the API in the old primary, but not in the new one.
     fn is_inherited(self, name: &str, of_primary: &SettingValue) -> bool {
         let of_promoted = self.promoted.values.get(name);
         !of_primary.is_from_files && of_promoted.is_none_or(|value| value.is_from_files)

@@ -8,17 +8,19 @@ use tribune_state::connect::CaRoot;
 use crate::CaContext;
 use crate::context::made_at_s;
 
-/// The longest time between two checks of the roots. Even with long-lived certificates, the leader
-/// notices a new datacenter within this time.
+/// The leader periodically updates the CA's state, for example to replace old roots and to record
+/// new datacenters. This is the longest time between two of these runs.
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// The leader checks the roots this many times per certificate lifetime, so that it notices
-/// promptly when a root is no longer needed.
+/// The leader checks the CA roots at least this many times during the lifetime of a service or
+/// agent certificate, whichever is shorter. It therefore notices promptly when an old root can be
+/// removed.
 const CHECKS_PER_LIFE: u32 = 50;
-/// A root is normally rotated once the cluster has been running for half of the root's lifetime.
-/// After a restore or a long downtime, that would be too late. So a root is also rotated once the
-/// wall clock has shown it to be past half of its lifetime for this long.
+/// The longest time for which the leader delays rotating a CA root that, by the wall clock, is past
+/// half of its lifetime. The leader distrusts the wall clock, and normally waits until the cluster
+/// has also been running for that long. After a restore or a long downtime, that would be too late.
 const OVERDUE_TIME_MAX: Duration = Duration::from_hours(7 * 24);
-/// A short-lived root is overdue for at most its lifetime divided by this number.
+/// Once the wall clock says that a CA root is due for rotation, the leader may delay the rotation
+/// in case the clock is wrong. The delay is at most the root's lifetime divided by this number.
 const OVERDUE_PARTS_OF_LIFE: u32 = 20;
 
 /// Returns how long the leader waits between two checks of the roots.
@@ -35,12 +37,12 @@ pub struct RootRenewal {
 }
 
 impl RootRenewal {
-    /// Returns true if the leader should replace the root. `now` comes from the monotonic clock.
+    /// Returns true if the leader should replace the CA root. `now` comes from the monotonic clock.
     ///
-    /// The wall clock must show that half of the root's lifetime has passed. But that clock may be
-    /// ahead, and would then create a root that is not valid yet. So the cluster must also have
-    /// been running for half of the lifetime. Failing that, the leader waits for up to
-    /// `OVERDUE_TIME_MAX` before it believes the wall clock.
+    /// A root is replaced after half of its lifetime, by the wall clock. If that clock is ahead,
+    /// however, the new root would get a start date in the future. So the leader also waits until
+    /// the cluster has been running for half of the lifetime, but for no longer than
+    /// `OVERDUE_TIME_MAX`.
     pub fn is_due(&mut self, context: CaContext<'_>, now: Duration) -> bool {
         let active = context.view.connect().active();
         let Some(root) =

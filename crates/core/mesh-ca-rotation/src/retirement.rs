@@ -23,9 +23,9 @@ pub struct Retirement {
     pub silent: Vec<String>,
 }
 
-/// Returns the datacenters that the primary's leader must ask which CA roots they trust and need.
-/// It asks all of them when it has an old root to retire. Otherwise, it asks only those that may
-/// still lack the active root, so the list is usually empty.
+/// Returns the datacenters that the primary's leader must ask which CA roots they still use. If the
+/// primary wants to remove an old root, that is all of them. Otherwise, it is only those that may
+/// not have received the active root yet, so the list is usually empty.
 pub fn datacenters_to_ask(context: CaContext<'_>, wan: &WanDatacenters) -> Vec<String> {
     if !context.has_ledger() || !context.owns_mesh_roots() {
         return Vec::new();
@@ -47,7 +47,9 @@ pub fn awaited_datacenters(context: CaContext<'_>, wan: &WanDatacenters) -> Vec<
     datacenters::known(context, wan).into_keys().collect()
 }
 
-/// Decides to retire the roots that no datacenter needs. `reports` must have just been received.
+/// Decides which old CA roots to stop trusting, because no datacenter's certificates depend on
+/// them. `reports` says which roots each other datacenter still uses, and must have just been
+/// received.
 pub fn decide(context: CaContext<'_>, wan: &WanDatacenters, reports: &Reports) -> Retirement {
     let mut unused = unused_here(context);
     let mut silent = Vec::new();
@@ -87,22 +89,24 @@ fn unused_here(context: CaContext<'_>) -> BTreeSet<String> {
         .filter(|root| !needed_by_agents.contains(root))
         .collect_set();
     if context.owns_mesh_roots() {
-        // The primary's roots also back service certificates. Check whether those still need a
-        // root, with the same `is_needed` test that is used for other datacenters.
+        // So far, only agent certificates have been considered. In the primary datacenter, the
+        // roots are also used for service certificates, so do not count a root as unused while
+        // those depend on it.
         let own_report = RootReport::of(context);
         unused.retain(|root| !is_needed(root, &own_report, &own_report));
     }
     unused
 }
 
-/// Returns true if the datacenter that sent `report` may still need `root`.
+/// Returns true if a datacenter's certificates may still depend on the CA root `root`. `report` is
+/// that datacenter's summary of the roots that it uses.
 fn is_needed(root: &str, report: &RootReport, primary: &RootReport) -> bool {
     if !report.shares_mesh_with(primary) {
         return false;
     }
-    // After an operator has forced a change of primary, certificates may come from a root that the
-    // new primary has never seen. They are valid only through cross-signatures, and it is unknown
-    // which root signed those. So every root counts as needed.
+    // After an operator has forced a change of primary, a datacenter may still use a root that the
+    // new primary has never seen. Any of the primary's roots might have cross-signed that unknown
+    // root, so all of them must be kept.
     let needs_unknown_root = !report.needed.is_subset(&primary.trusted);
     report.needed.contains(root) || report.lags_behind(primary) || needs_unknown_root
 }

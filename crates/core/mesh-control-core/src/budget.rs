@@ -26,16 +26,17 @@ pub struct Budget {
 /// When the memory budget (`bytes_max`) is used up, small reservations can use an extra allowance.
 /// That allowance is a tenth of the budget.
 const SPARE_DIVISOR: usize = 10;
-/// When the memory budget (`bytes_max`) is used up, one reservation can take at most 1/256 of that
-/// size from the extra allowance on top of it.
+/// When the memory budget (`bytes_max`) is used up, small reservations can still draw on an
+/// emergency reserve. A single reservation may draw at most `bytes_max` divided by this number.
 const SPARE_SHARE_DIVISOR: usize = 256;
 const BYTES_PER_MIB: usize = 1024 * 1024;
 
-/// Who holds a reservation. As memory runs out, holders are refused in the order of the variants.
+/// What a share of the memory budget is reserved for. As memory runs out, `Client` is refused
+/// first, then `Connection`, and `Proxy` last.
 #[derive(Clone, Copy, Debug)]
 pub enum Holder {
-    /// The memory is for an xDS client without a sidecar, to keep it up to date on one service that
-    /// it calls.
+    /// An xDS client that calls a service directly, without a sidecar. It has one reservation for
+    /// each service that it calls.
     Client,
     /// The memory is for an incoming connection or stream that has not been identified as a proxy's
     /// yet.
@@ -58,12 +59,12 @@ pub struct Reservation {
     budget: Arc<Budget>,
     holder: Holder,
     bytes: usize,
-    /// The largest size that this reservation was granted while the budget was still below the
-    /// limit for its kind of holder (70 to 90 percent). Above that limit, the reservation may grow
-    /// only to twice this size.
+    /// The largest size that this reservation reached while the budget still had plenty of room.
+    /// Once the budget is nearly used up (70 to 90 percent, depending on `holder`), the reservation
+    /// may grow only to twice this size.
     granted_bytes: usize,
-    /// The bytes that this reservation takes from the extra allowance for when the memory budget is
-    /// used up. They are not included in `bytes`.
+    /// The bytes that did not fit into the memory budget, and were taken from a small emergency
+    /// reserve instead. They are not included in `bytes`.
     spare_bytes: usize,
 }
 
@@ -96,17 +97,18 @@ impl Budget {
 }
 
 impl Reservation {
-    /// Changes the size of the reservation. Shrinking always succeeds.
+    /// Changes the size of this memory reservation. Shrinking always succeeds.
     ///
-    /// A reservation grows freely until 70 to 90 percent of the budget is in use, depending on its
-    /// `Holder`. The rest is kept for clients that are already running: with it, a reservation can
-    /// still double.
+    /// A reservation grows freely until the shared budget is 70 to 90 percent full, depending on
+    /// its `Holder`. After that, it may grow only to twice its earlier size. This keeps new clients
+    /// from taking the memory that running ones need for their updates.
     ///
     /// # Errors
     /// Fails if there is not enough memory. The reservation then keeps its size.
     pub fn resize(&mut self, bytes: usize) -> Result<(), OverBudget> {
         let main_result = self.resize_main_part(bytes);
-        // If that has failed, `self.bytes` is still the old size.
+        // If `resize_main_part` failed, `self.bytes` is still the old size, so the difference is
+        // what did not fit. Otherwise the difference is 0.
         let lacking_bytes = bytes - self.bytes;
         let may_use_spare = !matches!(self.holder, Holder::Client)
             && lacking_bytes <= self.budget.bytes_max / SPARE_SHARE_DIVISOR;
@@ -114,15 +116,16 @@ impl Reservation {
             return main_result;
         }
 
-        // Take whatever did not fit into the budget from the extra allowance. If everything fitted,
-        // `lacking_bytes` is 0, and this call releases what was taken from the allowance earlier.
+        // Take the bytes that did not fit into the budget from a small emergency reserve. If
+        // everything fitted, `lacking_bytes` is 0, and this call gives back whatever was taken from
+        // the reserve earlier.
         let has_room = self.resize_spare_part(lacking_bytes);
         if has_room { Ok(()) } else { main_result }
     }
 
-    /// Sets how many bytes this reservation takes from the extra allowance on top of the memory
-    /// budget. Returns false if the allowance has no room, which never happens when the amount
-    /// shrinks.
+    /// Sets how many bytes this reservation takes from the emergency reserve, a small pool for when
+    /// the memory budget is used up. Returns false if the reserve has no room. Shrinking always
+    /// succeeds.
     fn resize_spare_part(&mut self, bytes: usize) -> bool {
         let Budget {
             bytes_max,
@@ -143,7 +146,8 @@ impl Reservation {
         has_room
     }
 
-    /// Sets how many bytes this reservation takes from the budget itself, including its headroom.
+    /// Sets how many bytes this reservation takes from the memory budget. Unlike `resize`, this
+    /// never falls back on the emergency reserve.
     fn resize_main_part(&mut self, bytes: usize) -> Result<(), OverBudget> {
         let budget = &self.budget;
         let extra_bytes = bytes.saturating_sub(self.bytes);

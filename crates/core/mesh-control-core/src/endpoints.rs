@@ -55,9 +55,11 @@ impl Endpoints {
         Endpoints { rows, rank }
     }
 
-    /// Returns the priority of these endpoints when a server chooses among the failover targets of
-    /// a prepared query. Without a healthy instance, they get the worst priority. The proxy
-    /// receives only the chosen target, so it could not skip an unhealthy one by itself.
+    /// Returns the priority of these endpoints when a server picks one of a prepared query's
+    /// failover targets.
+    ///
+    /// Endpoints without a healthy instance get the worst priority. The proxy sees only the target
+    /// that the server picks, so it cannot move on to a healthy one by itself.
     pub fn rank_in_query(&self) -> FailoverRank {
         let only_passing = false;
         if service_health::usable(&self.rows, only_passing).is_empty() {
@@ -68,8 +70,9 @@ impl Endpoints {
 }
 
 impl ServiceBehindProxies {
-    /// `is_filtered` is true if ACLs have removed instances from the list. Returns `None` if they
-    /// have removed all of them, because the instances would then look deregistered.
+    /// `is_filtered` is true if ACLs have hidden some of the service's instances. Returns `None` if
+    /// they have hidden all of them. An empty list would wrongly suggest that the instances were
+    /// deregistered, and their sidecars would lose traffic.
     pub fn new(
         instances: &[Instance],
         is_filtered: bool,

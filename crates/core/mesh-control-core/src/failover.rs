@@ -14,13 +14,15 @@ use tribune_sorted::{SortedMap, SortedSet};
 
 use crate::service_health::FailoverRank;
 
-/// How long the instances of another datacenter keep their place in a failover while its servers do
-/// not answer or have no leader. The delay prevents a leader election from moving any traffic.
+/// If the servers of another datacenter do not answer or have no leader for this long, its
+/// instances are moved towards the end of the failover order. The delay keeps a leader election
+/// from moving any traffic.
 const UNCONFIRMED_S_MAX: u64 = 3;
 
 #[derive(Debug, Default)]
 pub(crate) struct FailoverOrder {
-    /// What is known about each source, which is where a target's list of instances is read from.
+    /// The failover priority of each list of service instances, and whether the list is up to date.
+    /// The key, a `Source`, says where the list is read from.
     sources: SortedMap<Source, SourceState>,
 }
 
@@ -37,9 +39,11 @@ struct SourceState {
 enum Confirmation {
     #[default]
     Current,
-    /// The list may be outdated, but keeps its rank until the time `due_s`.
+    /// The datacenter's servers do not answer or have no leader, so its list of instances may be
+    /// outdated. Those instances keep their failover priority until the time `due_s`.
     Missing { due_s: u64 },
-    /// The list has been unconfirmed for too long, so its target loses priority.
+    /// The datacenter's servers have been unreachable or leaderless for too long, so its instances
+    /// are moved towards the end of the failover order.
     Overdue,
 }
 
@@ -67,9 +71,9 @@ impl FailoverOrder {
     /// Records that the instances of `source` could not be read, because their datacenter's servers
     /// do not answer. Returns true if the failover order may have changed.
     ///
-    /// These instances normally lose priority only after a delay. If this agent has never read
-    /// them, they lose it at once, because the proxy may still use a stale list from before the
-    /// agent restarted.
+    /// The instances normally move back in the failover order only after a short delay. If this
+    /// agent has never read them, they move back at once: the proxy's list of them may date from
+    /// before the agent restarted, and be long out of date.
     pub fn note_failure(&mut self, source: &Source, now_s: u64) -> bool {
         if let Some(state) = self.sources.get_mut(source) {
             state.miss_confirmation(now_s);
@@ -88,7 +92,8 @@ impl FailoverOrder {
         self.sources.values().filter_map(SourceState::due_s).min()
     }
 
-    /// Lowers the priority of the lists of instances that have been unconfirmed for too long.
+    /// Lowers the failover priority of instances whose datacenter has been unreachable or
+    /// leaderless for too long.
     pub fn advance_clock(&mut self, now_s: u64) {
         for state in self.sources.values_mut() {
             if state.due_s().is_some_and(|due_s| due_s <= now_s) {
@@ -117,8 +122,9 @@ impl FailoverOrder {
         for split in routes.flat_map(|route| &mut route.splits) {
             split.targets.order_by_key(rank_at);
         }
-        // For a client without a sidecar, sort only the failover targets of the called service
-        // itself. The client's routes lead to other services, whose targets are sorted separately.
+        // An xDS client without a sidecar has a separate failover list for each service that it
+        // calls. Sort this service's list by priority. If `direct.routes` lead to other services,
+        // each of those has its own `Plan`, and is sorted there.
         if let Some(direct) = &mut plan.direct {
             direct.own_targets.order_by_key(rank_at);
         }
@@ -140,7 +146,9 @@ impl SourceState {
         }
     }
 
-    /// Starts the delay after which the list of instances loses priority, unless it has started.
+    /// Records that the instances' datacenter is unreachable or has no leader. Unless it recovers
+    /// within `UNCONFIRMED_S_MAX`, the instances get a lower failover priority. Repeated calls do
+    /// not extend that deadline.
     fn miss_confirmation(&mut self, now_s: u64) {
         if self.confirmation == Confirmation::Current {
             self.confirmation = Confirmation::Missing {

@@ -20,8 +20,8 @@ use crate::subscriptions::{Reader, Reading, Subscriptions, Topic};
 pub struct AgentFacts {
     pub datacenter: String,
     pub dns_domain: String,
-    /// False if the agent has `enable_central_service_config = false`. Proxies ignore that setting,
-    /// so a warning about it is added to each proxy's computed configuration.
+    /// False if the agent has `enable_central_service_config = false`. Tribune applies the central
+    /// defaults to proxies regardless, and only warns that the setting is ignored.
     pub merges_defaults: bool,
     /// True if callers reach the node by an IPv6 address.
     pub advertises_ipv6: bool,
@@ -45,7 +45,7 @@ pub(crate) struct Planned {
     pub forbidden: Vec<String>,
 }
 
-/// The services whose entries a proxy needs.
+/// The services whose configuration entries must be read to configure a proxy.
 #[derive(Default)]
 struct Scope {
     services: Vec<String>,
@@ -58,7 +58,8 @@ struct Scope {
 impl Planner<'_> {
     /// Computes the complete configuration of a proxy whose token has these permissions.
     pub fn of_proxy(&mut self, proxy: &Registration, permissions: &Permissions) -> Option<Planned> {
-        // A terminating gateway holds the certificates of its services, so it needs write access.
+        // A terminating gateway gets the certificates of the services behind it, which lets it act
+        // as those services. Its token therefore needs `service:write` on each of them.
         let is_gateway = proxy.kind == ProxyKind::TerminatingGateway;
         let access = if is_gateway {
             Access::Write
@@ -83,11 +84,11 @@ impl Planner<'_> {
         Some(planned)
     }
 
-    /// Computes only the intentions for a proxy whose token has lost its permission. `services` are
-    /// those whose certificates the proxy was allowed to present before.
+    /// Computes only the intentions for a proxy whose token has been revoked or has lost
+    /// `service:write`. `services` are the services that the proxy acted for until then.
     ///
     /// The data is read with the agent's token, which may see more than the proxy's token ever did.
-    /// So the result must reveal nothing about any other service.
+    /// So the result must reveal nothing about services that are not in `services`.
     pub fn of_callers(
         &mut self,
         proxy: &Registration,
@@ -117,8 +118,8 @@ impl Planner<'_> {
         Some(Planned { plan, forbidden })
     }
 
-    /// Reads the data that a proxy needs, and builds its plan. The services that `may_use` rejects
-    /// are left out, and are reported as forbidden.
+    /// Reads the data that a proxy needs, and computes the proxy's configuration from it. The
+    /// services that `may_use` rejects are left out, and are reported as forbidden.
     fn plan(&mut self, proxy: &Registration, may_use: &dyn Fn(&str) -> bool) -> Option<Planned> {
         // `read` starts a subscription, and returns `None` until its data arrives. Do not apply `?`
         // yet, because returning here would delay the subscriptions below.
@@ -168,7 +169,8 @@ impl Planner<'_> {
     /// Computes the routes and targets with which an xDS client reaches the service `name`
     /// directly, without a sidecar.
     pub fn of_service(&mut self, name: &str, permissions: &Permissions) -> Option<Plan> {
-        // The one service ends up either in `allowed` or in `forbidden`.
+        // The called service goes into `allowed` if the token may read it, and into `forbidden`
+        // otherwise.
         let services = [DirectName::parse(name).service.to_owned()].into_iter();
         let (allowed, forbidden): (Vec<_>, Vec<_>) =
             services.partition(|service| permissions.allows(Resource::Service.read(service)));
@@ -188,8 +190,8 @@ impl Planner<'_> {
         Some(plan::direct(name, inputs))
     }
 
-    /// Finds the services that a proxy deals with. A sidecar's registration names them, and a
-    /// gateway's configuration entry does.
+    /// Finds the services that a proxy calls or accepts calls for. For a sidecar, they come from
+    /// its registration. For a gateway, they come from its configuration entry.
     fn scope(&mut self, proxy: &Registration) -> Option<Scope> {
         if proxy.kind == ProxyKind::Sidecar {
             return Some(Scope {

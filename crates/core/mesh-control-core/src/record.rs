@@ -22,9 +22,10 @@ pub struct ProxyRecord {
 pub(crate) struct UsedToken {
     /// The hash of the token, whose secret is not stored.
     pub digest: [u8; 32],
-    /// When the last of the token's certificates expires, in seconds since 1970.
+    /// The latest expiry time among the certificates that the proxy obtained with this ACL token,
+    /// in seconds since 1970.
     pub certificate_end_s: u64,
-    /// The services that those certificates are for.
+    /// The services for which the proxy obtained certificates with this ACL token.
     pub services: Vec<String>,
 }
 
@@ -33,9 +34,10 @@ impl ProxyRecord {
         self.tokens.iter().find(|token| token.digest == *digest)
     }
 
-    /// Updates what the agent remembers about this proxy: its registration, and the certificate
-    /// expiry and the services for the token with the hash `digest`. Returns true if anything has
-    /// changed.
+    /// Updates what the agent remembers about this proxy. Returns true if anything has changed.
+    ///
+    /// `digest` is the hash of the proxy's ACL token. The record notes for which services the proxy
+    /// has obtained certificates with that token, and when they expire.
     pub(crate) fn renew(
         &mut self,
         registration: &Registration,
@@ -50,7 +52,8 @@ impl ProxyRecord {
             self.registration = registration.clone();
         }
 
-        // An expiry of 0 means that the token has obtained no certificate.
+        // `certificate_end_s` is 0 if the proxy has never obtained a certificate with this ACL
+        // token.
         let recorded_end_s = self
             .find(&digest)
             .map_or(0, |token| token.certificate_end_s);

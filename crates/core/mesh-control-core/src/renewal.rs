@@ -39,8 +39,8 @@ impl Renewal {
         !self.waiting_period_ms().contains(&now_ms)
     }
 
-    /// Returns the period in which the certificate needs no renewal: from when the renewal was
-    /// scheduled until it is due.
+    /// Returns the range of wall-clock times during which the certificate's renewal is scheduled,
+    /// but not yet due.
     pub fn waiting_period_ms(&self) -> Range<u64> {
         self.planned_at_ms..self.due_ms
     }
@@ -49,7 +49,8 @@ impl Renewal {
         self.due_ms
     }
 
-    /// Returns true if the schedule already takes this active CA root into account.
+    /// Returns true if `active_root` was already the active CA root when the certificate's renewal
+    /// time was chosen. If not, the root has been rotated, and the renewal must be brought forward.
     pub fn knows_root(&self, active_root: &str) -> bool {
         self.root == active_root
     }

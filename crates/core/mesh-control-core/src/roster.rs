@@ -34,7 +34,8 @@ const RETURN_AFTER_START_S_MAX: u64 = 60;
 const CONFIRMATION_S_MAX: u64 = 5;
 /// A proxy counts as hung once it has missed three heartbeats.
 const SILENCE_S_MAX: u64 = 3 * ALIVE_INTERVAL_S + 1;
-/// How long a refused request is remembered. A proxy that is still running retries sooner.
+/// How long the agent remembers that it refused a proxy's connection because of its token. A proxy
+/// that is still running tries again within this time, which renews the record.
 const REFUSAL_S_MAX: u64 = 60;
 /// The fault that a proxy reports is cut to this length, which is enough for a path and an error.
 const FAULT_CHARS_MAX: usize = 512;
@@ -52,8 +53,9 @@ pub struct Roster {
     last_connection: u64,
     /// Converts times on the monotonic clock to dates.
     calendar: Calendar,
-    /// Finds connections by configuration version or by acknowledgment deadline. It must contain
-    /// exactly the connections that are in `members`.
+    /// An index over the connections in `members`, which it must match exactly. It finds a
+    /// connection by the version number of its proxy's configuration, or by the deadline for
+    /// acknowledging that configuration.
     pub(crate) index: ConnectionIndex,
 }
 
@@ -67,12 +69,11 @@ struct Member {
     disconnected_at_s: u64,
     /// Until this time, a disconnected proxy is expected to reconnect, and keeps its port.
     expected_until_s: u64,
-    /// True if the proxy may have lacked the latest configuration when it disconnected. It is then
-    /// reported as outdated at once, without time to reconnect.
+    /// True if the proxy may have lacked the latest configuration when it disconnected. The agent
+    /// then shows the proxy as outdated at once, without the usual grace period for reconnecting.
     was_outdated: bool,
-    /// For each token that the proxy has used, the time when a connection with that token last
-    /// ended. For a token that was loaded from disk and has not disconnected since, this is the
-    /// time when the agent started.
+    /// When the proxy last disconnected, for each ACL token that it has used. After a restart of
+    /// the agent, each time is initially the time of that restart.
     token_disconnected_at_s: SortedMap<[u8; 32], u64>,
 }
 
@@ -103,7 +104,7 @@ struct Connection {
     confirmed_version: Option<u64>,
 }
 
-/// A proxy that asks for its updates.
+/// A proxy that is connecting to the agent in order to receive its configuration.
 #[derive(Debug)]
 pub struct ConnectingProxy {
     pub id: String,
@@ -111,7 +112,7 @@ pub struct ConnectingProxy {
     pub registration: Option<Registration>,
     pub permissions: Result<Permissions, Denial>,
     pub token: [u8; 32],
-    /// True if the proxy is reconnecting after an earlier stream.
+    /// True if the proxy is already running and is only reconnecting. False if it has just started.
     pub is_running: bool,
     /// True if the proxy acknowledges the configurations that it receives.
     pub confirms_plans: bool,
@@ -130,10 +131,10 @@ pub struct Admission {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RosterChange {
     Nothing,
-    /// The proxy was sent a new configuration, and nothing else changed. This affects the proxy's
-    /// reported state only if it fails to acknowledge the configuration in time.
+    /// The proxy was sent a new configuration, and nothing else changed. Operators see no
+    /// difference, unless the proxy fails to acknowledge the configuration in time.
     Plan,
-    /// The data that the agent saves about its proxies may have changed. So may the ports that the
+    /// Any other change. It may affect the proxy records that the agent saves, the ports that
     /// proxies occupy, or the problems that are reported for them.
     Facts,
 }
@@ -199,9 +200,9 @@ impl Roster {
             member.forget_expired_tokens(now_s, self.calendar);
         }
 
-        // A running proxy may reconnect even if it was deregistered or its token was revoked, by
-        // using the registration and the tokens that the agent remembers. A newly started proxy may
-        // not.
+        // A running proxy may reconnect even if it was deregistered or its token was revoked. In
+        // that case, the agent relies on its record of the proxy's earlier connections. A newly
+        // started proxy gets no such exception.
         let remembered = if is_running {
             self.members.get(&id).map(|member| &member.record)
         } else {
@@ -235,7 +236,8 @@ impl Roster {
         self.refused_at_s.remove(&id);
 
         let status = UpdaterStatus {
-            // Halving leaves room to count upwards without an overflow.
+            // The version starts at a random number, and grows with each new configuration. Halving
+            // the number keeps it from overflowing.
             version: random / 2,
             is_deregistered,
             is_revoked,
@@ -271,7 +273,8 @@ impl Roster {
         })
     }
 
-    /// Remembers that a request in the name of the proxy `id` was refused because of its token.
+    /// Remembers that a client which claimed to be the proxy `id` was refused because of its ACL
+    /// token.
     fn note_refusal(&mut self, id: String, now_s: u64) {
         // Anybody can send a request with a wrong token in a proxy's name. So the refusal is
         // reported as a problem of that proxy only if the proxy is not connected.
@@ -357,9 +360,11 @@ impl Roster {
         self.index.next_due_s(after_s)
     }
 
-    /// Records a heartbeat. The sending proxy is identified by `version`, the version of the
-    /// configuration that it runs. Returns true if this is the proxy's first heartbeat, or if the
-    /// proxy had missed enough heartbeats to count as hung.
+    /// Records a proxy's heartbeat. `version` is the version number of the configuration that the
+    /// proxy runs. It identifies the proxy, because each connection counts its versions from a
+    /// different random number.
+    ///
+    /// Returns true if this is the proxy's first heartbeat, or if the proxy had counted as hung.
     pub fn note_alive(&mut self, version: u64, now_s: u64) -> bool {
         let Some((id, proxy)) = self.index.with_version(version).into_iter().next() else {
             return false;
@@ -414,7 +419,8 @@ impl Roster {
             may_still_serve && may_return
         });
 
-        // If there are still too many, forget those that have been disconnected longest.
+        // If more than `MEMBERS_MAX` proxies remain, forget those that have been disconnected
+        // longest.
         let mut absent: Vec<_> = self
             .members
             .iter()
@@ -428,7 +434,8 @@ impl Roster {
         }
     }
 
-    /// The port on which this proxy may be listening.
+    /// Returns the port from the proxy's last known registration, or `None` if the proxy is
+    /// unknown.
     pub fn port(&self, proxy: &str) -> Option<u16> {
         self.members
             .get(proxy)
@@ -473,10 +480,11 @@ impl Roster {
         faults
     }
 
-    /// Returns false while the mere passing of time may soon change the result of `held_ports` or
-    /// `faults`. That is the case while a proxy is expected to reconnect, or a refused connection
-    /// attempt is still remembered. The deadlines of [`Roster::next_overdue_s`] and
-    /// [`Roster::next_silence_s`] do not count.
+    /// Returns true if no short timeout is running, so that the caller may poll `held_ports` and
+    /// `faults` less often. A timeout runs for a while after a proxy has disconnected, or has been
+    /// refused because of its token.
+    ///
+    /// The caller must watch [`Roster::next_overdue_s`] and [`Roster::next_silence_s`] separately.
     pub fn is_settled(&self, now_s: u64) -> bool {
         self.refused_at_s.is_empty()
             && self
@@ -502,9 +510,11 @@ impl Member {
         }
     }
 
-    /// Forgets each token whose certificate has expired, once the proxy has not been connected with
-    /// that token for [`ABSENCE_S_MAX`]. Expiry alone is not enough, because a proxy may keep
-    /// serving its open connections afterwards.
+    /// Removes old ACL tokens from the record of the tokens that this proxy has used.
+    ///
+    /// A token is removed once the certificates obtained with it have expired, and the proxy has
+    /// not been connected with it for [`ABSENCE_S_MAX`]. Expiry alone is not enough, because a
+    /// proxy may keep serving its open connections afterwards.
     fn forget_expired_tokens(&mut self, now_s: u64, calendar: Calendar) {
         self.record.tokens.retain(|token| {
             let is_connected = self

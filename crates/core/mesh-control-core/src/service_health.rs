@@ -19,22 +19,25 @@ use tribune_sorted::SortedMap;
 /// Destinations are tried in the order of these variants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailoverRank {
-    /// The destination keeps its configured position in the failover order. This holds even if it
-    /// has no healthy instance, because a proxy notices that and skips the destination by itself.
+    /// There is no reason to move the destination back in the failover order. A destination without
+    /// healthy instances is `Normal` too, because the proxy skips it by itself.
     #[default]
     Normal,
     /// The destination should get calls only as a last resort. Each of its healthy instances was
     /// either drained by an operator, or is a sidecar whose service instance was deregistered.
     Drained,
-    /// The servers of the target's datacenter do not answer, so its instances may be gone.
+    /// The destination is in a datacenter whose servers do not answer, so its list of instances may
+    /// be outdated.
     Unconfirmed,
     /// The terminating gateway runs, but the service behind it has no healthy instance.
     Failing,
 }
 
 impl FailoverRank {
-    /// Computes the failover priority of a destination from the health of its `endpoints`. If an
-    /// endpoint is a terminating gateway, the service instances behind the gateway count too.
+    /// Decides whether a proxy should try a destination later than its configured failover order
+    /// says, based on the health of the destination's `endpoints`.
+    ///
+    /// For a terminating gateway, the health of the service instances behind it counts too.
     /// `behind_gateways` lists those instances, if they are known.
     pub fn of(
         endpoints: &[CheckServiceNode],
@@ -67,10 +70,10 @@ impl FailoverRank {
     }
 }
 
-/// Gives each sidecar among the `endpoints` of a service the failing checks and the weights of its
-/// service instance. Weights that are set on the sidecar itself stay. If a sidecar names an
-/// instance that is not among `instances`, it is marked to get calls only when no other endpoint
-/// can take them.
+/// Copies the failing health checks of each service instance to its sidecar in `endpoints`. The
+/// instance's load-balancing weights are copied too, unless the sidecar has its own.
+///
+/// A sidecar whose instance is missing from `instances` is marked as a last resort for calls.
 pub fn join_instances(endpoints: &mut [CheckServiceNode], instances: &[CheckServiceNode]) {
     let mut by_id = SortedMap::new();
     let mut by_port = SortedMap::new();
@@ -83,7 +86,8 @@ pub fn join_instances(endpoints: &mut [CheckServiceNode], instances: &[CheckServ
         let node = sidecar.node.node.clone();
         let instance_id = sidecar.service.proxy.destination_service_id.clone();
         if instance_id.is_empty() {
-            // The sidecar names no instance, so its instance is the one at the port that it calls.
+            // The sidecar has no `DestinationServiceID`, so find its service instance by the local
+            // port to which the sidecar forwards calls.
             let port = sidecar.service.proxy.local_service_port;
             if let Some(instance) = by_port.get(&(node.as_str(), port)) {
                 inherit_checks_and_weights(sidecar, instance);
@@ -119,8 +123,8 @@ pub fn is_gateway(row: &CheckServiceNode) -> bool {
     row.service.kind == kind::TERMINATING
 }
 
-/// True if the row gets calls only while no other can take them: an operator has drained it, or it
-/// is a sidecar whose instance is not in the catalog.
+/// True if load balancers use this endpoint only when no other endpoint is available. Either an
+/// operator has drained it, or it is a sidecar whose service instance is not in the catalog.
 pub fn is_last_resort(row: &CheckServiceNode) -> bool {
     row.checks
         .iter()
@@ -158,7 +162,8 @@ fn panic_threshold(row: &CheckServiceNode) -> Option<&str> {
 }
 
 fn inherit_checks_and_weights(sidecar: &mut CheckServiceNode, instance: &CheckServiceNode) {
-    // Node checks are skipped: the sidecar runs on the same node, so it already has them.
+    // Skip node-level checks. The sidecar runs on the same node, so they are already in
+    // `sidecar.checks`.
     let service_checks = instance
         .checks
         .iter()
@@ -175,9 +180,10 @@ fn inherit_checks_and_weights(sidecar: &mut CheckServiceNode, instance: &CheckSe
 }
 
 /// Builds a synthetic health check for a sidecar whose service instance is not in the catalog. Load
-/// balancers recognize the prefix of the check's id, and use the sidecar only if no other is
-/// available. The status is passing, because a typo in the instance's id must not take a whole
-/// service down.
+/// balancers recognize the prefix of the check's id, and use the sidecar only as a last resort.
+///
+/// The check passes, so that a mistyped `DestinationServiceID` in the sidecars' registration cannot
+/// take a whole service down.
 fn last_resort_mark(instance_id: &str) -> HealthCheck {
     HealthCheck {
         check_id: format!("{SERVICE_DRAIN_CHECK}{instance_id}"),

@@ -110,8 +110,8 @@ pub(crate) struct Slot {
     /// The result of the last successful query. It is kept when a later query fails.
     pub reading: Option<Reading>,
     pub error: Option<ReadError>,
-    /// The estimated memory use of `reading`, including any copies of it that are queued for
-    /// sending to the proxy.
+    /// The estimated memory use of the last query result (`reading`), including any copies of it
+    /// that are queued for sending to the proxy.
     reading_bytes: usize,
     /// True if `want` has asked for this subscription since the last `sweep`.
     is_wanted: bool,
@@ -142,8 +142,8 @@ impl Subscriptions {
         slot
     }
 
-    /// Stops the subscriptions that nobody has wanted since the last sweep. Returns the effects
-    /// that start the new subscriptions and stop the old ones.
+    /// Removes the subscriptions for which `want` has not been called since the previous call of
+    /// this method. Returns the pending `Subscribe` and `Unsubscribe` effects.
     pub fn sweep(&mut self) -> Vec<Effect> {
         self.slots.retain(|_, slot| {
             let was_wanted = slot.is_wanted;
@@ -178,8 +178,8 @@ impl Subscriptions {
     pub fn plan_error(&self) -> Option<&ReadError> {
         for (Subscription { reader, topic }, slot) in self.slots.iter() {
             let Some(error) = &slot.error else { continue };
-            // A denial of the proxy's token itself does not count. The agent then reads with its
-            // own token, so the proxy's intentions stay up to date.
+            // Do not return the error that says that the proxy's token was revoked. The agent then
+            // reads with its own token, so the proxy's intentions stay up to date.
             let is_revocation =
                 error.is_denial && *reader == Reader::Proxy && *topic == Topic::Permissions;
             if !topic.is_forwarded() && !is_revocation {

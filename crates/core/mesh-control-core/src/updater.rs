@@ -39,7 +39,7 @@ pub struct ProxyUpdater {
     subject: Subject,
     /// The estimated memory of `subject`.
     subject_bytes: usize,
-    /// The estimated memory of one copy of the plan that was sent last.
+    /// The estimated memory of the configuration that was last sent to the proxy, in bytes.
     plan_bytes: usize,
     facts: AgentFacts,
     subscriptions: Subscriptions,
@@ -51,7 +51,9 @@ pub struct ProxyUpdater {
     /// The last configuration that was sent to the proxy. Its version number is left out, so that
     /// it can be compared with a newly computed one.
     sent_plan: Option<Plan>,
-    /// True while the agent has chosen a different token for the proxy than it connected with.
+    /// True while the ACL token with which the proxy connected counts as revoked, whatever
+    /// permissions it has. This happens, for example, if the proxy used the agent's default token,
+    /// and that token has been replaced.
     is_token_withdrawn: bool,
     has_announced_revocation: bool,
     has_announced_deregistration: bool,
@@ -90,8 +92,8 @@ pub struct UpdaterStatus {
     /// The latest expiry time among the certificates that the proxy has received, or 0 if it has
     /// received none.
     pub certificate_end_s: u64,
-    /// The services whose certificates the proxy presents. This list is frozen while the proxy's
-    /// token is revoked.
+    /// The services whose certificates the proxy presents. While the proxy's token is revoked, this
+    /// list is not updated, and keeps its last value from before the revocation.
     pub services: Vec<String>,
     /// The services that the proxy is configured to use, but for which its token lacks permission.
     pub forbidden: Vec<String>,
@@ -102,8 +104,9 @@ pub enum Input {
     /// The proxy's new registration, or `None` if the proxy has been deregistered.
     Registration(Option<Box<Registration>>),
     Read(SubscriptionId, Result<Reading, ReadError>),
-    /// True while the agent has chosen a different token for this proxy than the one that it
-    /// connected with. The old token then counts as revoked, whatever permissions it has.
+    /// If true, treat the ACL token with which the proxy connected as revoked, whatever permissions
+    /// it has. This is sent, for example, if the proxy used the agent's default token, and that
+    /// token has been replaced.
     TokenWithdrawn(bool),
     /// Sent once at the start, and again whenever the time from [`ProxyUpdater::deadline_s`] has
     /// come.
@@ -116,9 +119,9 @@ pub enum Effect {
     Subscribe(SubscriptionId, Subscription),
     Unsubscribe(SubscriptionId),
     Send(Update),
-    /// Stop sending updates to the proxy, because its token has been revoked. This happens only if
-    /// the proxy never had a certificate, and so has no open connections that need current
-    /// intentions.
+    /// Stop sending updates, because the proxy's token was revoked before the proxy ever got a
+    /// certificate. A proxy that has had a certificate may have open connections, so it keeps
+    /// getting intentions instead.
     End,
 }
 
@@ -203,7 +206,8 @@ impl ProxyUpdater {
         self.shortage.as_ref()?.retry_at_s
     }
 
-    /// Returns true from a shortage of memory until the complete configuration is tried again.
+    /// Returns true while the proxy gets only intentions and certificates, because its complete
+    /// configuration did not fit into the memory budget.
     fn is_cut_down(&self) -> bool {
         self.retry_at_s().is_some()
     }
@@ -261,8 +265,9 @@ impl ProxyUpdater {
         effects.append(&mut self.step(Input::Wake, now_s));
     }
 
-    /// Replaces the intentions in `effects` with a single rule that denies all callers. This is for
-    /// when even the intentions exceed the memory budget, since any of them could be a new deny.
+    /// Replaces the intentions in `effects` with a single rule that denies all callers. This is the
+    /// last resort when there is not enough memory to send the real intentions. Keeping the old
+    /// ones could let in a caller that has since been denied.
     fn deny_all_callers(&mut self, effects: &mut [Effect], memory: &mut Reservation) {
         for effect in effects {
             if let Effect::Send(Update::Plan(plan)) = effect {
@@ -322,11 +327,12 @@ impl ProxyUpdater {
         effects
     }
 
-    /// Updates the failover order with the result of a query for instances. Returns true if the
-    /// order may have changed.
+    /// Updates the failover order with the result of a query for service instances. Returns true if
+    /// the order may have changed.
     ///
-    /// Instances lose priority if their datacenter does not answer or has no leader. The agent's
-    /// own datacenter is exempt, because the loss of its servers must not send all calls elsewhere.
+    /// If a remote datacenter does not answer or has no leader, its instances move back in the
+    /// order. Local instances never do, because an outage of the local servers would otherwise send
+    /// all calls to other datacenters.
     fn note_for_failover(
         &mut self,
         id: SubscriptionId,
@@ -365,7 +371,8 @@ impl ProxyUpdater {
         };
         let had_error = slot.error.take().is_some();
         if slot.reading.as_ref() == Some(&reading) {
-            // The data is unchanged, but the end of an error changes the reported problem.
+            // The data is unchanged. But if the previous read failed, the proxy's configuration
+            // must be recomputed, which clears the error from the proxy's status.
             let is_plan_input = !topic.is_forwarded();
             return had_error && is_plan_input;
         }
@@ -393,7 +400,8 @@ impl ProxyUpdater {
         false
     }
 
-    /// Records that a subscription's read has failed. Returns true if the plan may have changed.
+    /// Records that a subscription's read has failed. Returns true if the proxy's configuration
+    /// must be recomputed.
     fn handle_error(
         &mut self,
         id: SubscriptionId,
@@ -491,8 +499,8 @@ impl ProxyUpdater {
         }
     }
 
-    /// Computes the plan from data that is read with the proxy's own token. The old plan stays if
-    /// that data has not arrived yet.
+    /// Recomputes the proxy's configuration from data that is read with the proxy's own ACL token.
+    /// Keeps the old configuration if that data has not arrived yet.
     fn plan_as_proxy(&mut self, permissions: &Permissions) {
         let lacks_memory = self.is_cut_down();
         let mut planner = Planner {
@@ -522,9 +530,10 @@ impl ProxyUpdater {
         }
     }
 
-    /// Updates only the intentions of a proxy whose token has lost its permission. They are read
-    /// with the agent's own token. Returns the services whose intentions the agent's token may not
-    /// read.
+    /// Keeps the intentions of a proxy up to date after its ACL token has been revoked, by reading
+    /// them with the agent's own token. The rest of the proxy's configuration is not updated.
+    ///
+    /// Returns the services whose intentions the agent's token is not allowed to read.
     fn plan_as_agent(&mut self, updates: &mut Vec<Update>) -> Option<Vec<String>> {
         let Subject::Proxy(proxy) = &self.subject else {
             return None;
@@ -554,16 +563,17 @@ impl ProxyUpdater {
             Some(plan) if !plan.is_partial || !forbidden.is_empty() => {
                 plan.take_intentions(&new_plan, &forbidden)
             }
-            // The agent may not read the intentions of some services, and has no earlier ones to
-            // keep. Send nothing, because the proxy would deny all callers of any service that is
-            // missing from the update.
+            // The agent's token is not allowed to read the intentions of some services, and there
+            // is no previous configuration to take them from. Send nothing, because the proxy would
+            // deny all callers of any service that is missing from the update.
             None if !forbidden.is_empty() => {}
             _ => self.plan = Some(new_plan),
         }
         Some(forbidden)
     }
 
-    /// Adds the plan to `updates` with a new version number, unless the proxy already has it.
+    /// Adds the proxy's current configuration to `updates` with a new version number, unless the
+    /// proxy already has it.
     fn send_plan(&mut self, updates: &mut Vec<Update>) {
         let Some(mut plan) = self.plan.clone() else {
             // There is no configuration to send, but the proxy must still be told if it was
@@ -589,8 +599,8 @@ impl ProxyUpdater {
     /// configuration refers to.
     fn want_certificates_and_instances(&mut self) {
         let Some(plan) = &self.plan else { return };
-        // A configuration is cut down to its intentions if the proxy's token is revoked, or if
-        // memory is short. Only in the second case does the proxy keep getting certificates.
+        // If the configuration is partial because the proxy's token was revoked, the proxy gets no
+        // more certificates. If it is partial because memory is short, the proxy still gets them.
         if plan.is_partial && self.shortage.is_none() {
             return;
         }

@@ -43,9 +43,9 @@ objects! {
 }
 
 impl ApiIntention {
-    /// Decodes an intention that comes from another agent or from a snapshot. Unknown keys
-    /// are ignored, except inside a permission, which is the only place where one could
-    /// restrict access.
+    /// Decodes an intention that comes from another agent or from a snapshot. Unknown keys are
+    /// ignored, except inside `Permissions`. There, an unknown key could be a condition, and
+    /// ignoring it could allow too much.
     ///
     /// # Errors
     /// Fails if a value has the wrong type, or a permission contains an unknown key.

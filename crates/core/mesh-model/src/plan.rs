@@ -50,7 +50,8 @@ pub struct Plan {
     /// The proxy then applies the new intentions, and keeps the rest of its current configuration.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_partial: bool,
-    /// True while the proxy is not registered.
+    /// True while the proxy is deregistered from its agent. It then stops accepting incoming calls,
+    /// but keeps its open connections.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_draining: bool,
     pub listeners: Vec<Listener>,
@@ -87,7 +88,8 @@ pub enum LogSink {
 /// The part of a proxy's configuration that only Envoy uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EnvoySettings {
-    /// The entries of [`Plan::warnings`] that concern only the built-in proxy.
+    /// The entries of [`Plan::warnings`] that do not apply to Envoy, because they describe
+    /// limitations of the built-in proxy.
     pub irrelevant_warnings: Vec<String>,
     /// The idle timeout towards the local application. 0 disables Envoy's default timeout.
     pub local_idle_timeout_ms: Option<u64>,
@@ -291,9 +293,9 @@ impl Plan {
     pub fn adapt_to(&mut self, format: u32) {
         if format < 3 {
             self.version = 0;
-            // A proxy that predates format 3 cannot drain a listener, so its ports stay open.
-            // Removing the listener is no alternative, because its open connections would stop
-            // receiving changes to intentions.
+            // A proxy this old cannot close a listener's port while it keeps serving the open
+            // connections, so leave its ports open. Removing the listener would close the port, but
+            // its open connections would then miss changes to intentions.
             self.set_draining(false);
             for listener in &mut self.listeners {
                 for site in &mut listener.sites {
@@ -383,7 +385,8 @@ impl Plan {
         merged
     }
 
-    /// Removes the listeners through which callers could reach these ports of the agent.
+    /// Removes every listener that forwards to one of `ports`, which are the ports of the agent's
+    /// own APIs. Such a listener would expose those APIs to the proxy's callers.
     pub fn close_routes_to(&mut self, ports: &[u16]) {
         let (closed, open): (Vec<_>, _) = self
             .listeners
@@ -436,7 +439,8 @@ fn inbound_sites_mut(listeners: &mut [Listener]) -> impl Iterator<Item = &mut Si
         .flat_map(|listener| &mut listener.sites)
 }
 
-/// Makes each of `targets` that `site` routes to use HTTP/2 if, and only if, the site does.
+/// Sets `is_http2` on the upstream targets of one service (`site`), according to that service's
+/// protocol.
 fn apply_protocol_to_targets(site: &Site, targets: &mut [Target]) {
     let splits = site.routes.iter().flat_map(|route| &route.splits);
     for position in splits.flat_map(|split| &split.targets) {
@@ -473,8 +477,11 @@ impl Role {
 
 impl Site {
     /// Returns true if a listener with this `role` offers HTTP/2 in the TLS handshake for this
-    /// service. The inbound listener of an HTTP/1.1 service does not, because Consul's built-in
-    /// proxy would accept the offer even if its application does not speak HTTP/2.
+    /// service.
+    ///
+    /// The inbound listener of an HTTP/1.1 service does not offer it. If the caller is Consul's
+    /// built-in proxy, it would choose HTTP/2 even though the application behind it may speak only
+    /// HTTP/1.1.
     pub fn offers_http2(&self, role: Role) -> bool {
         if role == Role::Inbound {
             self.protocol.is_http2()

@@ -72,8 +72,8 @@ objects! {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProxySettings {
     pub config: ProxyConfig,
-    /// The limits of the built-in proxy. Their keys in `Config` are the names of a load balancer's
-    /// limits, with durations in milliseconds.
+    /// The timeouts and limits of the built-in proxy. In `Config`, each has the same name as for
+    /// Tribune's load balancer, but timeouts are in milliseconds, as in `idle_timeout_ms`.
     pub limits: Limits,
     /// The parsed form of `config.trusted_proxies`.
     pub trusted_networks: Vec<IpNet>,

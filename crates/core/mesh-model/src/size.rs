@@ -58,7 +58,8 @@ pub fn of_plan(plan: &Plan) -> usize {
     let target_bytes: usize = targets.iter().map(of_target).sum();
     let string_bytes =
         plan.identities.heap_bytes() + plan.host_names.heap_bytes() + plan.warnings.heap_bytes();
-    // The formats of the access log count once for each site.
+    // The access log's format strings are repeated for each service behind a listener, so their
+    // size is multiplied by `site_count` below.
     let log_bytes = envoy.log_text_format.len() + envoy.log_json_format.len();
     size_of::<Plan>()
         + listener_bytes

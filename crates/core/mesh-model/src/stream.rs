@@ -40,7 +40,7 @@ pub fn fails_calls(note: &str) -> bool {
 /// One line of the stream from an agent to a proxy.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Update {
-    /// The proxy's listeners, routes, targets and intentions.
+    /// The proxy's configuration, apart from its certificates and the instances of its upstreams.
     Plan(Box<Plan>),
     Certificate(Certificate),
     Instances(Instances),
@@ -58,7 +58,8 @@ pub enum Update {
     Unregistered,
 }
 
-/// The first format in which a proxy understands partial plans, `Revoked` and `Unregistered`.
+/// The first version of the agent-to-proxy protocol that has the messages `Revoked` and
+/// `Unregistered`, and configurations that update only the intentions (`Plan::is_partial`).
 const FORMAT_WITH_PARTIAL_PLANS: u32 = 3;
 
 const TOO_OLD_WARNING: &str = "it gets no new configuration or intentions, because its token is \
@@ -214,8 +215,8 @@ pub struct XdsClient {
 }
 
 impl XdsClient {
-    /// Explains why the client does not have its configuration, if that is the case. The result is
-    /// the rest of a sentence that starts with the name of the client.
+    /// Explains why this xDS client lacks its configuration, or returns `None` if it has it. The
+    /// text is meant to follow the client's name, as in "web rejected its ...".
     pub fn fault(&self) -> Option<String> {
         let mut faults = Vec::new();
         for (kind, error) in &self.rejections {

@@ -15,12 +15,12 @@ pub struct Traffic {
     /// Whether a call is allowed if no intention (a rule on who may call whom) applies to it.
     pub default_action: Verdict,
     pub pairs: Vec<TrafficPair>,
-    /// The services whose callers are not all listed in `pairs`, because a limit on the number of
-    /// tracked pairs was reached. If the list contains `*`, any service may be affected.
+    /// The services whose list of callers is incomplete, because the limit on tracked
+    /// caller-destination pairs was reached. If this contains `*`, any service may be affected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub incomplete: Vec<String>,
-    /// Details of the services that appear in `pairs`. Services that are not registered are
-    /// omitted.
+    /// Details of each service that appears in this response as a caller or a destination, by name.
+    /// Services that are not registered are omitted.
     #[serde(default)]
     pub services: BTreeMap<String, TrafficService>,
     /// The services that call the requested service, but whose calls are routed to other services.
@@ -88,13 +88,14 @@ pub enum Reporting {
     Silent,
 }
 
-/// Returns why the TCP connections between two services fail, given the cause that the leader has
-/// recorded. Returns `None` if the connections are merely denied by an intention.
+/// Corrects the `reported` cause of failed TCP connections between two services, which can be
+/// misleading with older versions of the proxy. Returns `None` if the connections are merely denied
+/// by an intention.
 pub fn cause_over_tcp(reported: FailureCause, verdict: Verdict) -> Option<FailureCause> {
     match reported {
-        // Older versions of the proxy do not report why calls fail, and the leader then records
-        // `ErrorResponses`. That cannot be right for TCP, which has no responses. Over TCP, those
-        // proxies count an error when they cannot connect to their application.
+        // TCP has no error responses. This cause is only the default for older versions of the
+        // proxy, which report errors without a reason. For TCP, they report an error when they
+        // cannot connect to their application.
         FailureCause::ErrorResponses => Some(FailureCause::ApplicationDown),
         // Older versions of the proxy deny a call by closing the connection, which the caller
         // reports as broken. If an intention denies the call, that is not a failure.

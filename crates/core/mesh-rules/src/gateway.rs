@@ -50,7 +50,8 @@ pub(crate) fn expand<'a, T: Listed>(
     })
 }
 
-/// Returns those of `services` that no item names explicitly.
+/// Returns the `services` that are not listed by name in `items`, the service list of a gateway's
+/// configuration entry.
 fn unlisted<'a, T: Listed>(services: &'a [String], items: &[T]) -> Vec<&'a str> {
     let listed = items.iter().map(Listed::name).collect_set();
     services
@@ -229,7 +230,8 @@ pub fn services<E>(
             .collect_set();
         for listener in read_row::<IngressGateway>(row).listeners.iter() {
             for (service, item) in expand(&listener.services, wildcard) {
-                // A service that only a wildcard selects must use the listener's protocol.
+                // If the gateway's entry includes the service only through `*`, skip the service
+                // unless its protocol matches the listener's.
                 let is_named = named_in_entry.contains(&service.to_ascii_lowercase());
                 if is_named || listener.protocol == protocol_of(entries, service) {
                     reserve(GATEWAY_SERVICE_BYTES + item.hosts.heap_bytes())?;

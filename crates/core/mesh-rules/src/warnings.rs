@@ -231,7 +231,8 @@ pub(crate) fn of_missing_sni(services: &[LinkedService]) -> Option<String> {
     ))
 }
 
-/// Returns the warning about a missing `SNI`, if it concerns this service of the gateway.
+/// Returns a warning if the terminating gateway's settings for `service` have a `CAFile` but no
+/// `SNI`.
 pub fn of_missing_sni_for(entry: &TerminatingGateway, service: &str) -> Option<String> {
     let find_named = |name: &str| {
         entry
@@ -603,7 +604,8 @@ impl Restriction {
             .find_map(|extension| Restriction::of_extension(&extension.name, extension.required))
     }
 
-    /// An Envoy extension counts as a restriction if it is required, or if it authorizes requests.
+    /// Returns `Some` if it would be unsafe to ignore this Envoy extension, because it is marked as
+    /// required or it authorizes requests.
     fn of_extension(name: &str, is_required: bool) -> Option<Restriction> {
         if is_required || name == "builtin/ext-authz" {
             Some(Restriction::Extension(name.to_owned()))

@@ -192,9 +192,9 @@ pub fn plan(
     let after = apply_within_limits(entries, &command)?;
     let changed_row = command.put.first().or(old.map(|old| &**old));
     let name = changed_row.map_or("", |row| &row.name);
-    // A chain may be too large after this write only if it was too large before. A restore or an
-    // earlier version can leave such a chain, and the operator must be able to shrink it
-    // step by step.
+    // Reject the write if it pushes a discovery chain over the size limit. A chain that was already
+    // too large is tolerated, so that the operator can shrink it step by step. Such a chain can
+    // come from a restore, or from an older version of Tribune.
     let too_large_after = check_graph(&after, datacenter, &key.kind, name)?;
     for service in &too_large_after {
         if !is_chain_too_large(entries, datacenter, service) {
@@ -204,8 +204,8 @@ pub fn plan(
     Ok(Some(command))
 }
 
-/// Returns a command that changes nothing yet, and records the version of `entries` that it was
-/// checked against.
+/// Returns an empty command, to which the caller adds its changes. The command records the current
+/// index of `entries`, which identifies the state against which the changes were validated.
 fn empty_command(entries: &EntryTables) -> EntryCommand {
     EntryCommand {
         checked_at: entries.indexes.all,

@@ -84,8 +84,9 @@ fn expand_struct(name: &Ident, fields: &Fields) -> TokenStream {
     code
 }
 
-/// Generates the code for an enum. `from_variant` builds unit and newtype variants directly. For
-/// any other variant, it has the format call `from_fields`, which gets an arm for that variant too.
+/// Generates the code for an enum. The generated `from_variant` builds unit and newtype variants
+/// directly. Tuple and struct variants are built by the generated `from_fields`, which has a match
+/// arm for each of them.
 fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
     let mut from_variant_arms = Vec::new();
     let mut from_fields_arms = Vec::new();

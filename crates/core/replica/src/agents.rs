@@ -39,19 +39,22 @@ pub const TRIBUNE_ROLE: &str = "tribune_role";
 pub const TRIBUNE_ROLE_SERVER: &str = "server";
 pub const TRIBUNE_ROLE_CLIENT: &str = "client";
 
-/// Set on a server with `serve_consul_agents`. Its value is a [`crate::clusters::ClaimTag`].
+/// The gossip tag of a server that has `serve_consul_agents` enabled. If several clusters offer to
+/// serve Consul's agents, the priority in this tag decides between them. For the format, see
+/// [`crate::clusters::ClaimTag`].
 pub const SERVES_CONSUL: &str = "tribune_serves";
 
-/// A gossip tag that a server sets if it sees another cluster's servers in the pool while its own
-/// cluster is new. The tag tells the new cluster's first leader to put the cluster in standby,
-/// where it rejects writes. The leader may never have seen the other servers itself.
+/// A gossip tag that a server of a new cluster sets if it sees another cluster's servers in the
+/// pool. It tells the new cluster's first leader, which might not have seen them, to put the
+/// cluster in standby (a mode that rejects writes).
 ///
-/// The tag is removed once the leader has decided whether to use standby.
+/// The tag is removed once the leader has made its decision.
 pub const MET_SERVERS: &str = "tribune_met";
 
-/// A gossip tag with which a server that has `start_in_standby` asks the leader to put an unused
-/// cluster in standby, where it rejects writes. The server removes the tag once its cluster has
-/// user data or is more than a few minutes old.
+/// A gossip tag that a server sets if it is configured with `start_in_standby`. It asks the leader
+/// of a brand-new cluster to put the cluster in standby (a mode that rejects writes).
+///
+/// The server removes the tag once its cluster has user data or is more than a few minutes old.
 pub const ASKS_FOR_STANDBY: &str = "tribune_standby";
 
 /// The tag in which a server lists the Consul agents that recently tried to stream from it, one
@@ -62,19 +65,23 @@ pub const STREAMING_AGENT: &str = "tribune_streams";
 /// refused to sign, one name per line.
 pub const UNCERTIFIED_AGENT: &str = "tribune_uncertified";
 
-/// The gossip tag in which a server announces that a Consul agent's certificate problem is fixed,
-/// while another server still lists that agent in `UNCERTIFIED_AGENT`. Each line contains `c` (the
-/// agent has connected) or `s` (its certificate was signed), and the agent's name.
+/// The gossip tag in which a server lists the Consul agents whose certificate problem is fixed.
+/// This overrides another server's outdated report in `UNCERTIFIED_AGENT`.
+///
+/// Each line has a letter and an agent's name. The letter is `c` if the agent has connected, or `s`
+/// if its certificate was signed.
 pub const CERTIFIED_AGENT: &str = "tribune_certified";
 
 /// The tag that holds the expiry date of one of the agent's certificates. It is set only while that
 /// date is near.
 pub const CERTIFICATE_END: &str = "cert_end";
 
-/// Set while the agent serves an Envoy of the mesh.
+/// A gossip tag that an agent sets while it supplies the configuration of an Envoy proxy in the
+/// service mesh.
 pub const ENVOY: &str = "envoy";
 
-/// Set while the servers refuse the token of one of the agent's services or checks.
+/// A gossip tag that an agent sets while the servers reject the ACL token of one of its services or
+/// checks.
 pub const REFUSED_TOKEN: &str = "refused";
 
 /// A gossip tag that a client agent sets while it cannot reach any of the servers that gossip
@@ -106,8 +113,8 @@ pub const PROMOTION: &str = "promotion";
 /// Set in the WAN pool while a server cannot replicate data with its replication token.
 pub const BAD_TOKEN: &str = "bad_token";
 
-/// The prefix of every new Tribune-specific tag, so that an agent can hide a tag that its version
-/// does not know yet.
+/// The prefix of every new Tribune-specific gossip tag. Agents hide these tags from API clients.
+/// The prefix lets an agent recognize a tag that was added in a later version.
 const OWN_TAG_PREFIX: &str = "tribune_";
 /// The Tribune-specific tags that were introduced before the prefix `tribune_`.
 const UNPREFIXED_OWN_TAGS: [&str; 10] = [

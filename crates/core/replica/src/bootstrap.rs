@@ -23,8 +23,9 @@ use crate::message::Hello;
 /// cluster on its own.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Only a cluster younger than this is abandoned in favour of another. The age is measured from the
-/// start of its CA certificate, which is backdated by one minute.
+/// The servers of a newly started cluster may discard it and join an existing cluster, but only
+/// while theirs is younger than this. The age is measured from the start of its CA certificate,
+/// which is backdated by one minute.
 const YOUNG_MAX: Duration = Duration::from_secs(11 * 60);
 
 /// True for a cluster that was started only a few minutes ago. `began_s` is the start of its CA
@@ -73,8 +74,8 @@ impl Obstacle {
 /// The cluster that a server wants to join.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WantedCluster {
-    /// The id of the cluster to join. It is `None` unless the gossip pool shows a server of the
-    /// cluster to join, or an agent of a different cluster.
+    /// The id of the cluster to join, which this server announces so that no other cluster adds it.
+    /// `None` if the server announces no preference.
     pub id: Option<Uuid>,
     /// True while this server is still trying to join the gossip pool. During that time, it sends
     /// no `Hello` messages to other servers.
@@ -126,8 +127,8 @@ impl ClusterDiscovery<'_> {
                 .find(|hello| hello.server.name.folded() == name)
         };
 
-        // If the pool has servers of several clusters, prefer to report a server of the cluster
-        // that this server wants to join.
+        // Each server with data is a reason not to start a new cluster, but only one reason is
+        // returned. Prefer one from the cluster that this server wants to join.
         let wanted = self.wanted_id();
         let most_important = self
             .others()
@@ -156,14 +157,14 @@ impl ClusterDiscovery<'_> {
             return false;
         }
         // If `other` lacks the gossip tag `cluster`, only its `Hello` message can tell whether it
-        // has data. If its tag says that it is empty, wait for the message only shortly after the
-        // start.
+        // has data. If the tag says that it has none, wait for its `Hello` only during the first
+        // `JOIN_TIME_MAX` of this server's uptime.
         other.cluster == ClusterTag::Unknown || self.now < JOIN_TIME_MAX
     }
 
-    /// Returns the cluster that this server should join. The gossip pool may contain several
-    /// clusters, so the server names this one in its `Hello` messages. That keeps the other
-    /// clusters from adding it.
+    /// Returns the cluster that this server should join. The server puts the result in its `Hello`
+    /// messages to other servers. If the gossip pool contains several clusters, that keeps the
+    /// wrong cluster's leader from adding this server as a member.
     pub fn wanted_cluster(&self) -> WantedCluster {
         WantedCluster {
             id: self.wanted_id(),
@@ -171,8 +172,12 @@ impl ClusterDiscovery<'_> {
         }
     }
 
-    /// Returns the id of the cluster that this server belonged to before, or else normally of the
-    /// one that most agents belong to. Returns `None` if there is no need to name a cluster.
+    /// Returns the id of the cluster that this server asks to join. That is the cluster that it
+    /// belonged to before. If it remembers none, it normally picks the cluster with the most
+    /// agents.
+    ///
+    /// Returns `None` if the gossip pool gives no reason to fear that the wrong cluster could add
+    /// this server.
     fn wanted_id(&self) -> Option<Uuid> {
         let wanted = match self.remembered {
             Some(remembered) => remembered,
@@ -185,10 +190,12 @@ impl ClusterDiscovery<'_> {
             }
         };
 
-        // Returning the id keeps every other cluster from adding this server. That is needed if the
-        // pool shows a second cluster. It is also needed if the pool shows only the cluster to
-        // join, with a server that stores it on disk: a server that is not visible yet may have
-        // started a second cluster.
+        // If this server announces `wanted`, the leaders of other clusters will not add it as a
+        // member. It does so in two cases:
+        //
+        // - An agent in the pool belongs to a different cluster.
+        // - `wanted` has a server that is not in dev mode. A second cluster may then exist, even if
+        //   none of its agents is visible yet.
         let must_announce = present_others(self.pool, self.own).any(|other| {
             let Some(cluster) = other.cluster.cluster() else {
                 return false;
@@ -200,7 +207,8 @@ impl ClusterDiscovery<'_> {
     }
 }
 
-/// True for a server that has not left the pool, and belongs to a cluster that is stored on disk.
+/// True for a server that has not left the pool, and belongs to a cluster that persists its data,
+/// unlike an in-memory dev cluster.
 fn is_server_with_data(member: &PoolMember) -> bool {
     let is_durable = member
         .cluster
@@ -229,8 +237,8 @@ fn obstacle_of(
             is_alive: true,
         },
         None if !has_met(&name) => Obstacle::Unknown(name),
-        // No recent `Hello` also means that the server has a leader, because it stops repeating
-        // that message once it has one.
+        // Either the server's recent `Hello` message says that it has a leader, or it has stopped
+        // sending them. A server stops only once it has a leader.
         _ => Obstacle::HasLeader(name),
     }
 }
@@ -264,14 +272,15 @@ impl NewCluster<'_> {
                     .push((server, cluster));
             }
         }
-        // Keep only the clusters that some server announces as permanent, with `ClusterTag::Of`.
+        // Consider only established clusters, which will never be discarded in favour of another.
+        // At least one of their servers has the gossip tag `ClusterTag::Of`.
         servers_by_cluster.retain(|_, servers| {
             servers
                 .iter()
                 .any(|(server, _)| matches!(server.cluster, ClusterTag::Of(_)))
         });
-        // Keep this cluster if another of its servers announces it as permanent. That server may
-        // know of user data that would otherwise be lost.
+        // Do not abandon this server's own cluster if another of its servers reports it as
+        // established. That server may know of user data that would be lost.
         if servers_by_cluster.contains_key(&self.id) {
             return None;
         }

@@ -23,7 +23,8 @@ use crate::wire::coordinate::{Coordinate, DIMENSIONS, ERROR_MAX, HEIGHT_MIN};
 #[derive(Debug, Default)]
 pub(crate) struct Coordinates {
     pub own: Coordinate,
-    /// The differences between the most recent round-trip times and the distances, in seconds.
+    /// The errors of the most recent predictions, in seconds. Each is a measured round-trip time to
+    /// a peer, minus the distance between this node's coordinate and the peer's.
     residuals: [f64; RESIDUALS],
     peers: SortedMap<NodeName, Peer>,
 }
@@ -97,7 +98,8 @@ impl Coordinates {
 fn correct_position(own: &mut Coordinate, other: &Coordinate, measured: f64, seed: u64) {
     let residual = measured - predicted(own, other);
     let relative_error = residual.abs() / measured;
-    // The less accurate this node is compared with the peer, the more it changes.
+    // The larger this node's error estimate is compared with the peer's, the further this node's
+    // coordinate moves.
     let weight = own.error / (own.error + other.error).max(DISTANCE_MIN);
     let rate = CORRECTION_RATE * weight;
     own.error = (own.error + rate * (relative_error - own.error)).min(ERROR_MAX);

@@ -24,14 +24,15 @@ use crate::{liveness, members};
 /// To make Consul's agents drop it from their server lists, a server briefly pretends to have
 /// failed. It sends a dead message about itself this many times, since packets can be lost.
 const FAILURE_REPORTS: u8 = 4;
-/// The pause after each dead message that a server sends about itself while it pretends to have
-/// failed. The last one must arrive well before the server's rejoin, because Consul's agents handle
-/// a rejoin first if both are waiting.
+/// The pause after each dead message that a server sends about itself, to make Consul's agents drop
+/// it from their server lists. The server rejoins after the last pause. Without that pause, a
+/// Consul agent could process the rejoin before the dead message.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How far `vouch_for` advances the Lamport clock before it sends a join intent for a member that
-/// once left. The join intent must be later than the leave time that any agent has recorded. A wide
-/// margin is needed, because each push/pull exchange raises that leave time a little.
+/// How far `vouch_for` advances the Lamport clock before it announces that a member who once left
+/// has rejoined. Agents ignore that announcement unless its time is later than the time at which
+/// they think the member left. Their record of that time creeps upwards with every push/pull
+/// exchange, so the margin is wide.
 const VOUCH_AHEAD: u64 = 1024;
 
 /// Makes Consul's agents drop this node from their server lists, which they do only when a server
@@ -124,10 +125,11 @@ pub(crate) fn report_stopped(state: &mut State, name: &str) {
     send_to_all(state, messages);
 }
 
-/// Sends every node a join intent on behalf of the live member `name`.
+/// Tells every node that the live member `name` has joined, by sending a join intent on its behalf.
 ///
-/// If one agent still lists the name as left, Consul's agents mark the live member as leaving. The
-/// member is never told about this status, so it cannot correct the status itself.
+/// This is needed after a member has left and come back. An agent that missed the return can spread
+/// the old "left" status to Consul's agents, which then mark the member as leaving. The member
+/// never hears of this, so it cannot correct it.
 pub(crate) fn vouch_for(state: &mut State, name: &str) {
     let member = state.members.iter().find(|member| *member.name == *name);
     if member.is_none_or(|member| member.status != MemberStatus::Alive) {

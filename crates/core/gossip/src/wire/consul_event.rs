@@ -10,7 +10,8 @@ pub const CONSUL_EVENT_PREFIX: &str = "consul:event:";
 
 /// The version of the format in which Consul's agents encode an event's payload.
 const VERSION: u8 = 1;
-/// The map key for `ConsulEvent::is_copy`. Consul's agents do not know this key, and skip it.
+/// The map key that marks an event as a duplicate: the sender has also sent it in Tribune's own
+/// format. Consul's agents do not know this key, and skip it.
 const IS_COPY_KEY: &str = "tribune";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

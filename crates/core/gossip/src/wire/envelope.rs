@@ -315,8 +315,8 @@ const STREAM_HEAD_BYTES: usize = 1 + 4;
 /// The number that identifies LZW, the only compression algorithm.
 const LZW: u8 = 0;
 const LZW_LITERAL_BITS: u8 = 8;
-/// The highest compression ratio that is accepted. The state of a large pool shrinks only a few
-/// times, and a higher limit would let a short message use a lot of memory.
+/// A message may expand to at most this multiple of its compressed size. Real member lists compress
+/// far less, and a higher limit would let a short message use a lot of memory.
 const COMPRESSION_RATIO_MAX: usize = 32;
 /// The maximum length of a pool's label, because the length is encoded in a single byte.
 pub const LABEL_BYTES_MAX: usize = 255;

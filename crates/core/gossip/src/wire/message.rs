@@ -84,7 +84,8 @@ impl<'a> Message<'a> {
             PING => Message::Ping(Ping::read(reader)?),
             INDIRECT_PING => Message::IndirectPing(IndirectPing::read(reader)?),
             ACK => {
-                // Each call consumes the whole map, so the first one reads from a copy.
+                // `sequence` and `read_payload` each consume the whole map, so `sequence` gets a
+                // clone of the reader.
                 let sequence = sequence(&mut reader.clone())?;
                 Message::Ack(sequence, read_payload(reader)?)
             }

@@ -178,7 +178,8 @@ impl Header {
 /// the search expensive by sending small pieces.
 #[derive(Debug, Default)]
 pub struct MessageEnd {
-    /// Everything before this position is known to belong to the message.
+    /// The number of bytes at the start of the TCP message that have already been parsed. Parsing
+    /// resumes here when more bytes arrive.
     position: usize,
     /// The number of MessagePack values that are still expected at `position`, not counting the
     /// values that are nested in them.

@@ -130,7 +130,8 @@ struct Compiler<'a> {
     protocol: Option<Protocol>,
     /// The targets that have been reached so far, by id.
     targets: BTreeMap<String, ChainTarget>,
-    /// The number of visits to services so far, which `STEPS_MAX` limits.
+    /// How many times the compiler has visited a service, counting repeats. Compilation fails once
+    /// this exceeds `STEPS_MAX`.
     steps: usize,
     /// The estimated memory that the chain takes so far.
     bytes: usize,
@@ -195,8 +196,8 @@ impl<'a> Compiler<'a> {
     /// Checks that `service` has the same protocol as the rest of the discovery chain. Each call
     /// also counts towards `STEPS_MAX`, the limit on the chain's size.
     fn visit_service(&mut self, service: &str) -> Result<(), ChainError> {
-        // In a chain, a `service-defaults` entry without a protocol hides the protocol from
-        // `proxy-defaults`, so the service counts as TCP.
+        // The protocol from `proxy-defaults` applies only if the service has no `service-defaults`
+        // entry. If that entry exists but sets no protocol, the service counts as TCP.
         let entries = self.entries_of(service);
         let given = entries
             .defaults
@@ -251,8 +252,11 @@ impl<'a> Compiler<'a> {
         })
     }
 
-    /// Returns the splitter that applies to `target`, if any. `outer` lists the services of the
-    /// splitters that lead here. A split to the splitter's own service goes on to its resolver.
+    /// Returns the `service-splitter` entry that applies to `target`, if any.
+    ///
+    /// Splitters can be nested, and `outer` lists the services whose splitters the traffic has
+    /// already passed. If a splitter sends traffic to its own service, that traffic is not split
+    /// again.
     fn splitter_of(
         &mut self,
         target: &ChainTarget,
@@ -418,8 +422,9 @@ fn check_target(
     })
 }
 
-/// Returns the failover targets of `target`: the listed targets, and then one for each listed
-/// datacenter. Without either list, the only one is the failover's service and subset.
+/// Returns the failover targets of `target`: first those in `failover.targets`, and then one for
+/// each of `failover.datacenters`. If both lists are empty, returns a single target made from
+/// `failover.service` and `failover.subset`.
 fn failover_targets(
     target: &ChainTarget,
     failover: &Failover,

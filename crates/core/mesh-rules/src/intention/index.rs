@@ -25,8 +25,9 @@ impl<'a> IntentionIndex<'a> {
 
     /// Returns the intention that decides on a call, or `None` if the default policy decides.
     pub fn find(&mut self, call: Call<'_>) -> Option<&Intention> {
-        // Of the intentions for the exact names and for `*`, the one with the highest precedence
-        // decides, which is the one with the lowest rank.
+        // Up to four intentions can match, because the source and the destination can each match by
+        // name or by `*`. The one with the highest precedence wins, and it has the smallest
+        // `rank()`.
         let entry_names = [self.decode(call.destination), self.decode(WILDCARD)];
         let mut candidates = Vec::new();
         for entry_name in entry_names.into_iter().flatten() {

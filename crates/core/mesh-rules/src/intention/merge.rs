@@ -25,9 +25,9 @@ pub struct Versions<'a> {
 pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
     let mut merged = intentions_by_caller(versions.copy);
     for (caller, in_source) in intentions_by_caller(versions.source) {
-        // If the replicating datacenter has no intention for this caller, wildcards and the default
-        // policy decide there, and they may already deny the caller. So adopt only a deny, which
-        // cannot widen access.
+        // If the local entry (`versions.copy`) has no intention for this caller, a wildcard or the
+        // default policy may be denying it. Adding the other datacenter's intention could then
+        // widen access, so add it only if it is a deny.
         let copy_reach = merged.get(&caller).map_or(Reach::Partial, Reach::of);
         if Reach::of(&in_source) < copy_reach {
             merged.insert(caller, in_source);
@@ -36,9 +36,12 @@ pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
     entry_of(versions, merged)
 }
 
-/// Applies another datacenter's changes to the replicating datacenter's `service-intentions` entry
-/// (`versions.copy`), and returns the result. The changes are the differences between that other
-/// datacenter's previous entry (`earlier`) and its current one (`versions.source`).
+/// Replays another datacenter's changes to a `service-intentions` entry on the local entry, and
+/// returns the result.
+///
+/// - `earlier` is the other datacenter's entry before the changes.
+/// - `versions.source` is its entry after the changes.
+/// - `versions.copy` is the local entry.
 pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Option<EntryRow> {
     let mut merged = intentions_by_caller(versions.copy);
     let before = intentions_by_caller(earlier);
@@ -54,9 +57,12 @@ pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Optio
     entry_of(versions, merged)
 }
 
-/// Returns `entry` without the intentions that one datacenter has deleted, except for denies, which
-/// are kept. `side` is that datacenter's version of the entry. `was_deleted` is called with the
-/// name and peer of a caller that `side` lacks, and says whether its intention was deleted there.
+/// Returns `entry` without the intentions that one datacenter has deleted. An intention with the
+/// action `deny` is never removed.
+///
+/// `side` is that datacenter's version of the entry. An intention that is missing from `side` may
+/// have been deleted, or may never have arrived. `was_deleted` tells which, given the name and peer
+/// of the intention's caller.
 pub fn without_deleted(
     entry: &EntryRow,
     side: Option<&EntryRow>,
@@ -79,8 +85,10 @@ pub fn without_deleted(
     entry_of(versions, kept)
 }
 
-/// Returns the `service-intentions` entry `copy` with only its deny intentions. A replicating
-/// datacenter uses this when the entry has been deleted in the datacenter that it replicates from.
+/// Returns the `service-intentions` entry `copy` with only its deny intentions.
+///
+/// This resolves a replication conflict in which another datacenter deleted the entry while it was
+/// changed locally. Dropping the denies too could let in callers that an operator has blocked.
 pub fn only_denies(copy: &EntryRow) -> Option<EntryRow> {
     let mut kept = intentions_by_caller(Some(copy));
     kept.retain(|_, intention| Reach::of(intention) == Reach::Nothing);
@@ -162,9 +170,9 @@ fn entry_of(
     }
     let base = copy.or(source)?;
 
-    // If `source` or `copy` has a field that only a newer version of Tribune knows, skip the merge
-    // and return `copy` unchanged. Encoding the entry again would drop that field, which may
-    // restrict access.
+    // If either datacenter's entry has a field that only a newer version of Tribune knows, skip the
+    // merge and keep the local entry (`copy`). Merging would lose the field, and so might lift an
+    // access restriction.
     let has_unknown_field = source
         .into_iter()
         .chain(copy)

@@ -14,7 +14,8 @@ use tribune_state::filter::FilterError;
 
 use crate::request::{Request, RequestMatch};
 
-/// The compiled rules of one service. Each decision is paired with the caller that it applies to.
+/// The intentions that protect one service, compiled for enforcement. Each element holds the name
+/// of a calling service (or `*`), and what that caller may do.
 #[derive(Debug)]
 pub struct Policy(Vec<(String, Arc<Decision>)>);
 

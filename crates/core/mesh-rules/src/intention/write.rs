@@ -35,8 +35,8 @@ pub(crate) fn changed(
     destination: &str,
     sent: ApiIntention,
 ) -> Result<Option<Entry>, WriteError> {
-    // If the stored entry has a field from a later version, parsing fails and the write is refused.
-    // Otherwise, rewriting the entry would drop that field.
+    // Parsing fails if the stored entry has a field that only a newer version of Tribune knows. The
+    // write is then refused, because rewriting the entry would lose that field.
     let stored = entries
         .get(kind::INTENTIONS, destination)
         .map(|row| Entry::parse(row.json.expose()))

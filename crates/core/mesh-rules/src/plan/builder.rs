@@ -37,7 +37,8 @@ pub(super) struct Builder<'a> {
     pub config: ProxyConfig,
     /// The settings that are invalid or have no effect. They become warnings in `finish`.
     pub findings: Findings,
-    /// Builds the routes and targets, and keeps count of the plan's size.
+    /// Builds the proxy's routes and targets, and tracks how much memory the proxy's configuration
+    /// uses.
     pub routing: Routing<'a>,
     /// Converts intentions into the rules that the proxy enforces. It is created on first use.
     caller_rules: Option<CallerRules<'a>>,
@@ -201,8 +202,9 @@ impl<'a> Builder<'a> {
             let addresses = self.gateway_addresses(&listener);
             let bytes = size::of_listener(&listener, &self.routing.targets);
             for (position, address) in addresses.into_iter().enumerate() {
-                // The listener is cloned for each address. The first clone is already counted
-                // against the memory limit, and each further one is added only if it fits.
+                // A proxy's configuration has a size limit. The copy for the first address replaces
+                // the original listener, so it takes no extra space. Each further copy is added
+                // only if it fits.
                 if position == 0 || self.reserve_listener_copy(bytes).is_ok() {
                     self.plan.listeners.push(Listener {
                         address,
@@ -225,8 +227,8 @@ impl<'a> Builder<'a> {
             addresses.insert(listener.address.clone());
         }
         for binding in self.config.gateway_bindings.values() {
-            // An ingress gateway ignores the port of a binding, because its configuration entry
-            // defines its ports.
+            // An ingress gateway ignores the ports in `envoy_gateway_bind_addresses`, because its
+            // configuration entry defines its ports.
             let uses_binding_port = binding.port > 0 && listener.role == Role::Inbound;
             let port = if uses_binding_port {
                 binding.port
@@ -246,7 +248,7 @@ impl<'a> Builder<'a> {
     /// Counts `bytes` against the memory limit of the proxy's configuration, for a listener that is
     /// cloned to listen on one more address.
     fn reserve_listener_copy(&mut self, bytes: usize) -> Result<(), ChainError> {
-        // The second reservation is attempted even if the first one fails.
+        // Count both the fixed overhead of a listener and its contents.
         let site_result = self.reserve_site(&[]);
         let contents_result = self.routing.reserve(bytes);
         site_result.and(contents_result)
@@ -312,9 +314,10 @@ fn is_covered_by_all_interfaces(address: &str, addresses: &BTreeSet<String>) -> 
     on_all_interfaces != address && addresses.contains(&on_all_interfaces)
 }
 
-/// Returns true if a proxy must require TLS 1.3. That includes the case that cipher suites are
-/// configured, because proxies do not enforce that setting. It only restricts TLS 1.2, so requiring
-/// TLS 1.3 ensures that it is never violated.
+/// Returns true if a proxy must require TLS 1.3.
+///
+/// This is also true if cipher suites are configured. Tribune does not apply that list, so a TLS
+/// 1.2 connection could use a forbidden suite. The list does not concern TLS 1.3.
 pub(super) fn needs_tls13(min_version: &Keyword<TlsVersion>, cipher_suites: &[String]) -> bool {
     *min_version == TlsVersion::V1_3 || !cipher_suites.is_empty()
 }

@@ -98,7 +98,8 @@ fn build_routes(
         let position = routing.add(target(chain_target, site.protocol, in_catalog()));
         own_targets.push(position);
     }
-    // `targets_of` skips targets in peer clusters, so an empty list means that all are there.
+    // `targets_of` skips targets in peer clusters. So if the list is empty, every target of the
+    // service is in a peer cluster.
     if own_targets.is_empty() {
         return Err(ClosedUpstream::Peer);
     }

@@ -33,7 +33,8 @@ pub(super) fn add_listeners(builder: &mut Builder<'_>) {
     }
     let entry = entry.unwrap_or_default();
     builder.plan.identities.push(name.clone());
-    // A gateway with an access restriction that Tribune cannot enforce gets no listeners.
+    // If the gateway has a security setting that Tribune cannot enforce, such as an Envoy extension
+    // for authorization, give it no listeners at all.
     if builder.restriction(name).is_some() {
         return;
     }
@@ -170,9 +171,9 @@ fn listener_routes(
 fn add_host_names(builder: &mut Builder<'_>, entry: &IngressGateway) {
     let datacenter = builder.inputs.datacenter;
     let domain = builder.inputs.domain.trim_matches('.');
-    // This code knows only the local datacenter, so it misses a wildcard such as `*.dc2.consul`,
-    // which matches the servers of another datacenter. The server that signs the certificate knows
-    // all datacenters, and removes those wildcards.
+    // This check knows only the local datacenter. It therefore lets `*.dc2.consul` through,
+    // although that name covers `server.dc2.consul`. The server that signs the certificate knows
+    // all datacenters, and removes such names.
     let datacenters = [datacenter.to_owned()].into();
     let is_allowed = |host: &String| !gateway::is_name_of_server(host, domain, &datacenters);
     let (mut host_names, server_names): (Vec<_>, Vec<_>) =
@@ -272,7 +273,8 @@ fn bytes_for_hosts(builder: &Builder<'_>, routes: &[Route], item: &IngressServic
         .map(|route| size::of_route(route, &builder.routing.targets));
     let bytes_per_copy = route_sizes.sum::<usize>() + header_bytes;
     let host_name_bytes = routes.len() * item.hosts.heap_bytes();
-    // The routes for the first host are already counted, except for their added headers.
+    // The routes are copied once for each host name. The first copy replaces the original routes,
+    // so it needs extra memory only for the header rules that `item` adds.
     let further_hosts = item.hosts.len().saturating_sub(1);
     header_bytes + further_hosts * bytes_per_copy + host_name_bytes
 }

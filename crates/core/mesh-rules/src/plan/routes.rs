@@ -20,7 +20,8 @@ use crate::chain::{
     self, Chain, ChainError, ChainRequest, ChainRoute, ChainTarget, PLAN_BYTES_MAX, hundredths,
 };
 
-/// A plan may use the agent's memory divided by this number, if that exceeds `PLAN_BYTES_MAX`.
+/// One proxy's configuration may use the agent's memory divided by this number, or `PLAN_BYTES_MAX`
+/// if that is larger.
 const AGENT_MEMORY_DIVISOR: usize = 32;
 
 /// Collects the targets (the groups of instances that routes send traffic to) while a proxy's
@@ -54,7 +55,8 @@ impl<'a> Routing<'a> {
         }
     }
 
-    /// Compiles a discovery chain, which may take up to half of the configuration's memory limit.
+    /// Compiles a discovery chain. Fails if the chain needs more than half of the memory that is
+    /// allowed for the proxy's whole configuration.
     pub fn compile(&self, request: &ChainRequest<'_>) -> Result<Chain, ChainError> {
         chain::compile_within(self.entries, request, self.bytes_max / 2)
     }
@@ -201,7 +203,8 @@ impl<'a> Routing<'a> {
             splits.push(split);
         }
 
-        // The memory of the splits has been counted above, so the route is measured without them.
+        // `splits` has already been counted against the memory limit above. To avoid counting it
+        // twice, count the route first and attach `splits` afterwards.
         let without_splits = Route {
             service: request.service.to_owned(),
             condition: route.definition.http_match(),

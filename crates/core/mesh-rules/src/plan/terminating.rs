@@ -50,9 +50,9 @@ pub(super) fn add_listener(builder: &mut Builder<'_>) {
     builder.add_inbound(sites);
 }
 
-/// Returns the intentions and routes with which the gateway serves `service`: one `Site` for the
-/// whole service, and one for each subset. The list is cut short if the gateway's configuration
-/// reaches its memory limit.
+/// Returns the intentions and routes with which the gateway serves `service`. The first element is
+/// for the service as a whole, and each further one is for one of its subsets. The list is cut
+/// short if the gateway's configuration reaches its memory limit.
 fn sites_of(builder: &mut Builder<'_>, service: &str, linked: &LinkedService) -> Vec<Site> {
     let inputs = builder.inputs;
     let resolver = Arc::new(inputs.entries.find_or_empty::<ServiceResolver>(service));

@@ -16,8 +16,8 @@ use tribune_ordering::Order as _;
 pub struct CallPath {
     pub port: u16,
     pub protocol: Protocol,
-    /// The service that the client asks for, if the calls only reach their destination through that
-    /// service's discovery chain. `None` if the client asks for the destination itself.
+    /// The upstream that the application calls, if that differs from the destination. For example,
+    /// this is `api` if calls to `api` are routed to the destination `api-v2`.
     pub through: Option<String>,
     /// One list for each traffic split. Each list holds the split's targets in failover order.
     pub choices: Vec<Vec<Target>>,
@@ -48,7 +48,8 @@ impl CallPath {
             })
         })?;
 
-        // The listener may have several routes for the service that the client asks for.
+        // `chosen` is only the first match. Also collect the listener's other routes for the same
+        // upstream, because they may lead to other targets.
         let sibling_routes = routes.iter().filter(|live| {
             live.listener.address == chosen.listener.address
                 && live.route.service == chosen.route.service
@@ -89,8 +90,8 @@ fn server_names(targets: &[Target]) -> Vec<String> {
         .collect()
 }
 
-/// Returns the mesh services that a proxy may call. Their intentions decide whether the calls are
-/// allowed. A service behind a traffic split with weight zero is included, because a rollout may
+/// Returns the mesh services to which a proxy's routes lead, whether or not intentions allow the
+/// calls. A service behind a traffic split with weight zero is included, because a rollout may
 /// raise that weight at any time.
 pub fn callees(plan: &Plan) -> BTreeSet<Callee<'_>> {
     let mut callees = BTreeSet::new();

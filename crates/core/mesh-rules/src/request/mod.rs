@@ -206,7 +206,9 @@ impl TextMatch {
     }
 
     /// Tests the request's header `name`. The values of a repeated header are joined with commas.
-    /// For a rule that denies, each value is also tested separately.
+    ///
+    /// `denies` is true if a match denies the request. Each value is then also tested separately,
+    /// so that a client cannot evade the rule by sending the header twice.
     fn matches_header(
         &self,
         request: &Request<'_>,

@@ -32,7 +32,7 @@ pub enum Endpoint {
     Origin,
     /// The direct client, which may be another proxy.
     Client,
-    /// This proxy's end of the client's connection.
+    /// The local address on which this proxy accepted the client's connection.
     Proxy,
 }
 
@@ -150,7 +150,8 @@ fn argument_of<'a>(variable: &'a str, name: &str) -> Option<&'a str> {
         .strip_suffix(')')
 }
 
-/// Escapes a header value for Envoy, so that Envoy substitutes only the variables known here.
+/// Escapes a header value for Envoy. Variables that Tribune supports, such as `%HOSTNAME%`, stay as
+/// they are. All other percent signs are doubled, so that Envoy treats them as text.
 pub fn for_envoy(value: &str) -> String {
     let escape = |part| match part {
         Part::Text(text) | Part::Unknown(text) => text.replace('%', "%%"),

@@ -88,8 +88,10 @@ pub(super) fn permission(http: &HttpPermission, place: String) -> Result<(), Inv
     validator.check_methods_and_patterns(&http.condition())
 }
 
-/// Validates the parts of one condition, and names the condition in error messages. `whole` refers
-/// to the condition itself, and `field_prefix` is put before the name of one of its fields.
+/// Validates the HTTP match condition of a route or an intention.
+///
+/// Both fields are for error messages. `whole` is the condition's name, such as `Route[0]`, and
+/// `field_prefix` is the text that goes before the name of a faulty field.
 struct ConditionValidator {
     whole: String,
     field_prefix: String,

@@ -37,7 +37,7 @@ pub enum BootError {
          to add it again, start it with an empty data directory"
     )]
     OtherServer(u64),
-    /// The replica rejects the recovered data.
+    /// The snapshot and the log were read from disk, but `Replica` cannot start from them.
     #[error(transparent)]
     Replica(#[from] Fatal),
 }
@@ -127,7 +127,8 @@ pub fn write_snapshot(
     }
 }
 
-/// Loads a snapshot chunk by chunk, so that memory never holds the whole file and the state.
+/// Loads a snapshot chunk by chunk, so that the whole file never has to be in memory alongside the
+/// state that is built from it.
 ///
 /// # Errors
 /// Fails if the snapshot cannot be read or loaded.
@@ -152,7 +153,7 @@ pub fn load_snapshot(
     })
 }
 
-/// The records of a state, combined into chunks.
+/// Serializes the state for a snapshot file, in chunks of about `SNAPSHOT_CHUNK_BYTES`.
 fn chunks(view: &View) -> impl Iterator<Item = Vec<u8>> {
     let mut records = view.records();
     std::iter::from_fn(move || {

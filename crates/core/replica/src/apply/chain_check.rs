@@ -31,14 +31,15 @@ pub(crate) struct ChainCheck {
     leader_hash: Option<StateHash>,
     /// On a follower, the hash of its own state at the log index that the leader's heartbeat names.
     follower_hash: Option<StateHash>,
-    /// On the leader, the comparison that is under way.
+    /// On the leader, the current round of comparing its state hash with those of the followers.
     round: Option<Round>,
     /// On the leader, the state hash that each follower has reported for the log index in `round`,
     /// by Raft id.
     answers: SortedMap<u64, u64>,
 }
 
-/// One comparison of all servers' hashes, at one log index.
+/// One round in which the leader compares its state hash with each follower's, all taken at the
+/// same log index.
 #[derive(Clone, Copy, Debug)]
 struct Round {
     leader_hash: StateHash,
@@ -83,7 +84,9 @@ impl ChainCheck {
             return Ok(());
         };
         if message.kind == MessageKind::Heartbeat {
-            // Forget this follower's hash if the leader has moved on to another index.
+            // Each heartbeat names the log index at which the servers compare their state hashes.
+            // If this one names a new index, discard the hash that this follower saved for the old
+            // index.
             self.follower_hash
                 .take_if(|hash| hash.index != received.index);
             self.leader_hash = Some(received);
@@ -158,7 +161,8 @@ impl ChainCheck {
         round
     }
 
-    /// Counts the voting followers that have reported the hash `chain` in the current comparison.
+    /// Counts the voting followers that have reported `chain` as the hash of their state, at the
+    /// log index that the leader is currently checking.
     fn followers_with(&self, chain: u64, members: &Members) -> usize {
         members
             .voters

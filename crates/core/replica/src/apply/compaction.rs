@@ -32,8 +32,9 @@ pub(crate) struct Compaction {
     /// The number of changes since the last snapshot was started, not counting changes to the KV
     /// store. They are tracked because they take much longer to replay than KV writes.
     slow_changes: u64,
-    /// The value that `slow_changes` had when the current snapshot write began. It is added back to
-    /// `slow_changes` if the write fails.
+    /// The number of changes outside the KV store that the snapshot being written covers. If the
+    /// write fails, they are added back to `slow_changes`, so that they count towards the next
+    /// snapshot.
     covered_slow_changes: u64,
     /// True while a snapshot is being written.
     is_writing: bool,
@@ -49,14 +50,16 @@ pub(crate) struct Compaction {
 /// would cost more than reading this much log at the next start.
 pub const LOG_BYTES_MIN: u64 = 16 << 20;
 
-/// Changes outside the KV store are slow to replay, so enough of them make a snapshot due. The
-/// threshold is at least the size of the last snapshot divided by this constant. With a fixed
-/// threshold, the cost of snapshots per change would grow with the size of the state.
+/// Changes outside the KV store are slow to replay, so a snapshot is due after a certain number of
+/// them. That number is at least one change for every this many bytes of the last snapshot. A large
+/// state, whose snapshots are expensive, is therefore written less often.
 const SLOW_CHANGE_BYTES: u64 = 2 << 10;
 
-/// During a restore, the log may grow to this multiple of its usual limit, or to the size of the
-/// last snapshot if that is larger. With a fixed limit, the time spent on snapshots would grow with
-/// the square of the archive's size.
+/// During a restore, the log may grow to this multiple of its usual limit before a snapshot is due.
+/// If the last snapshot is larger than that, the log may grow to the snapshot's size.
+///
+/// Each snapshot rewrites everything restored so far, so taking them at a fixed interval would make
+/// a restore take quadratic time.
 const RESTORE_FACTOR: u64 = 4;
 
 /// The minimum time between two snapshots after a failure or on a full disk. Without it, the disk
@@ -78,16 +81,20 @@ impl Compaction {
         self.log_bytes += bytes as u64;
     }
 
-    /// Counts the changes that are slow to replay, which are those outside the KV store. `entries`
-    /// is the number of log entries just applied, and `events` lists the changes that they made.
+    /// Counts the changes outside the KV store. They are slow to replay at a restart, so a snapshot
+    /// is due once there are many of them.
+    ///
+    /// `entries` is the number of log entries just applied, and `events` lists the changes that
+    /// they made.
     pub fn changed(&mut self, entries: usize, events: &[Event]) {
-        // A log entry that changes nothing may still be slow to replay. So if there are more
-        // entries than changes, count each extra entry as a slow change.
+        // A log entry that changes nothing produces no event, but may still be slow to replay at a
+        // restart. So entries in excess of the events also count towards the next snapshot.
         self.slow_changes += entries.saturating_sub(events.len()) as u64;
         for event in events {
             self.slow_changes += match event {
                 Event::Kv { .. } | Event::JournalTurned => 0,
-                // A reset stands for more changes than can be listed.
+                // `Reset` is emitted in place of the individual events if there are more than
+                // `EVENTS_MAX`, or if the whole state was replaced.
                 Event::Reset => EVENTS_MAX as u64,
                 _ => 1,
             };
@@ -155,8 +162,9 @@ impl Compaction {
         self.allow_drop_through(index)
     }
 
-    /// Records that writing a snapshot failed. If the disk was full, returns the index up to which
-    /// the log may be dropped to free space.
+    /// Records that writing a snapshot failed. If the disk was full, returns the index of the last
+    /// successful snapshot, so that the log up to that index can be dropped to free space. Returns
+    /// `None` if that part of the log was already released.
     pub fn failed(&mut self, now: Duration, is_disk_full: bool) -> Option<u64> {
         self.is_writing = false;
         self.log_bytes += self.covered_bytes;

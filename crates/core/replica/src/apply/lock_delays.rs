@@ -27,8 +27,8 @@ pub struct LockDelay {
     pub left_ms: u64,
 }
 
-/// The time at which the lock delay of each key expires, measured from the start of this server. So
-/// while the server starts, the time that remains of a delay is also its deadline.
+/// The time at which the lock delay of each key expires, as a duration since this server started.
+/// Delays that are loaded at startup therefore use their remaining time as their deadline.
 #[derive(Debug, Default)]
 pub(crate) struct LockDelays(Deadlines<Key>);
 

@@ -32,9 +32,9 @@ pub(crate) fn upgrade(snapshot: Option<DataFormat>, entries: &mut [LogEntry]) ->
     let first_new_term = first_new_entry.map_or(u64::MAX, |entry| entry.term);
     commands.retain(|entry| entry.term < first_new_term);
 
-    // A freshly installed server may have stopped before it wrote its first `PutServer` command,
-    // which marks the start of format 2. Its entries would be mistaken for format 1. So if there is
-    // no snapshot and all of them decode as format 2, leave them alone.
+    // The entries before the first `PutServer` command are normally in format 1. But a freshly
+    // installed server writes format 2 from the start, and may have stopped before its first
+    // `PutServer`. So if there is no snapshot and all entries decode as format 2, leave them alone.
     let is_fresh_install = snapshot.is_none()
         && commands
             .iter()
