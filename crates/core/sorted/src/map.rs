@@ -98,7 +98,8 @@ impl<K, V> SortedMap<K, V> {
                 Ordering::Greater
             }
         };
-        // `compare` never returns `Equal`, so the search ends just after the last low key.
+        // `compare` never returns `Equal`, so the search ends just after the last key for which
+        // `is_low` is true.
         let (Ok(at) | Err(at)) = self.search_by(compare);
         let offset = at.offset.checked_sub(1)?;
         Some(self.entry_at(Position { offset, ..at }))

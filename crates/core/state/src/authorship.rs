@@ -40,7 +40,8 @@ pub enum Author {
     Server,
     /// The accessor id of the ACL token that made the change.
     Token(Uuid),
-    /// The IP address of the client, used when the change carries no token.
+    /// The IP address of the client that made the write. It identifies the author when the request
+    /// had no ACL token.
     Address(IpAddr),
 }
 

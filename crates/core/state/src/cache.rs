@@ -40,7 +40,8 @@ impl<K: Ord, V, const SIZE_MAX: usize> Cache<K, V, SIZE_MAX> {
         if let Some(entry) = self.young.get_mut(key) {
             return read(&mut entry.value);
         }
-        // An old value moves to the young generation, or is dropped if it is outdated.
+        // Look among the values that are next in line for eviction (`old`). On a hit, move the
+        // value to `young` so that it stays cached. If `read` rejects the value, drop it.
         let (key, Entry { mut value, size }) = self.old.remove_entry(key)?;
         let found = read(&mut value)?;
         self.insert(key, value, size);

@@ -82,7 +82,8 @@ pub fn may_write(cluster_level: Level, command: &Command) -> Result<(), Refusal>
 /// Returns the version of the command set that introduced this command. The command may be written
 /// only once every server supports that version.
 fn level_of(command: &Command) -> Level {
-    // The order matters: the later additions to a kind of command come before its general arm.
+    // The order of the arms matters. A subcommand that was introduced later than its siblings must
+    // come before the catch-all arm for them, such as `Command::Acl(_)`.
     match command {
         Command::System(SystemCommand::Autopilot(_) | SystemCommand::Leave { .. }) => {
             LEVEL_OPERATOR

@@ -344,7 +344,8 @@ fn receive_raft(
         replica.outbox.send(from, refusal);
         return Ok(());
     }
-    // A bare snapshot message is ignored, because only a `SnapshotOffer` may replace the log.
+    // Ignore a snapshot that arrives as an ordinary Raft message. A snapshot may replace this
+    // server's log only if it arrives in a `SnapshotOffer`.
     if raft.kind == MessageKind::Snapshot {
         return Ok(());
     }
@@ -392,9 +393,9 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     replica.log.disk.update(now, role::disk_health(replica));
     replica.log.apply.lock_delays.expire(now);
     if replica.role.is_leader {
-        // Check on every tick whether a new cluster must go into standby (stop accepting writes).
-        // Checking when the gossip pool changes is not enough, because the cluster may enable the
-        // data format that standby needs only later.
+        // A new cluster that shares its gossip pool with an existing cluster must go into standby
+        // (stop accepting writes). That is possible only once the cluster has upgraded its data
+        // format far enough. So check on every tick, and not just when the pool changes.
         cluster::stand_by_if_new(replica);
         let (leader, context) = replica.leader_context();
         leader.tick(context);
@@ -466,14 +467,16 @@ fn handle_confirmation(replica: &mut ReplicaState, now: Duration, number: u64, c
     }
 }
 
-/// Starts a snapshot if one is due, publishes this server's role, and only then sends the remaining
-/// answers and messages.
+/// Ends a step of the replica. Starts a snapshot if one is due, makes this server's role visible to
+/// readers, and sends the queued answers and messages. The role goes first, so that a client's next
+/// read cannot miss the write that was just answered.
 fn finish_step(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
     let space = replica.disk_space();
     if let Some(write_snapshot) = snapshots::order(&mut replica.log, now, &replica.config, space) {
         effects.push(write_snapshot);
     }
-    // Answers to forwarded writes that can wait no longer for this server to apply their entries.
+    // A follower normally applies a forwarded write before it passes the leader's answer on to the
+    // client. Collect the answers that have waited too long for that, to send them anyway.
     let overdue = replica
         .requests
         .forwarding
@@ -518,7 +521,8 @@ fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
         replica.log.consensus.confirm_read(number);
     }
 
-    // Release the reads of followers that arrived before this leader was ready to confirm them.
+    // Followers' read index requests are held back until this leader is ready to answer them. Once
+    // it is, pass them on to Raft.
     if replica.requests.early.has_reads() && replica.leads() && !role::holds_reads(replica) {
         for (from, message) in replica.requests.early.take_reads() {
             replica.log.consensus.receive(from, message);

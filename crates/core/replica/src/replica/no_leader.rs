@@ -47,14 +47,15 @@ pub(super) fn publish(
     }
 }
 
-/// Finds the cause. `obstacle` is what keeps this server from forming a new cluster, if anything.
+/// Works out why the cluster has no leader. `obstacle` is what keeps this server from forming a new
+/// cluster, if anything.
 fn find_cause(
     replica: &ReplicaState,
     members: &Members,
     obstacle: Option<Obstacle>,
 ) -> NoLeaderCause {
-    // If the cluster once refused to accept this server, report that as the cause only if the
-    // server has still not joined, or has been removed.
+    // The cluster may once have refused to let this server join. That explains why the server has
+    // no leader only if it has still not joined, or has been removed.
     let refusal_matters = members.is_empty() || replica.membership.is_removed;
     if refusal_matters && let Some(refusal) = &replica.membership.refused_by {
         return NoLeaderCause::Refused(refusal.clone());

@@ -28,7 +28,8 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let last_index = consensus.last_index();
     let has_own_catalog_entry = replica.log.apply.at() >= registered_through(replica);
     let caught_up = previous.caught_up || is_state_current(replica);
-    // An elected server is not announced as the leader until it has started the leader's tasks.
+    // After winning an election, this server still has to start the work that only a leader does.
+    // Until then, tell the threads that serve requests that there is no leader.
     let is_about_to_lead = consensus.is_elected() && !previous.is_leader;
     let snapshot = consensus.tail().snapshot.as_ref();
     let role = Role {
@@ -60,14 +61,14 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     replica.outbox.publish_role(role, effects);
 }
 
-/// True if the state is at least as new as any that clients may have seen before this server
-/// started. If this server is the leader, the state must also contain its own catalog entry, which
-/// reads expect to find.
+/// True if this server's state is at least as new as any that clients may have seen before the
+/// server started. A leader must also have registered itself in the catalog, because reads expect
+/// to find it there.
 fn is_state_current(replica: &ReplicaState) -> bool {
     let log = &replica.log;
     // After a restart, this server must apply the entries that it had on disk before it serves
-    // reads. A leader may have truncated some of them since. Clients never saw those, so do not
-    // wait for them.
+    // reads. Do not wait for entries that a leader has truncated in the meantime, because no client
+    // ever saw them.
     let recovered_index = log.apply.recovered_index.min(log.consensus.last_index());
     log.applied_own_term()
         && log.apply.at() >= recovered_index
@@ -85,27 +86,29 @@ pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
     }
 }
 
-/// True while this server is elected, but must not yet answer the read index requests of other
-/// servers.
+/// True while this server has won the election, but must not yet answer the read index requests of
+/// followers.
 ///
-/// The first entries of a new cluster's leader may put the cluster in standby (a mode without
-/// writes), and reads must see those entries. Raft alone would confirm reads before they are
-/// committed. The leader cannot simply answer with the index of those entries, because the follower
-/// would take that index as committed.
+/// In a new cluster, the leader's first log entries may put the cluster in standby (a mode without
+/// writes). Reads must see these entries, so the requests wait until the entries are committed.
+/// Answering earlier with the entries' index would be wrong, because a follower treats the index in
+/// the answer as committed.
 pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
     let consensus = &replica.log.consensus;
     if replica.leads() {
         return consensus.committed() < registered_through(replica);
     }
-    // A cluster without an id is new, so its first entries are still to come.
+    // If the cluster has no id yet, it is new. Reads must then wait for the first log entries,
+    // which this server has yet to write as the leader.
     consensus.is_elected() && replica.log.view().system().cluster_id.is_nil()
 }
 
-/// Starts or stops the leader's tasks, and returns true if it did either.
+/// Starts or stops the work that only a leader does, and returns true if it did either.
 ///
-/// The tasks start once the elected server has applied an entry of its own term and `is_idle` is
-/// true, which means that Raft knows what has been applied. Until then, Raft reports a pending
-/// membership change, and that would keep the leader from enabling a newer data format.
+/// An elected server starts that work once it has applied an entry of its own term and `is_idle` is
+/// true. `is_idle` means that all committed entries have been applied and reported to Raft. Before
+/// that, Raft assumes that a membership change is pending, and the leader cannot upgrade the
+/// cluster's data format during a membership change.
 pub(super) fn update_leadership(
     replica: &mut ReplicaState,
     is_idle: bool,
@@ -123,7 +126,8 @@ pub(super) fn update_leadership(
         start_leading(replica, effects);
         return true;
     }
-    // Requests that have arrived early wait only as long as this server may still begin to lead.
+    // `early` holds the requests that arrived after this server won an election, but before it was
+    // ready to lead. Drop them if it has lost the leadership in the meantime.
     if !is_elected && !replica.requests.early.is_empty() {
         replica.requests.early = EarlyRequests::default();
     }

@@ -60,8 +60,8 @@ pub(super) fn order(
         ..
     } = log;
     let index = apply.at();
-    // A server that is not a member writes no snapshot. If it returned to the cluster, it could not
-    // start from a snapshot that does not list it.
+    // Write no snapshot while this server is not a member of the cluster. The snapshot's list of
+    // members would lack this server, so the server could not start from it after rejoining.
     if !consensus.members().contains(config.id) {
         return None;
     }

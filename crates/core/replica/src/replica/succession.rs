@@ -13,7 +13,7 @@ use crate::request_types::{Election, ElectionCause, HandOver};
 /// A leader's request that this server take over from it.
 #[derive(Debug)]
 struct TakeoverRequest {
-    /// The term of the leader that asked.
+    /// The Raft term of the leader that asked this server to take over the leadership.
     term: u64,
     reason: Option<HandOver>,
 }

@@ -26,8 +26,9 @@ const BAD_DISK_AFTER: Duration = Duration::from_secs(10);
 const TAKEOVER_MAX: Duration = Duration::from_secs(3);
 /// The leader gives up an operator's transfer after this number of election timeouts.
 const ELECTION_TIMEOUTS_MAX: u32 = 3;
-/// A server is doing better than a leader with a slow disk if it stores entries more than this many
-/// times as fast. Equally slow disks vary up to twofold between writes, so this leaves a margin.
+/// A leader with a slow disk hands over the leadership only to a server that stores log entries
+/// more than this many times as fast. The factor leaves a margin, because the write times of
+/// equally slow disks can differ twofold.
 const BETTER_FACTOR: u32 = 4;
 /// A server's disk is fast enough for a leader if it stores a log entry in fewer ticks than this.
 /// 20 ticks are two seconds.
@@ -41,9 +42,11 @@ const ANY_SERVER: Option<u64> = None;
 /// the speed of the voters' disks. Each test entry uses up some of the remaining space.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Handles an operator's request to replace the leader of `term`, either by the server `to` or by
-/// any server. Returns `None` if the transfer has started. The request then stays unanswered until
-/// it is repeated to the next leader.
+/// Handles an operator's request to transfer the leadership away from the leader of `term`. The
+/// successor is the server `to`, or any server if `to` is `None`.
+///
+/// Returns `None` if the transfer has started. This server then sends no answer. The request is
+/// retried until it reaches the new leader, which answers it.
 pub(super) fn request(
     replica: &mut ReplicaState,
     term: u64,
@@ -70,7 +73,8 @@ pub(super) fn request(
     None
 }
 
-/// The time after which an operator's transfer has failed.
+/// Returns how long a leadership transfer that an operator has requested may take before it counts
+/// as failed.
 pub(super) fn time_max(replica: &ReplicaState) -> Duration {
     replica.clock.election_timeout() * ELECTION_TIMEOUTS_MAX
 }
@@ -93,18 +97,20 @@ fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u6
     let has_space = |id| has_disk_space(replica, id);
     match reason {
         HandOver::StalledDisk => quick_successor(replica, better_ticks, |_any_server| true),
-        // The leader's disk is short of space but not slow. So the successor needs free space and a
-        // reasonably fast disk, but need not be faster than the leader.
+        // The leader's disk is almost full, but can still be written. The successor needs free
+        // space and a reasonably fast disk. Its disk need not be faster than the leader's.
         HandOver::FullDisk if !replica.disk_space().is_blocked() => {
             quick_successor(replica, DELAY_TICKS_MAX, has_space)
         }
-        // The leader's log accepts nothing, so the successor must also be faster.
+        // The leader cannot write to its log at all. The successor needs free space, and must store
+        // entries several times as fast as the leader.
         _ => quick_successor(replica, better_ticks, has_space),
     }
 }
 
-/// Returns the best successor that `is_allowed` accepts, provided that this successor and a
-/// majority of the voters store entries in fewer than `ticks_max` ticks.
+/// Picks the next leader from the servers that pass `is_allowed` and have a fast disk. A disk is
+/// fast if storing a log entry takes fewer than `ticks_max` ticks. Returns `None` unless a majority
+/// of the voters have fast disks too, because an election needs their disks.
 fn quick_successor(
     replica: &ReplicaState,
     ticks_max: u32,
@@ -157,9 +163,10 @@ pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
         .writes
         .set_disk_space(space, now, queue_until);
 
-    // Clients whose writes are already in the log keep waiting at first, because space may be freed
-    // soon. They get an error only if the cluster has a single server. In a larger cluster, the
-    // other servers could still commit the writes.
+    // When the leader cannot write to its disk, clients may be waiting for writes that are already
+    // in its log. Fail these writes only if the cluster has a single server, because other servers
+    // could still commit them. If the disk is merely full, wait a while first, because space may be
+    // freed soon.
     let has_waited_in_vain =
         space == DiskSpace::Unwritable || replica.log.consensus.has_stalled_disk();
     if space.is_blocked() && has_waited_in_vain && !replica.log.consensus.has_peers() {
@@ -189,9 +196,9 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
         Some(HandOver::Requested) => successor(replica, requested_successor(replica)),
         Some(HandOver::Leaves) => successor(replica, ANY_SERVER),
         Some(disk_problem) => successor_for_bad_disk(replica, disk_problem),
-        // A transfer began in this term, but its cause (such as a full disk) has gone away. Finish
-        // it anyway: this leader may not renew its read lease for the rest of the term, because the
-        // chosen successor could take over at any time.
+        // A leadership transfer began in this term, but its cause (such as a full disk) has gone
+        // away. Finish the transfer anyway. The chosen successor could take over at any time, so
+        // this leader would otherwise have to do without its read lease for the rest of the term.
         None if has_begun => {
             quick_successor(replica, DELAY_TICKS_MAX, |id| has_good_disk(replica, id))
         }
@@ -229,9 +236,10 @@ fn probe_disks(replica: &mut ReplicaState) {
     }
 }
 
-/// Measures the speed of the voters' disks again, if only slow measurements keep a server with free
-/// space from taking over. A leader that is short of disk space accepts few writes, so one slow
-/// measurement might otherwise never be replaced.
+/// Measures the speed of the voters' disks again when a leader with a full disk finds no successor
+/// only because their disks seemed too slow. Speeds are normally measured during writes, but this
+/// leader accepts few writes. One bad measurement could therefore block the leadership transfer for
+/// ever.
 fn refresh_delays(replica: &mut ReplicaState, now: Duration) {
     let has_candidate =
         quick_successor(replica, ANY_DELAY, |id| has_disk_space(replica, id)).is_some();

@@ -46,15 +46,18 @@ struct WriteDelay {
     /// The index of the next entry that the voter is expected to store. The timer runs from when
     /// the leader's log contains this entry until the voter has stored it.
     awaited_index: u64,
-    /// How long the voter has taken so far to store the entry at `awaited_index`.
+    /// The number of ticks that the leader has waited so far for this voting server to store the
+    /// log entry at `awaited_index`.
     waited_ticks: u32,
     /// How long the voter took to store the last entry that was timed. Unlike `longest_ticks`, this
     /// value does not expire, so a slow disk does not look healthy just because nothing is being
     /// written.
     previous_ticks: u32,
-    /// The longest recent wait. It is forgotten after `REMEMBERED_TICKS`.
+    /// The longest time that this voting server has recently taken to store a log entry. The value
+    /// is forgotten after `REMEMBERED_TICKS`.
     longest_ticks: u32,
-    /// The number of ticks since `longest_ticks` was last set.
+    /// The age of the measurement in `longest_ticks`, in ticks. It is used to forget a slow disk
+    /// write after a while.
     longest_age_ticks: u32,
 }
 
@@ -66,7 +69,8 @@ impl WriteDelay {
         let is_awaited_in_log = self.awaited_index <= last_index;
         if is_awaited_stored {
             self.previous_ticks = std::mem::take(&mut self.waited_ticks);
-            // Time the leader's newest entry next or, if the voter has it, the one after it.
+            // Choose the next entry to time. That is the newest entry in the leader's log. If the
+            // voter has already stored it, wait for the next entry to be appended.
             self.awaited_index = last_index.max(stored_index + 1);
         } else if is_awaited_in_log {
             self.waited_ticks = self.waited_ticks.saturating_add(1);

@@ -32,7 +32,8 @@ pub struct RequestId(pub u64);
 pub enum LeaderWork {
     /// Append a command to the log, with these options.
     Write(Command, Write),
-    /// Change the data that only the leader holds in memory.
+    /// Handle a request in the leader's memory, without a log entry. An example is renewing a
+    /// session.
     Signal(Signal),
 }
 
@@ -103,15 +104,18 @@ impl From<Source> for Write {
     }
 }
 
-/// The wire format of a [`Write`]. A write without a token is encoded exactly like its `Source`, so
-/// that older versions can decode it.
+/// The wire format of a [`Write`]. The first three variants are for writes without an ACL token.
+/// They mirror the variants of the enum `Source`, so that older versions of Tribune, which expect a
+/// `Source` here, can decode them.
 #[derive(Serialize, DeserializePositional)]
 enum SentWrite {
     Server,
     Http,
     Agent,
     WithCaller(Source, Caller),
-    /// A write with a note. Its source is not sent, and is decoded as `Source::Http`.
+    /// A write that carries the writer's address and reason, for the history of the written keys.
+    /// This variant does not say which interface received the write, so the receiver assumes
+    /// `Source::Http`.
     WithNote(Caller, Box<WriteNote>),
 }
 

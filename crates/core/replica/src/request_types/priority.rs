@@ -36,7 +36,8 @@ impl Priority {
         } else if query.reads_many() {
             Priority::List
         } else if read.consistency == Consistency::Stale {
-            // A stale read is normally answered from this server's state, and needs no queue.
+            // An overloaded server need not refuse a stale read, because it normally answers one
+            // from its own state without queueing it. So the read gets the highest priority.
             Priority::Essential
         } else {
             Priority::Read
@@ -58,7 +59,7 @@ impl Priority {
         }
     }
 
-    /// A signal is a request about data that only the leader holds, in memory.
+    /// Returns the priority of a request that the leader handles in memory, without a log entry.
     pub fn of_signal(signal: &Signal) -> Priority {
         match signal {
             Signal::SessionRenew(_) | Signal::TransferLeadership { .. } => Priority::Essential,

@@ -13,13 +13,15 @@ use tribune_state::{NodeName, ServiceName};
 /// One step in relaying a request through the leader to the agent of another node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Relay {
-    /// Leaves a request with the leader until the target node's agent fetches it. The caller
-    /// repeats `Ask` until the leader returns that agent's answer.
+    /// Asks the agent on another node to do something, such as entering maintenance mode. The
+    /// leader stores the request until that agent fetches it. The caller repeats `Ask` until the
+    /// leader returns the agent's answer.
     Ask(RelayedRequest),
-    /// Returns the unanswered requests for this node.
+    /// Sent by the agent of the named node, to collect the requests that others have left for it
+    /// with the leader. Returns the requests that the agent has not answered yet.
     Fetch(NodeName),
-    /// Gives the leader an agent's answer to a request that it has fetched. `id` identifies the
-    /// request.
+    /// Sent by an agent after it has carried out a request that it fetched from the leader. The
+    /// leader keeps `answer` for the sender of the request `id`.
     Answer {
         node: NodeName,
         id: uuid::Uuid,

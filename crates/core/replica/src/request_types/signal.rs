@@ -25,7 +25,8 @@ pub enum Signal {
     Coordinate(Box<CoordinateRow>),
     /// Returns the members of the cluster.
     Members {
-        /// True if this server may answer from its own knowledge, without asking the leader.
+        /// True if a follower may return its own, possibly outdated, list of members instead of
+        /// asking the leader.
         is_stale: bool,
     },
     /// Asks the leader to hand its leadership over to another server.
@@ -44,13 +45,15 @@ pub enum Signal {
     Relay(Box<Relay>),
     /// Returns how and when the current leader was elected.
     Election,
-    /// Stores a node's report of which version of the KV keys it has synced, for example to files.
-    /// The outcome `NotFound` asks the node to send the report again soon.
+    /// Stores a node's progress report. A node can keep files in sync with KV keys, and the report
+    /// says which version of the keys it has applied. If the leader wants the report again soon, it
+    /// replies with `SignalOutcome::NotFound`.
     Report(Box<NodeReport>),
     /// Returns one page of the reports in which nodes state which version of the keys under
     /// `prefix` they have synced. The page starts after the node `after`.
     Reports { prefix: Key, after: NodeName },
-    /// Returns the nodes' reports that contain an error.
+    /// Returns the status reports of the nodes that have failed to apply KV keys to a local file or
+    /// program.
     Failures,
     /// Stores the fingerprints of the ACL tokens that the agent of this node uses, so that
     /// restoring a backup can keep the tokens that are still in use.
@@ -66,14 +69,15 @@ pub enum Signal {
     /// agent sends `ReportTokens` again. The server that receives this request asks all agents to
     /// do so.
     AskForTokens,
-    /// Returns the fingerprints of the ACL tokens that agents have reported using, and the agents
-    /// that have not sent `ReportTokens` since the last `AskForTokens`.
+    /// Returns the fingerprints of the ACL tokens that agents have reported using. Also lists the
+    /// agents that have not yet answered the latest request to report their tokens
+    /// (`AskForTokens`).
     TokenReports,
     /// Stores a mesh proxy's call statistics. In addition to the counts in `ReportTraffic`, they
     /// include latencies and the calls that failed in the proxy.
     ReportCalls(Box<CallReport>),
-    /// Returns the calls between services like `Traffic`, but also their latencies, their history,
-    /// and which pairs of services are failing.
+    /// Returns statistics on the calls between services: counts, latencies, how they changed over
+    /// time, and which pairs of services are failing. This is a more detailed form of `Traffic`.
     Calls(PairSelection),
 }
 
@@ -128,8 +132,11 @@ impl Signal {
 pub enum SignalOutcome {
     /// The request has succeeded, and has no data to return.
     Done,
-    /// The session to renew does not exist, or no server can take over the leadership. In reply to
-    /// `Signal::Report`, this asks the node to report again soon.
+    /// The meaning depends on the request:
+    ///
+    /// - `SessionRenew`: the session does not exist.
+    /// - `TransferLeadership`: no server can take over the leadership.
+    /// - `Report`: the node should send its report on synced KV keys again soon.
     NotFound,
     /// The members of the cluster.
     Members(Vec<MemberStatus>),
@@ -137,12 +144,12 @@ pub enum SignalOutcome {
     Usage(Vec<UsageReport>),
     /// The answer of another agent to a relayed request, or `None` if it has not answered yet.
     Relayed(Option<RelayedAnswer>),
-    /// The relayed requests that the leader holds for the fetching agent to carry out, oldest
-    /// first.
+    /// The reply to `Relay::Fetch`, with which an agent collects the requests that others have left
+    /// for it with the leader. The oldest request comes first.
     Fetched(Vec<RelayedRequest>),
     Election(Election),
-    /// One page of the reports in which nodes state which version of the KV keys they have synced.
-    /// If there are more pages, the second field is the node after which to continue.
+    /// One page of progress reports from the nodes that keep files or programs in sync with KV
+    /// keys. If there are more pages, the second field is the node after which to continue.
     Reports(Vec<HeldReport>, Option<NodeName>),
     /// The fingerprints of the ACL tokens that agents have reported using.
     Tokens(Vec<u64>),
@@ -208,8 +215,8 @@ pub struct MemberStatus {
     /// False while the server has no vote, because it has just joined.
     pub is_voter: bool,
     pub is_leader: bool,
-    /// The last log index that the member has acknowledged. If a follower answers instead of the
-    /// leader, this is the follower's own last index.
+    /// The last log index that the member has acknowledged. Only the leader knows this. In a member
+    /// list that comes from a follower, every member has the follower's own last index here.
     pub last: u64,
     /// True if the member has answered the leader recently.
     pub is_alive: bool,

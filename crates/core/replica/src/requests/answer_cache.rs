@@ -37,8 +37,9 @@ const LIST_BYTES_MIN: usize = 4 << 10;
 /// answers.
 const LIST_BYTES_MAX: usize = 4 << 20;
 
-/// The memory for remembering which key prefixes were listed. It is enough for as many lists as the
-/// cache can hold.
+/// The memory limit, in bytes, for the table of recently listed key prefixes. The answer cache uses
+/// that table to store only key lists that are read repeatedly. The limit allows one prefix for
+/// every list that fits into the cache.
 const PREFIXES_BYTES_MAX: usize = 1 << 20;
 
 /// An answer whose bytes count towards the size of the cache until it is dropped.
@@ -64,8 +65,8 @@ impl CacheSize {
 }
 
 impl CountedAnswer {
-    /// Adds the size of `answer` to `cache`. `overhead_bytes` is the memory that the cached answer
-    /// needs besides its rows.
+    /// Wraps `answer`, and adds its size to `cache`, the counter of the cache's total size.
+    /// `overhead_bytes` is the memory that the cached answer needs besides its rows.
     fn new(answer: Answer, cache: Arc<CacheSize>, overhead_bytes: usize) -> CountedAnswer {
         let counted = CountedAnswer {
             answer,
@@ -116,9 +117,9 @@ impl Drop for CountedAnswer {
     }
 }
 
-/// The cache of query results. `S` wraps a result so that requests can share it, possibly along
-/// with its encoded forms. Adding an encoded form makes a result larger, so the total size is
-/// tracked separately from the number of results.
+/// The cache of query results. `S` is the wrapper in which requests share a result, and may also
+/// hold encoded forms of it, such as JSON. The cache limits both the number of results and their
+/// total size. A cached result grows whenever an encoded form is added.
 #[derive(Debug)]
 pub struct AnswerCache<S> {
     pub(super) answers: Cache<(Query, PermissionsId), Arc<S>, ANSWERS_MAX>,
@@ -176,9 +177,11 @@ pub(super) fn answer<S: ServerAccess>(
     query: &Query,
     permissions: &Permissions,
 ) -> Arc<S::Shared> {
-    // The answer, if it had to be computed to learn its index.
+    // For a list of keys, the `match` below has to compute the answer to find out its index. The
+    // answer is kept here so that it is not computed twice.
     let mut computed = None;
-    // The index that a cached answer must have, or `None` if this answer is not to be cached.
+    // The index of the current answer to `query`. A cached answer is up to date only if it has the
+    // same index. `None` means that this answer should not be cached.
     let cacheable_index = match query {
         // Finding the rows of a list is cheap, so it is done for every read. If the rows turn out
         // to be the same, the cached answer saves encoding them again.
@@ -280,8 +283,8 @@ pub fn rows_bytes(body: &Body) -> usize {
     }
 }
 
-/// The approximate size of a catalog answer, in units of `ROW_BYTES`. An item that is larger than a
-/// pointer to a row counts as several rows.
+/// Estimates the memory that a catalog answer uses, as a number of rows of `ROW_BYTES` bytes each.
+/// A large item, such as a service instance, counts as several rows.
 fn catalog_row_count(body: &CatalogBody) -> usize {
     match body {
         CatalogBody::TooCostly | CatalogBody::Address(_) => 0,

@@ -67,13 +67,14 @@ pub trait ServerAccess {
 /// The message that wakes a blocking query.
 #[derive(Debug)]
 pub enum Wakeup<S> {
-    /// The new answer.
+    /// The answer to the blocking query has changed, and this is the new answer.
     Answer(Arc<S>),
     /// The answer has changed, but has not been computed yet. The woken query must compute it.
     Change,
-    /// This server has stopped applying entries, or the query's permissions have changed. The query
-    /// must be run again from the beginning as a non-blocking read, because this server's state may
-    /// be older than what the client has seen.
+    /// The blocking query must be run again from the beginning, as a non-blocking read. This
+    /// happens when the caller's permissions change, or when a bad disk keeps this server from
+    /// applying log entries. Starting again includes checking that this server's state is recent
+    /// enough.
     Restart,
 }
 
@@ -127,7 +128,7 @@ pub fn answer_query<S: ServerAccess>(server: &S, forwarded: RemoteQuery) -> Serv
         .and_then(|(query, caller)| {
             let view = server.view();
             // If the ACL check fails, respond without a result. The server that forwarded the query
-            // then denies it based on its own state.
+            // then runs the ACL check itself, and returns the error to its client.
             let permissions = authorize(server, &view, &caller, &query).ok()?;
             let shared = answer_cache::answer(server, &view, &query, &permissions);
             let cached: &CountedAnswer = shared.as_ref().as_ref();
@@ -153,8 +154,8 @@ pub fn answer_query<S: ServerAccess>(server: &S, forwarded: RemoteQuery) -> Serv
     }
 }
 
-/// Makes a state visible to readers. If this returns true, call [`announce`] soon, on a thread of
-/// its own.
+/// Makes a new state visible to readers. Returns true if blocking queries may have to be woken and
+/// no wake-up is pending yet. The caller must then call [`announce`] soon, on a separate thread.
 pub fn publish<S: ServerAccess>(server: &S, published: StateUpdate) -> bool {
     // Dropping the last reference to a state frees its memory, which can take a long time. Keep the
     // previous state alive so that this does not happen while the waiting queries are locked.
@@ -178,10 +179,10 @@ pub fn role_changed<S: ServerAccess>(
 }
 
 /// Wakes the blocking queries whose answers have changed since the last call. Returns the newest
-/// state, if there were any changes to announce.
+/// state, or `None` if there were no changes to process.
 ///
-/// A query with a filter computes its answer itself, because a slow filter must not delay the other
-/// queries that depend on this thread.
+/// This function normally computes the new answers too. A query with a filter is woken without an
+/// answer and computes its own, so that a slow filter cannot delay the other queries.
 pub fn announce<S: ServerAccess>(
     server: &S,
     mut wake: impl FnMut(S::Waker, Wakeup<S::Shared>),
@@ -189,10 +190,11 @@ pub fn announce<S: ServerAccess>(
     let StateUpdate { view, events } = server.with_waiters(Waiters::take_unannounced)?;
 
     if server.acl().settings.is_enabled && events.iter().any(changes_permissions) {
-        // `Event::Reset` affects every query, so this lists all groups.
+        // Get all waiting queries, with identical ones grouped together. Passing `Event::Reset`
+        // does that, because this event affects every query.
         let groups = server.with_waiters(|waiters| waiters.affected(&[Event::Reset]));
-        // Check the permissions of the waiting queries against the newest state, not against
-        // `view`. A query may have started after `view` was current, with permissions from a later
+        // Check the permissions of the waiting queries against the newest state. `view` may already
+        // be outdated, and a query that has just arrived may have got its permissions from a later
         // state.
         let newest = server.view();
         let has_changed = |permissions| {

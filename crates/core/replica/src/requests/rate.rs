@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use tribune_sorted::SortedMap;
 
-/// The `debt_max` of a request that may not borrow from an empty bucket.
+/// Pass this as `debt_max` to keep a token bucket from going below zero. The request is then
+/// refused if the bucket is empty.
 const NO_DEBT: f64 = 0.0;
 
 /// What happens to requests above a limit.
@@ -42,8 +43,8 @@ pub enum RateVerdict {
 pub struct RateLimit {
     per_s: f64,
     burst: f64,
-    /// The number of requests that the bucket allows right now. It becomes negative when a client
-    /// that has stayed within its fair share is admitted although the bucket is empty.
+    /// The number of requests that the bucket allows right now. It can be negative: when busy
+    /// clients have emptied the bucket, a client that sends few requests is still admitted.
     available: f64,
     refilled_at: Duration,
 }
@@ -104,13 +105,15 @@ const SHARES_MAX: usize = 1 << 14;
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Shares<K> {
     by_holder: SortedMap<K, RateLimit>,
-    /// When the shares of idle holders were last removed.
+    /// When `by_holder` was last cleared of the ACL tokens or addresses that have stopped sending
+    /// requests.
     cleaned_at: Duration,
 }
 
 impl<K: Ord> Shares<K> {
-    /// Returns the token bucket for the part of the limit `whole` that belongs to `holder` (an ACL
-    /// token or an address), refilled up to `now`. Returns `None` if too many holders are active.
+    /// Returns the token bucket of `holder` (an ACL token or an address), refilled up to `now`. Its
+    /// rate is the rate of `whole` divided by the number of active holders. Returns `None` if too
+    /// many holders are active.
     fn of(&mut self, holder: K, whole: &RateLimit, now: Duration) -> Option<&mut RateLimit> {
         if now >= self.cleaned_at + IDLE_TIME_MAX {
             self.cleaned_at = now;
@@ -146,8 +149,9 @@ type AccessorOrAddress = (Option<String>, Option<IpAddr>);
 struct FairLimit {
     /// The limit on all senders together.
     whole: RateLimit,
-    /// Each ACL token's equal part of `whole`. A request without a known token is counted under its
-    /// address instead.
+    /// One token bucket for each active ACL token. The request rate of `whole` is divided equally
+    /// among these buckets. A request without a known ACL token is counted under its address
+    /// instead.
     tokens: Shares<AccessorOrAddress>,
     addresses: Shares<Option<IpAddr>>,
 }
@@ -186,7 +190,9 @@ impl FairLimit {
             return false;
         }
 
-        // The shares never refuse a request. They only decide whether later ones may borrow.
+        // Also count the request in the buckets of its ACL token and of its address. An empty
+        // bucket here does not refuse the request. It only keeps the client's later requests from
+        // exceeding the overall limit.
         if let Some(share) = token_share {
             share.take(NO_DEBT);
         }
@@ -197,9 +203,9 @@ impl FairLimit {
     }
 }
 
-/// True if a client may exceed the overall limit `whole`, because other clients have used it up.
-/// The client must still be within the parts of the limit that are allotted to its ACL token and to
-/// its address.
+/// Decides whether to admit a client's request even if the overall rate limit `whole` is used up.
+/// This keeps busy clients from locking out the others. The client qualifies if its ACL token and
+/// its address have each used less than an equal share of the limit.
 fn may_borrow(whole: &RateLimit, token_share: &RateLimit, address_share: &RateLimit) -> bool {
     let shares_with_other_tokens = token_share.per_s < whole.per_s;
     let shares_with_other_addresses = address_share.per_s < whole.per_s;
@@ -209,8 +215,8 @@ fn may_borrow(whole: &RateLimit, token_share: &RateLimit, address_share: &RateLi
     if shares_with_other_addresses && address_share.available < 1.0 {
         return false;
     }
-    // If no other token or address is active, this client has used up the limit by itself, and may
-    // not exceed it.
+    // A client may exceed the overall rate limit only if other clients have helped to use it up.
+    // That requires another ACL token or another address to be active.
     shares_with_other_tokens || shares_with_other_addresses
 }
 
@@ -233,7 +239,7 @@ impl RequestLimits {
         }
     }
 
-    /// True if requests are counted, and at least one of the two limits is set.
+    /// True if rate limiting is turned on, and a limit is set for reads, for writes, or for both.
     pub fn is_enabled(&self) -> bool {
         self.mode != LimitMode::Disabled && (self.reads.is_some() || self.writes.is_some())
     }

@@ -40,9 +40,9 @@ pub struct ReadRequest {
     read: Read,
     /// The caller's permissions, in the last state that was checked.
     permissions: Permissions,
-    /// True if this read must not ask the leader again about an unknown ACL token. It is set once
-    /// the leader has been asked to confirm the read, or if the leader may be too old to decode the
-    /// query.
+    /// A follower that does not know a read's ACL token normally checks with the leader before it
+    /// denies the read. True to skip that check. It is skipped if the leader has already been
+    /// asked, or might run a version of Tribune that cannot decode the query.
     skips_token_recheck: bool,
     /// The log position of the newest state in which this read has looked for its answer.
     seen_at: LogIndex,
@@ -55,8 +55,8 @@ pub struct ReadRequest {
 pub enum ReadStep<S> {
     /// Return this result.
     Done(Result<Arc<S>, ClusterError>),
-    /// Wait until [`Role::caught_up`] is true, but no longer than until this time. Then call
-    /// [`ReadRequest::caught_up`].
+    /// This server has just started, and must first catch up with the Raft log. Wait until
+    /// [`Role::caught_up`] is true or this deadline passes. Then call [`ReadRequest::caught_up`].
     AwaitCaughtUp(Duration),
     /// The read needs the leader to confirm that this server's state is current. Send
     /// [`crate::Input::Read`] with this encoded query to the replica, then pass the result to
@@ -92,9 +92,9 @@ impl ReadRequest {
         // Holding the lease is not enough. If this leader's disk is slow, followers may already
         // have shown clients committed entries that the leader has not applied yet.
         let is_current = holds_lease(&role, server.now()) && view.at().0 >= role.committed;
-        // The cluster has not yet enabled the data format that this query belongs to, so the leader
-        // may be too old to decode the query. No data in that format can exist yet either, so
-        // answer locally.
+        // This query is for a feature that the cluster has not enabled yet, so the leader may run a
+        // version that cannot decode the query. Answer it locally. That is safe, because the
+        // feature cannot have stored any data yet.
         if needs_higher_level(&self.query, &view) && role.caught_up {
             self.skips_token_recheck = true;
             return self.try_answer(server, &view);
@@ -111,9 +111,9 @@ impl ReadRequest {
                 self.try_answer(server, &view)
             }
             Consistency::Stale => ReadStep::AwaitCaughtUp(server.now() + server.leader_wait()),
-            // `ask_leader` attaches the encoded query even if this server is the leader. If a bad
-            // disk makes this server give up the leadership, the query can then be sent to the next
-            // leader.
+            // Have the leader confirm the read. The request includes the encoded query even if this
+            // server is the leader. If a bad disk makes this server step down, it can then forward
+            // the query to the next leader.
             _ => self.ask_leader(server, &view),
         }
     }
@@ -149,9 +149,9 @@ impl ReadRequest {
             Err(error) => return ReadStep::Done(Err(error)),
         };
         match leader_answer {
-            // The leader's answer has nothing new for this blocking query, so the query waits for a
-            // change on this server. This server is far behind, so the query sees changes late, but
-            // it misses none.
+            // This server lags behind, so the leader has answered the blocking query for it. The
+            // answer is no newer than what the client already has, so wait on this server for a
+            // change. The lag delays changes, but the query misses none.
             Some(answer)
                 if self
                     .blocking_wait()
@@ -172,9 +172,9 @@ impl ReadRequest {
                     authorize(server, &server.view(), &self.read.caller, &self.query).err();
                 ReadStep::Done(Err(denial.map_or(ClusterError::AnswerTooLong, Into::into)))
             }
-            // The leader sent no result for the query. Ask the replica again, this time with an
-            // empty query. The replica then replies only once this server's own state is new enough
-            // to answer the read.
+            // The leader was asked to answer the query, but sent no result, so this server has to
+            // answer it. Request another confirmation of the read, this time without the query.
+            // That confirmation arrives only once this server's own state is new enough.
             None => ReadStep::Confirm(Bytes::new()),
         }
     }
@@ -204,8 +204,8 @@ impl ReadRequest {
     }
 
     /// Returns the log position of the newest state in which this read has looked for its answer.
-    /// If a blocking query was handed its answer in `Wakeup::Answer`, that answer may come from a
-    /// newer state.
+    /// The final answer can be newer than this position, because a blocking query may receive an
+    /// answer that another thread has computed (`Wakeup::Answer`).
     pub fn seen_at(&self) -> LogIndex {
         self.seen_at
     }
@@ -290,8 +290,8 @@ impl ReadRequest {
         ReadStep::Wait(server.now() + timeout)
     }
 
-    /// Continues after [`ReadStep::Wait`]. `wakeup` is `None` if the wait has timed out. The query
-    /// then gets the current answer, from the leader if this server cannot apply entries.
+    /// Continues a blocking query after [`ReadStep::Wait`]. `wakeup` is `None` if the wait has
+    /// timed out. In that case, the query is run again as a non-blocking read.
     pub fn woken<S: ServerAccess>(
         &mut self,
         server: &S,

@@ -27,7 +27,8 @@ pub struct Waiters<W> {
     /// includes the token's accessor id, because two tokens with equal permissions can lose them at
     /// different times.
     by_query: BTreeMap<GroupKey, u64>,
-    /// The numbers of the groups that depend on each topic.
+    /// Maps each piece of data, such as a key or a service, to the blocking queries that wait for
+    /// it to change. The numbers are keys of `groups`.
     by_topic: BTreeMap<Topic, BTreeSet<u64>>,
     /// For each prefix length, the number of distinct queries that wait on a key prefix of that
     /// length. When a key changes, only its prefixes of these lengths are looked up.
@@ -58,19 +59,21 @@ pub const WAITING_BYTES_MAX: usize = 64 << 20;
 /// That check blocks the replica, so a longer list is simply assumed to affect some query.
 const CHECKED_EVENTS_MAX: usize = 256;
 
-/// A query with the caller's permissions, and the accessor id of the caller's token.
+/// The key by which identical blocking queries are grouped. It consists of the query, the caller's
+/// permissions, and the accessor id of the caller's ACL token.
 type GroupKey = ((Query, Permissions), String);
 
 /// Identical queries that wait with the same token.
 #[derive(Debug)]
 struct Group<W> {
-    /// The group's share of `Waiters::query_bytes`.
+    /// The size of `query` in bytes. It is added to `Waiters::query_bytes` once, however many
+    /// clients wait on this query.
     bytes: usize,
     query: Query,
     permissions: Permissions,
     topics: Vec<Topic>,
-    /// The log position of the state that was used to compute `topics`, the data that `query`
-    /// depends on.
+    /// The log position of the state from which `topics` was computed. `topics` lists the data that
+    /// `query` depends on, which can change from one state to the next.
     topics_at: LogIndex,
     /// The waiting queries by their number.
     waiting: BTreeMap<u64, Waiter<W>>,
@@ -184,7 +187,8 @@ impl<W> Waiters<W> {
             .collect()
     }
 
-    /// Removes all queries of a group.
+    /// Removes the identical blocking queries that wait together in `group`, and returns their
+    /// wakers.
     pub fn take_group(&mut self, group: &AffectedGroup) -> Vec<W> {
         self.take_wakers(group.group)
     }
@@ -217,20 +221,23 @@ impl<W> Waiters<W> {
         unannounced.view = published.view;
         unannounced.events.extend(published.events);
         if unannounced.events.len() > EVENTS_MAX {
-            // Replace the long list with one event that affects every query.
+            // Too many change events have piled up. To limit their memory, replace them with
+            // `Event::Reset`, which makes every blocking query check its answer again.
             unannounced.events = vec![Event::Reset];
         }
         false
     }
 
-    /// Returns all changes since the last call.
+    /// Takes the queued state changes for which the blocking queries have not been woken yet.
+    /// Returns `None` if there are none.
     pub fn take_unannounced(&mut self) -> Option<StateUpdate> {
         self.is_announcing = self.unannounced.is_some();
         self.unannounced.take()
     }
 
-    /// Must be called once the queries affected by the changes from [`Waiters::take_unannounced`]
-    /// have been woken.
+    /// Records that the blocking queries have been woken for the changes from
+    /// [`Waiters::take_unannounced`]. Until this is called, `published` cannot skip changes that no
+    /// query waits for.
     pub fn announced(&mut self) {
         self.is_announcing = false;
     }
@@ -238,7 +245,8 @@ impl<W> Waiters<W> {
     /// True if no query waits for these events, so that no thread needs to wake for them.
     fn ignores(&self, events: &[Event]) -> bool {
         let concerns_all = |event: &Event| matches!(event, Event::Reset | Event::Acl { .. });
-        // Announcing earlier changes may give a group new topics, which these events could touch.
+        // Earlier changes that are still being processed can alter which data a waiting query
+        // depends on. Until they are done, there is no telling whether `events` affect a query.
         let topics_may_change = self.is_announcing || self.unannounced.is_some();
         if topics_may_change || events.len() > CHECKED_EVENTS_MAX || events.iter().any(concerns_all)
         {
@@ -285,8 +293,9 @@ impl<W> Waiters<W> {
             self.drop_group(affected.group);
             return due;
         }
-        // Keep `group.topics` if it was computed from a state newer than `view`. That happens when
-        // the queries started to wait after `view` was current.
+        // `group.topics` lists the data that the waiting queries depend on. Do not recompute it
+        // from `view` if it comes from a newer state, as it does for queries that have only just
+        // arrived.
         if view.at() < group.topics_at {
             return due;
         }
@@ -300,7 +309,8 @@ impl<W> Waiters<W> {
         due
     }
 
-    /// Returns the numbers of the groups whose answer may have changed because of `events`.
+    /// Finds the waiting queries whose answer may have changed because of `events`. Returns their
+    /// keys in `self.groups`.
     fn affected_numbers(&self, events: &[Event]) -> BTreeSet<u64> {
         if events.contains(&Event::Reset) {
             return self.groups.keys().copied().collect();

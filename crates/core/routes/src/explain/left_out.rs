@@ -18,7 +18,8 @@ pub struct LeftOutInstances {
 struct InstanceNames {
     /// The names of the first `NAMED_INSTANCES_MAX` instances.
     first: Vec<String>,
-    /// The number of all instances, including those without a name in `first`.
+    /// The total number of instances that the warning applies to. It can be larger than
+    /// `first.len()`.
     count: usize,
 }
 

@@ -322,7 +322,8 @@ impl Walk<'_> {
 }
 
 impl End {
-    /// An end at which the balancer sends no HTTP response of its own.
+    /// Creates the result of a simulated request for which the load balancer sends no HTTP response
+    /// of its own, for example because it forwards the request.
     fn without_status(outcome: Outcome, summary: impl ToString) -> End {
         End {
             outcome,
@@ -332,7 +333,8 @@ impl End {
         }
     }
 
-    /// An end at which the balancer itself responds with `status`.
+    /// Creates the result of a simulated request that the load balancer answers itself, with the
+    /// HTTP status `status`.
     fn with_status(outcome: Outcome, status: u16, summary: impl ToString) -> End {
         End {
             status: Some(status),
@@ -385,10 +387,10 @@ fn mentions_host(warning: &Warning, request: &Request<'_>) -> bool {
     }
 }
 
-/// True if the warning is about a service of `entry`, the route that matched the request.
+/// True if `warning` is about a service of `entry`, the route that matched the request.
 ///
-/// If no route matched, the user may have expected a route that was excluded from the routing
-/// table. In that case this is true for the warnings about excluded routes and instances.
+/// If no route matched, this is true for warnings about routes and instances that were left out of
+/// the routing table. These may explain why the request found no route.
 fn concerns_route(warning: &Warning, entry: Option<&Entry>) -> bool {
     let Some(Entry { route, .. }) = entry else {
         return matches!(warning.effect, Effect::Dropped | Effect::InstanceLeftOut)

@@ -93,7 +93,8 @@ fn reason_for_losing(loser: &Entry, winner: Option<&Entry>, request: &Request<'_
     reason_for_lower_rank(route, winner.map(|winner| &winner.route))
 }
 
-/// Names the exception by which `winner` got the request, although `loser` normally comes first.
+/// Explains why the route `winner` got the request, although the route `loser` normally takes
+/// precedence. For example, `loser` may have no healthy instance.
 fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
     if loser.precedence.is_down {
         return "it has no healthy instance".to_owned();
@@ -171,8 +172,9 @@ fn reason_for_lower_rank(loser: &Route, winner: Option<&Route>) -> String {
     reason.to_owned()
 }
 
-/// True if both priorities belong to Fabio tags whose hosts are equally long, and of the same kind:
-/// both whole names, or both patterns.
+/// Compares the priorities of two routes. True if both routes come from Fabio tags, and their hosts
+/// are equally specific. That means that the hosts have the same length, and are either both plain
+/// names or both patterns.
 fn are_fabio_hosts_equally_specific(one: Priority, other: Priority) -> bool {
     use Priority::{FabioHost, FabioPattern};
 

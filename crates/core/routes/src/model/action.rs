@@ -44,8 +44,8 @@ pub struct Split {
     pub rewrites: Vec<Rewrite>,
 }
 
-/// The share of a route's requests that one backend gets. The splits of one `Forward` either all
-/// use `Weight`, or all use `EachInstance` and `Even`.
+/// The share of a route's requests that one backend gets. If one backend of a route uses the
+/// variant `Weight`, all of them do. The other two variants can be mixed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Share {
     /// The backend gets requests in proportion to this weight, compared with the weights of the
@@ -83,9 +83,9 @@ pub enum Subset {
     All,
     /// Selects the instances that have all of `tags` and match the expression `filter`.
     Selected { tags: Vec<String>, filter: String },
-    /// The instances whose own tags declare exactly this backend. The string distinguishes the
-    /// backends of one service: it identifies a Traefik service, or a Fabio tag together with its
-    /// weight and rewrites.
+    /// Selects the instances whose routing tags define the backend with this name. The tags of one
+    /// service can define several backends. For Traefik's tags, the name is that of the Traefik
+    /// service. For a Fabio tag, it consists of the tag's host, path, weight and rewrites.
     Declared(String),
 }
 

@@ -43,9 +43,9 @@ pub struct DeclaredRoute {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Middleware {
     pub parts: Vec<Part>,
-    /// Traefik's name for the type of the middleware, such as `basicauth`. `None` if the middleware
-    /// might do more than a single type implies, for example because it is a chain or has an
-    /// unsupported option.
+    /// Traefik's name for the type of the middleware, such as `basicauth`. `None` if the type does
+    /// not tell what the middleware does. For example, a `chain` can contain any other middlewares,
+    /// and the effect of an unsupported option is unknown.
     pub kind: Option<String>,
 }
 

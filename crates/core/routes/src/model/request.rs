@@ -21,7 +21,7 @@ pub struct Request<'a> {
     pub client: IpAddr,
 }
 
-/// A connection that a TCP route may take.
+/// The properties of an incoming connection that the load balancer uses to choose a TCP route.
 #[derive(Clone, Copy, Debug)]
 pub struct Connection<'a> {
     pub listener: &'a str,

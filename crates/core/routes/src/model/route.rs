@@ -19,7 +19,8 @@ pub struct Route {
     pub transport: Transport,
     pub condition: Condition,
     pub tls: TlsNeeds,
-    /// The steps in the order in which a request passes them. A response passes them in reverse.
+    /// What is done to a request before `action`, such as authentication or rewriting its path. A
+    /// request passes these steps in order, and its response passes them in reverse.
     pub steps: Vec<Step>,
     pub action: Action,
 }
@@ -69,7 +70,8 @@ pub enum Transport {
     HttpOrHttps,
     /// Whole TCP connections, which are forwarded whatever they contain.
     Tcp,
-    /// Whole connections, after the balancer has decrypted them.
+    /// TLS connections that the load balancer decrypts. It forwards their contents as a stream of
+    /// bytes, without parsing them as HTTP.
     TlsTerminated,
     /// Whole connections that start with TLS, which the instance decrypts.
     TlsPassthrough,
@@ -105,8 +107,9 @@ impl Route {
         };
         let is_template = matches!(redirect.target, RedirectTarget::Template(_));
         let is_rewrite = |step: &Step| matches!(step, Step::Rewrite(_));
-        // A template yields no redirect if its result is the request's own URL. That test is valid
-        // only if no step rewrites the path first.
+        // For a URL template, `apply` returns `None` if the redirect would lead to the request's
+        // own URL. This is reliable only if the route does not rewrite the path before it
+        // redirects.
         is_template && !self.steps.iter().any(is_rewrite) && redirect.apply(request).is_none()
     }
 

@@ -88,8 +88,9 @@ pub enum LimitKey {
 pub struct BasicAuth {
     pub realm: String,
     pub users: Vec<User>,
-    /// The path of an `htpasswd` file with more users. The path always appears in the operator's
-    /// settings, so tags cannot make the balancer read arbitrary files.
+    /// The path of an `htpasswd` file whose users are accepted in addition to `users`. A service's
+    /// tags may only name a file that the operator lists in `allowed_user_files`, so they cannot
+    /// make the balancer read arbitrary files.
     pub users_file: Option<String>,
     /// True to remove the `Authorization` header before the request is sent to an instance.
     pub removes_header: bool,
@@ -190,7 +191,8 @@ impl Step {
         }
     }
 
-    /// True if the step can be used in a TCP route.
+    /// True if this processing step also works on raw TCP connections. Only IP allow lists, IP deny
+    /// lists and limits on concurrency do.
     pub fn fits_tcp(&self) -> bool {
         matches!(
             self,

@@ -127,7 +127,8 @@ impl AllowedHosts {
     }
 }
 
-/// Reads the host patterns by service name or `*`. Returns `None` if the setting is absent.
+/// Reads the setting `allowed_hosts` into a map from service names to host patterns. The key `*`
+/// stands for all services. Returns `None` if the setting is absent.
 fn read_patterns(
     top: &mut Block<'_>,
 ) -> Result<Option<SortedMap<String, Vec<String>>>, SettingsError> {
@@ -192,7 +193,7 @@ fn overlaps(allowed: &str, pattern: &str) -> bool {
         (Some(allowed_suffix), Some((_, pattern_suffix))) => {
             allowed_suffix.ends_with(pattern_suffix) || pattern_suffix.ends_with(allowed_suffix)
         }
-        // `allowed` is a single host.
+        // Only `pattern` has a wildcard, so the two overlap if it matches the host `allowed`.
         (None, Some(_)) => host::matches(pattern, allowed),
         // `pattern` is a single host.
         (_, None) => covers(allowed, pattern),

@@ -143,7 +143,8 @@ impl<'a> Block<'a> {
             .transpose()
     }
 
-    /// Reads a list of nested blocks, without merging them.
+    /// Reads all nested blocks named `key`, and returns each one separately. The method `block`
+    /// would merge them into one.
     pub fn blocks(&mut self, key: &'a str) -> Result<Vec<Block<'a>>, SettingsError> {
         let items = self.value(key).map(items_of).unwrap_or_default();
         let mut blocks = Vec::new();

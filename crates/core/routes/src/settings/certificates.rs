@@ -75,7 +75,8 @@ impl TlsSettings {
             certificates.push(CertificateFiles::read(&mut block)?);
             block.finish()?;
         }
-        // This is `None` if the setting is absent. Both of its values ask every client.
+        // With either `optional` or `required`, the balancer asks every TLS client for a
+        // certificate. `is_required` is `None` if the setting is absent.
         let is_required = top.choice(
             "client_certificates",
             &[("optional", false), ("required", true)],

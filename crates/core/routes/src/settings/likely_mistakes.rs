@@ -95,7 +95,8 @@ fn covers(wide: &Condition, narrow: &Condition) -> bool {
         (_, Any(parts)) => parts.iter().all(|part| covers(wide, part)),
         (_, All(parts)) => parts.iter().any(|part| covers(wide, part)),
         (Any(parts), _) => parts.iter().any(|part| covers(part, narrow)),
-        // If the narrow host has a wildcard or the wide one a port, the hosts must be equal.
+        // Test the host `name` against `pattern`. That does not work if `name` has a wildcard or
+        // `pattern` has a port, so those cases fall through to a test for equality.
         (Host(pattern), Host(name)) if !name.contains('*') && !pattern.contains(':') => {
             host::matches(pattern, name)
         }

@@ -14,8 +14,8 @@ use crate::model::Transport;
 pub struct Listener {
     pub name: String,
     pub address: SocketAddr,
-    /// True if the listener has only TCP routes. Any other listener speaks HTTP, except on
-    /// connections that match a TCP route.
+    /// True if the listener only forwards raw TCP connections. If false, it serves HTTP, but a TCP
+    /// route can still take over a TLS connection.
     pub is_tcp: bool,
     /// True if every client must start with a TLS handshake. If this is false for a TCP listener,
     /// its routes decide whether TLS is used.
@@ -143,9 +143,11 @@ fn check_unique(
     Ok(())
 }
 
-/// Decides whether the listener of the setting `listen` uses TLS. With `listen_https` it never
-/// does. Otherwise it does if `cert_file` is set, or if there are certificate files that no other
-/// listener could use.
+/// Decides whether the address in the setting `listen` serves TLS. If `listen_https` is set, it
+/// never does. Otherwise it does in two cases:
+///
+/// - `cert_file` is set.
+/// - Certificate files are configured in another way, and no other listener can terminate TLS.
 fn listen_has_tls(top: &Block<'_>, tls: &TlsSettings, other_listeners: &[Listener]) -> bool {
     if top.has("listen_https") {
         return false;

@@ -87,14 +87,15 @@ pub struct SplitBlock {
     /// The load balancer's advanced settings, such as routes from tags and certificates. `None` if
     /// the configuration block uses none of them.
     pub front_door: Option<Settings>,
-    /// The basic settings of the load balancer, which are meant for `LoadBalancer::parse`. If
-    /// `front_door` is `Some`, they never include `routes`, and always include the two required
-    /// keys `listen` and `service` (which may be `NO_SERVICE`).
+    /// The remaining settings of the configuration block, to be passed to `LoadBalancer::parse`. If
+    /// the block uses advanced settings, `routes` is left out here. The required keys `listen` and
+    /// `service` are then always present, and `service` may be the placeholder `NO_SERVICE`.
     pub rest: Value,
 }
 
-/// A placeholder for the setting `service`. `LoadBalancer::parse` requires that setting, but a load
-/// balancer with advanced routing may omit it. No route leads to the placeholder.
+/// A dummy value for a load balancer's setting `service`. A load balancer that gets its routes
+/// elsewhere, such as from tags, may omit that setting, but `LoadBalancer::parse` requires it. No
+/// request is ever sent to this service.
 pub const NO_SERVICE: &str = "front-door";
 
 impl Settings {
@@ -142,7 +143,8 @@ impl Settings {
         }
 
         let settings = Settings::read(&mut Block::top(members))?;
-        // The basic load balancer requires `listen` and `service`, which a front door may omit.
+        // `rest` goes to `LoadBalancer::parse`, which requires `listen` and `service`. A
+        // configuration with advanced settings may omit both, so fill them in.
         let first_address = settings
             .listeners
             .first()
@@ -164,8 +166,8 @@ impl Settings {
         listeners::find(&self.listeners, name)
     }
 
-    /// Returns the redirect to HTTPS that applies before all routes of a listener. Only the
-    /// listener of the setting `listen` can have one.
+    /// Returns the redirect to HTTPS that the named listener applies before it looks for a route.
+    /// Such a redirect exists only on the plain HTTP address that is configured as `listen`.
     pub fn https_redirect(&self, listener: &str) -> Option<Redirect> {
         if listener != Listener::HTTP {
             return None;

@@ -297,8 +297,9 @@ impl RouteReader<'_> {
         Ok(backend)
     }
 
-    /// Decides which instances of `service` a backend uses. The first of these that selects
-    /// anything applies: the block's `own` subset, the inherited one, and the top-level one.
+    /// Decides which instances of `service` a backend uses. If the backend sets `tags` or `filter`
+    /// itself (`own`), these apply. Otherwise it inherits them from its route, or failing that,
+    /// from the load balancer's top-level settings.
     fn backend_subset(&self, own: Subset, service: &str, inherited: &BackendKey) -> Subset {
         if own != Subset::All {
             return own;
@@ -307,9 +308,8 @@ impl RouteReader<'_> {
         if may_inherit && inherited.subset != Subset::All {
             return inherited.subset.clone();
         }
-        // The load balancer's top-level settings `tags` and `filter` select the instances of its
-        // top-level `service`. They also apply to any route that forwards to that service, as they
-        // do in a load balancer without advanced routing.
+        // The load balancer can set a default `service`, and narrow down its instances with `tags`
+        // and `filter`. A route that forwards to the same service uses the same instances.
         let matches_fallback = self.fallback.service == service || self.fallback.service == "*";
         if !service.is_empty() && matches_fallback {
             return self.fallback.subset.clone();

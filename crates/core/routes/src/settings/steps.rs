@@ -212,8 +212,8 @@ fn rewrites(block: &mut Block<'_>, path: Option<&str>) -> Result<Vec<Rewrite>, S
     Ok(rewrites)
 }
 
-/// Returns the route's path without trailing slashes. `key` is the setting that needs the path, and
-/// is blamed if the route has none.
+/// Returns the route's path without trailing slashes. If the route has no path, returns an error
+/// that names `key`, the setting that needs one.
 fn route_prefix(block: &Block<'_>, key: &str, path: Option<&str>) -> Result<String, SettingsError> {
     match path {
         Some(path) => Ok(path.trim_end_matches('/').to_owned()),

@@ -265,8 +265,9 @@ impl RouteOptions {
         Ok(())
     }
 
-    /// Warns about the options that do not apply to a TCP route, or to an HTTP route. A TCP route
-    /// with `auth` or `redirect` is closed instead, because ignoring these would be unsafe.
+    /// Warns about options that do not suit the route's protocol, such as `strip` on a TCP route.
+    /// Ignoring `auth` or `redirect` on a TCP route would be unsafe, so these make the route refuse
+    /// all traffic instead.
     fn check_against_transport(&mut self, reader: &Reader<'_>, subject: &str, is_tcp: bool) {
         if is_tcp {
             for name in &self.http_only {
@@ -370,13 +371,14 @@ fn parse_networks(option: &str, value: &str) -> Result<Vec<IpNet>, Problem> {
     Ok(networks)
 }
 
-/// True if a word of a tag may have been meant to protect the route. That covers the options that
-/// restrict access or choose TLS, misspellings of them, and any word that contains addresses, such
-/// as the rest of a list that was broken by a space.
+/// True if a word in a Fabio tag looks like a security option, so that ignoring it could expose the
+/// route. This covers `allow`, `deny`, `auth` and `proto`, even if misspelled. It also covers any
+/// word with an IP address, which could belong to an allow list that contains a stray space.
 fn may_protect(word: &str) -> bool {
     let word = word.to_ascii_lowercase();
     let name = word.split('=').next().unwrap_or_default();
-    // `path` and `port` resemble `auth` and `proto`, but are words of their own.
+    // Treat a name within two edits of a security option as a typo of it. `path` and `port` are
+    // that close to `auth` and `proto`, but are unlikely to be typos.
     let resembles =
         |option: &&str| edit_distance(name, option) <= 2 && !matches!(name, "path" | "port");
     let is_protecting_option = ["allow", "auth", "deny", "proto"].iter().any(resembles);

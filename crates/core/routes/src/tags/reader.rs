@@ -16,7 +16,8 @@ pub(super) struct Reader<'a> {
     /// How often `pattern` was called, including for repeated and invalid expressions.
     pattern_count: Cell<usize>,
     budget: PatternBudget<'a>,
-    /// The memory of the expressions that had to be compiled for this instance.
+    /// The memory used by the regular expressions in this instance's tags. Expressions that were
+    /// already compiled for other instances are not counted.
     compiled_bytes: Cell<usize>,
 }
 

@@ -130,8 +130,9 @@ pub fn may_write_service(permissions: &Permissions, row: &ServiceRow) -> Result<
     Ok(())
 }
 
-/// Returns the failed outcome of a transaction if the caller lacks permission for any operation.
-/// Operations that only fetch rows are always allowed, because their results are filtered later.
+/// Checks the ACL permissions for a transaction. If any operation is denied, returns the result to
+/// send to the client, which lists the denials. Operations that only fetch rows are never denied,
+/// because rows that the caller may not see are removed from their results later.
 pub(crate) fn refused_ops(
     tables: &CatalogTables,
     permissions: &Permissions,
@@ -215,9 +216,10 @@ impl CatalogWrite<'_> {
             CatalogCommand::Batch(commands) => {
                 for command in commands {
                     let refusal = self.authorize_command(command)?;
-                    // Here a refusal means that the command refers to a row that does not exist.
-                    // That fails the whole batch of commands only for a registration, since an
-                    // agent may well deregister something that is already gone.
+                    // A refusal here means that the command refers to a service or check that does
+                    // not exist. For a registration, that fails the whole batch. For a
+                    // deregistration it is ignored, because agents often deregister something that
+                    // is already gone.
                     if refusal.is_some() && matches!(command, CatalogCommand::Register(_)) {
                         return Ok(refusal);
                     }
@@ -297,7 +299,8 @@ impl CatalogWrite<'_> {
             Err(message) => return Ok(Some(Refusal::Acl(message))),
         };
         if let Err(owner_denial) = self.authorize_owner(node, owner_id) {
-            // Fall back on the node's permission. If that is missing too, report the first denial.
+            // Write permission for the node also allows removing its services and checks. If the
+            // caller lacks that too, report the original error, `owner_denial`.
             self.permissions
                 .require(Node.write(node))
                 .map_err(|_| owner_denial)?;

@@ -14,9 +14,9 @@ use crate::session::SessionQuery;
 
 /// Checks the permissions for a read before it runs.
 ///
-/// Some reads, such as lists, are allowed but omit the rows that the caller may not see. For those,
-/// this records that the token has used the permission to read the rows, so that `acl suggest` can
-/// propose a policy for it.
+/// Some reads, such as lists, are never denied, and only omit the rows that the caller may not see.
+/// This function still adds their permissions to the token's usage statistics, from which `acl
+/// suggest` proposes a policy.
 ///
 /// # Errors
 /// Fails if the caller lacks a permission that the read as a whole requires.
@@ -26,8 +26,8 @@ pub fn may_ask(
     permissions: &Permissions,
     query: &Query,
 ) -> Result<(), Denial> {
-    // A read that can be refused returns from within the `match`. Any other read yields the
-    // permissions that its rows need, which are only recorded as used, and not enforced here.
+    // Reads that can be denied outright return early. The other reads have their rows filtered
+    // later. For those, `row_needs` lists the permissions to add to the token's usage statistics.
     let row_needs: &[Need<'_>] = match query {
         Query::Kv(KvQuery::Get(key)) => return permissions.require(Key.read(key)),
         Query::Kv(KvQuery::List(prefix) | KvQuery::Keys { prefix, .. }) => {
@@ -99,7 +99,8 @@ pub fn may_ask(
         Query::Autopilot | Query::FeatureGates | Query::BackupSchedule => {
             return permissions.require(Operator.read(""));
         }
-        // For these queries, permission usage is recorded later, for each row that they return.
+        // Tribune keeps statistics of the permissions that each token uses. For these queries it
+        // counts them later, row by row, so there is nothing to count here.
         Query::Txn(_)
         | Query::Prepared(_)
         | Query::TxnBytes(_)

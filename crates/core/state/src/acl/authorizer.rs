@@ -103,17 +103,18 @@ impl Authorizer {
     /// Returns the smallest set of rules that allows the permissions in `used` and nothing else.
     /// The result never allows anything that this authorizer denies.
     pub fn narrowed_to(&self, used: &[Rule]) -> Vec<Rule> {
-        // Collect the scopes (exact names or prefixes) for which the new policy may need a rule.
-        // For each scope, store one rule that supplies its resource and name, and all entries of
-        // `used` that have exactly that scope.
+        // Collect every name or prefix for which the result may need a rule. Each value is a pair.
+        // Its first part is any rule for that name or prefix, and only serves to identify it. Its
+        // second part lists the permissions that the token has used on exactly that name or prefix.
         let mut scopes: SortedMap<_, (&Rule, Vec<&Rule>)> = SortedMap::new();
         for rule in used {
             let key = scope_key(rule);
             let (_, uses) = scopes.entry(key).or_insert((rule, Vec::new()));
             uses.push(rule);
         }
-        // If `used` contains a prefix, an existing rule for a name under that prefix may allow
-        // less. The new policy must keep that restriction, so it may need a rule for that name too.
+        // Suppose that the token has used the key prefix `app/`, and an existing rule denies
+        // `app/secret`. The rules that this function returns must deny `app/secret` too. So also
+        // collect the names of the existing rules under each prefix that the token has used.
         for prefix in used.iter().filter(|rule| rule.is_prefix) {
             for CompiledRule { rule, .. } in self.rules_below(prefix.need()) {
                 let key = scope_key(rule);
@@ -122,9 +123,9 @@ impl Authorizer {
         }
 
         let mut rules: Vec<Rule> = Vec::new();
-        // These two lists hold the entries of `used`, and the new rules, that apply to the name or
-        // prefix that the loop is visiting. The loop visits names in sorted order, so an entry that
-        // stops applying cannot apply to a later name, and is removed.
+        // The loop visits names and prefixes in sorted order. `covering_uses` holds the used
+        // permissions that apply to the current name, and `covering_rules` the generated rules that
+        // do. Once an item stops applying, it cannot apply to any later name, so it is removed.
         let mut covering_uses: Vec<&Rule> = Vec::new();
         let mut covering_rules: Vec<Rule> = Vec::new();
         for (scope, uses) in scopes.into_values() {
@@ -161,7 +162,8 @@ impl Authorizer {
             .sum()
     }
 
-    /// True if the rule that matches `scope` allows `access`. Rules below the scope are ignored.
+    /// True if the policies allow `access` to the name or prefix in `scope`. For a prefix such as
+    /// `app/`, more specific rules, such as one for `app/secret`, are ignored.
     fn grants_at(&self, scope: &Rule, access: Access) -> bool {
         let need = Need {
             access,

@@ -26,8 +26,8 @@ pub enum Permissions {
 }
 
 impl Permissions {
-    /// True if the caller has this permission. Unlike `require`, this records no usage, so it suits
-    /// the filtering of many rows.
+    /// True if the caller has this permission. Unlike `require`, this does not update the
+    /// statistics of which permissions the token has used, so it suits the filtering of many rows.
     pub fn allows(&self, need: Need<'_>) -> bool {
         self.token()
             .is_none_or(|token| token.authorizer.allows(need))
@@ -244,7 +244,8 @@ pub const PERMISSION_DENIED: &str = "Permission denied";
 /// The end of the message for an unknown token. Clients match it.
 const UNKNOWN_TOKEN: &str = "ACL not found";
 
-/// What can be recovered from a [`Denial`] that has arrived only as its message.
+/// The kind of an ACL error, as determined from its text. This is for code that has received only
+/// the error message, and not the [`Denial`] itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DenialKind {
     MissingPermission,

@@ -105,8 +105,8 @@ impl Resolver {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Chooses the error for a token that does not exist. It says so if no management token has
-    /// been created or configured yet.
+    /// Chooses the error for a token that does not exist. If no management token has been created
+    /// or configured yet, the error says that ACLs have not been bootstrapped.
     fn unknown_token_denial(&self, tables: &AclTables) -> Denial {
         let is_bootstrapped = tables.indexes.bootstrap != Index(0);
         let needs_bootstrap = !is_bootstrapped && self.settings.initial_management.is_anonymous();
@@ -126,8 +126,9 @@ impl Resolver {
         current.as_ref() == Ok(permissions)
     }
 
-    /// Compiles rules that a server has sent, but with this agent's default policy instead of the
-    /// server's. The agent uses the result to protect its own local data.
+    /// Compiles a token's rules that a server has sent, but with this agent's default ACL policy
+    /// instead of the server's. The agent checks the result for requests that it handles itself,
+    /// such as those for its own services and checks.
     pub fn with_own_default(&self, caller: &Caller, rules: Option<TokenRules>) -> Permissions {
         let allows_by_default = !self.settings.denies_by_default;
         let rules = rules.unwrap_or(TokenRules::none(allows_by_default));
@@ -182,12 +183,12 @@ impl Resolver {
         ENTRY_BYTES + token.caller.expose().len() + token.authorizer.bytes() + policy_bytes
     }
 
-    /// Returns the identity to attach to a request that is sent to another server. `level` is the
-    /// newest data format that the other server supports.
+    /// Returns the identity to attach to a request for another server. `level` is the newest data
+    /// format that the other server supports.
     ///
     /// Versions of Tribune without ACL support cannot decode a token, so they get the request
-    /// anonymously. If this server's default ACL policy is `deny`, however, the token is always
-    /// sent.
+    /// without one. The exception is a default ACL policy of `deny`. The token is then sent anyway,
+    /// so that an old server fails the request instead of running it unchecked.
     pub fn for_peer(&self, level: Level, caller: &Caller) -> Caller {
         let denies_by_default = self.settings.is_enabled && self.settings.denies_by_default;
         if denies_by_default || level >= LEVEL_ACL {

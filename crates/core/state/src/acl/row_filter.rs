@@ -41,9 +41,11 @@ impl<'a> RowFilter<'a> {
         is_shown
     }
 
-    /// Like `shows`, but also records the read permission in the token's usage counts.
+    /// True if the caller may read the named resource. Unlike `shows`, this also adds the read to
+    /// the statistics of which permissions the caller's token has used.
     pub fn uses(&self, resource: Resource, name: &(impl AsRef<[u8]> + ?Sized)) -> bool {
-        // `require` repeats the test, and is called only because it counts the use.
+        // `shows` has already checked the permission. `require` is called only for its side effect:
+        // it records that the token has used the permission.
         self.shows(resource, name) && self.permissions.require(resource.read(name)).is_ok()
     }
 

@@ -101,8 +101,9 @@ impl AclRow {
         }
     }
 
-    /// True if both rows are equal apart from their indexes, the order of their grants and the
-    /// names in their links.
+    /// True if two ACL objects have the same content. The comparison ignores their indexes and the
+    /// order of their policies, roles and identities. Linked policies and roles are compared by id
+    /// only, not by name.
     pub fn has_content_of(&self, other: &AclRow) -> bool {
         self.normalized() == other.normalized()
     }

@@ -61,8 +61,9 @@ impl AclTables {
             .map(|token| token.created_ms)
     }
 
-    /// True if the row was written when the ACL tables were initialised and has not changed since.
-    /// The anonymous token is the last row of that initialisation.
+    /// True if the cluster created `row` itself when ACLs were first enabled, and nobody has
+    /// changed it since. The anonymous token is created last during that setup, so no built-in row
+    /// has a higher index.
     pub fn is_built_in(&self, row: &AclRow) -> bool {
         self.get(AclKind::Token, ANONYMOUS_ID)
             .is_none_or(|anonymous| row.modify_index <= anonymous.create_index)

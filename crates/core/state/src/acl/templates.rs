@@ -28,8 +28,11 @@ pub struct Template {
     /// True if a token or role that uses the template must supply a name.
     pub needs_name: bool,
     pub description: &'static str,
-    /// Generates the rules for a name. The name in each rule must either be constant or start with
-    /// the given name, because the `who-can` command relies on that.
+    /// Generates the template's rules for the given service or node name.
+    ///
+    /// Each rule must apply either to a fixed name or to one that starts with the given name, such
+    /// as `web-sidecar-proxy` for `web`. The `who-can` command assumes this when it skips the rules
+    /// of unrelated services and nodes.
     pub rules: fn(&str) -> Vec<Rule>,
 }
 

@@ -44,7 +44,8 @@ struct Counts {
     names: SortedMap<u64, usize>,
     /// The estimated memory size of `uses`.
     bytes: usize,
-    /// How often the counts have been reset.
+    /// The number of times that all usage counters were cleared because they had reached their
+    /// memory limit.
     resets: u64,
 }
 
@@ -54,8 +55,8 @@ pub struct UsedPermission {
     /// The accessor id of the token.
     pub accessor: String,
     /// The IP address of the client. It is set only for requests without a token, so that operators
-    /// can see which clients a default policy of `deny` would lock out. For those requests, `rule`
-    /// is only estimated from the endpoint and its path.
+    /// can see which clients a default policy of `deny` would lock out. The permission that such a
+    /// request would need (`rule`) is a guess based on its endpoint and path.
     pub client: Option<IpAddr>,
     pub rule: Rule,
     pub count: u64,
@@ -92,8 +93,9 @@ impl UsageCounts {
             };
         }
 
-        // The name has no counter of its own. The more names the token has used already, the
-        // shorter the prefix under which this one is counted.
+        // The token has no counter for this key or other resource name yet. To save memory, the use
+        // may be counted under a prefix of the name. The more counters the token already has, the
+        // shorter the prefix.
         let Counts {
             uses, names, bytes, ..
         } = &mut *counts;
@@ -137,11 +139,12 @@ fn widened(need: Need<'_>, step: usize) -> Need<'_> {
     let mut bytes = need.name.iter().take(NAME_BYTES_MAX);
     let slash = match step {
         0 if need.name.len() <= NAME_BYTES_MAX => return need,
-        // Cut after the last slash.
+        // At the lowest steps, shorten the name up to its last slash: `a/b/c` becomes `a/b/`.
         0 | 1 => bytes.rposition(|byte| *byte == b'/'),
-        // Cut after the first slash.
+        // At step 2, shorten the name up to its first slash: `a/b/c` becomes `a/`.
         2 => bytes.position(|byte| *byte == b'/'),
-        // Use the empty prefix.
+        // From step 3 on, shorten every name to the empty prefix, so that all names share one
+        // counter.
         _ => None,
     };
     let prefix = slash

@@ -90,8 +90,9 @@ pub(super) fn completed(
     Ok(row)
 }
 
-/// Checks that the auth method that a row refers to, if any, exists. `level` is the version of the
-/// cluster's data format, on which the exception for global tokens depends.
+/// Checks that the auth method that `row` refers to, if any, exists. An update of an existing
+/// global token is exempt, provided that the cluster's data format (`level`) is at least
+/// `LEVEL_EXPIRY`.
 fn check_method_exists(
     tables: &AclTables,
     row: &AclRow,
@@ -100,8 +101,9 @@ fn check_method_exists(
 ) -> Result<(), AclWriteError> {
     let method = row.method();
     let is_method_valid = method.is_empty() || tables.get(AclKind::Method, method).is_some();
-    // After this datacenter is promoted to primary, the auth method that created a global token
-    // still exists only in the former primary.
+    // Allow updating a global token whose auth method is unknown here. Auth methods are not
+    // replicated, so after this datacenter is promoted to primary, the method exists only in the
+    // former primary.
     let may_be_elsewhere = level >= LEVEL_EXPIRY && !is_new && row.is_global();
     if !is_method_valid && !may_be_elsewhere {
         return Err(AclWriteError::UnknownMethod(method.to_owned()));

@@ -67,8 +67,8 @@ impl AclCommand {
         }
     }
 
-    /// Returns the commands that create the missing built-in rows. The anonymous token comes last,
-    /// because its presence marks the tables as initialised.
+    /// Returns the commands that create the built-in ACL policies and tokens that do not exist yet.
+    /// The anonymous token comes last, because ACL setup counts as complete once that token exists.
     pub fn missing(tables: &AclTables, settings: &AclSettings, accessor: &str) -> Vec<Self> {
         let mut rows = Vec::from(templates::built_in());
         if !tables.is_initialized() {
@@ -151,8 +151,9 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, A
             Outcome::Flag(tables.indexes.bootstrap == NOT_BOOTSTRAPPED)
         }
         AclCommand::BuiltIn(row) if is_missing(tables, row) => {
-            // A built-in row that grants something, such as the initial management token, takes the
-            // place of a bootstrap.
+            // Once a token with permissions exists, such as the configured initial management
+            // token, treat ACLs as bootstrapped. Otherwise anyone could still obtain a management
+            // token through the bootstrap endpoint.
             if !row.grants().is_empty() && tables.indexes.bootstrap == NOT_BOOTSTRAPPED {
                 tables.indexes.bootstrap = writer.index;
             }
@@ -208,8 +209,9 @@ fn create(writer: &mut Writer<'_>, row: &AclRow) -> Result<Outcome, AclWriteErro
     Ok(put(writer, row))
 }
 
-/// Records that the ACL tables hold copies from the primary datacenter. From now on nobody may
-/// bootstrap here, even if this datacenter later becomes the primary.
+/// Records that the ACL tables hold data that was replicated from the primary datacenter. This also
+/// disables the ACL bootstrap endpoint here, and it stays disabled even if this datacenter later
+/// becomes the primary.
 pub(crate) fn mark_as_copy(writer: &mut Writer<'_>) {
     let indexes = &mut writer.tables.acl.indexes;
     if indexes.bootstrap == NOT_BOOTSTRAPPED {
@@ -292,8 +294,9 @@ fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
 /// Deletes a row on request, unless it is built in. Returns whether the row existed.
 fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, AclWriteError> {
     let Some(row) = writer.tables.acl.get(kind, id) else {
-        // Record the deletion even though the row is unknown here. A restore may have removed the
-        // row from this datacenter while another datacenter still has a copy.
+        // The row does not exist here, but replicate its deletion anyway. A restore may have
+        // removed the row from this datacenter while another datacenter still has a copy, which
+        // must be deleted too.
         let may_be_global =
             validate::is_uuid(id) && kind != AclKind::Method && kind != AclKind::BindingRule;
         if may_be_global {

@@ -22,24 +22,25 @@ const PRECISION_PARTS: u64 = 100;
 /// the work is not repeated on every insertion.
 const MERGE_EVERY_MARKS: usize = 32;
 
-/// Measures how long the cluster has been running, and remembers that reading for past log entries.
-/// The age of a row can then be computed from the index at which the row was written.
+/// A clock that measures how long the cluster has been running. It also remembers roughly what time
+/// it showed at each past log index. This gives the age of a row from the index at which the row
+/// was written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AgeClock {
-    /// This clock's reading at the last log entry. The clock starts at the wall-clock time rather
-    /// than at zero, so that its readings can be compared with timestamps that were stored before
-    /// it existed.
+    /// The cluster's running time as of the last log entry. The count starts at the wall-clock time
+    /// instead of zero. That keeps it comparable with wall-clock timestamps that were stored before
+    /// the cluster began counting.
     now_ms: u64,
     /// The wall-clock timestamp of the last log entry. `None` if the next entry may come from a new
     /// leader, whose system clock may differ.
     last_stamp_ms: Option<u64>,
-    /// Pairs of a log index and this clock's reading at that index, oldest first. All log entries
-    /// from before this clock started share the first pair.
+    /// Samples of the cluster's running time, each with the log index at which it was taken, oldest
+    /// first. The first sample also stands for all log entries from before the measuring began.
     marks: Arc<Vec<AgeMark>>,
 }
 
-/// Records that all log entries up to the index `through` had been written when the `AgeClock` read
-/// `at_ms`.
+/// One sample of the cluster's running time. When that time was `at_ms`, all log entries up to the
+/// index `through` had been written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 struct AgeMark {
     through: Index,
@@ -67,9 +68,9 @@ impl AgeClock {
         self.now_ms
     }
 
-    /// Predicts this clock's reading if the next log entry had the wall-clock timestamp `stamp_ms`.
-    /// Returns `None` if `stamp_ms` is before the last entry's timestamp, or if `interrupt` has
-    /// paused the clock (as it does after a change of leader).
+    /// Returns what the cluster's running time would be if the next log entry had the wall-clock
+    /// timestamp `stamp_ms`. Returns `None` if `stamp_ms` is before the last entry's timestamp, or
+    /// if the measuring is paused, as it is after a change of leader.
     pub fn running_ms_at(&self, stamp_ms: u64) -> Option<u64> {
         let passed_ms = stamp_ms.checked_sub(self.last_stamp_ms?)?;
         Some(self.now_ms.saturating_add(passed_ms))
@@ -80,13 +81,14 @@ impl AgeClock {
         let position = self.marks.partition_point(|mark| mark.through < index);
         match self.marks.get(position) {
             Some(mark) => self.now_ms.saturating_sub(mark.at_ms),
-            // The entry is newer than the last mark.
+            // The log entry was written after the latest time sample, so treat it as brand new.
             None => 0,
         }
     }
 
-    /// True if the entry with this index was written after this clock had started. Earlier entries
-    /// may be much older than [`AgeClock::age_ms`] says.
+    /// True if the log entry `index` was written after the cluster began to measure its running
+    /// time. For an earlier entry, [`AgeClock::age_ms`] counts only the time since the measuring
+    /// began, so the entry may be much older.
     pub fn covers(&self, index: Index) -> bool {
         self.marks
             .first()
@@ -119,8 +121,8 @@ impl AgeClock {
         self.last_stamp_ms = None;
     }
 
-    /// True if this clock is paused until the next log entry. That is the case after an entry
-    /// without a command, such as the first entry of a new leader.
+    /// True if the cluster's running time is paused until the next log entry. It pauses after an
+    /// entry that has no command, and thus no timestamp, such as a new leader's first entry.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.last_stamp_ms.is_none()
     }
@@ -134,14 +136,14 @@ impl AgeClock {
     }
 }
 
-/// Thins out `marks`, the records of when log entries were written, as far as the precision of
-/// [`PRECISION_PARTS`] allows. Log entries whose record is dropped are dated by the next later
-/// record, so they can seem younger than they are, but never older.
+/// Thins out `marks`, the time samples that tell when log entries were written. Where a sample is
+/// dropped, the next one is used instead. A log entry can thus seem younger than it is, but never
+/// older. [`PRECISION_PARTS`] limits the error.
 fn merge_marks(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
     let mut kept: Vec<AgeMark> = Vec::with_capacity(marks.len());
     for mark in marks {
-        // If the last kept mark is dropped, its entries are dated by `mark`. They were written
-        // after the mark before it, which bounds the error.
+        // Drop the last time sample in `kept` if the next sample, `mark`, can replace it accurately
+        // enough. The error is at most the time between the dropped sample's two neighbours.
         if let [.., second_last, _last] = kept.as_slice() {
             let error_ms = mark.at_ms.saturating_sub(second_last.at_ms);
             let age_ms = now_ms.saturating_sub(mark.at_ms);

@@ -6,8 +6,8 @@ use super::tokens::past_lifetime;
 use crate::ids::Index;
 use crate::view::View;
 
-/// True if an expired ACL token could be removed by the next log entry, assuming that the entry
-/// gets the wall-clock timestamp `stamp_ms`.
+/// True if a log entry written at the wall-clock time `stamp_ms` would find an expired ACL token to
+/// remove. The leader uses this to decide whether a cleanup entry is worth writing.
 pub fn has_removable_tokens(view: &View, stamp_ms: u64) -> bool {
     let mut clock = view.system().age_clock.clone();
     if let Some(clock) = &mut clock {

@@ -6,8 +6,9 @@ use super::clock::RowAges;
 use crate::acl::{AclKind, AclRow, AclTables};
 use crate::store::Tables;
 
-/// Returns the accessor ids of the expired tokens that may be removed as of the log entry that is
-/// being applied.
+/// Returns the accessor ids of the expired tokens that the current log entry may remove. A token
+/// must have expired by the entry's timestamp. To guard against a wrong clock, the cluster must
+/// also have run for the token's whole lifetime, if it measures its running time.
 pub(crate) fn removable_tokens(tables: &Tables) -> impl Iterator<Item = &String> {
     let ages = RowAges::new(
         tables.system.age_clock.as_ref(),
@@ -19,7 +20,8 @@ pub(crate) fn removable_tokens(tables: &Tables) -> impl Iterator<Item = &String>
 /// Returns the accessors of the expired tokens that share their accessor or secret with a new
 /// token. Clients cannot see an expired token, so it must not keep them from reusing its ids.
 pub(crate) fn expired_conflicting_tokens(tables: &Tables, new: &AclRow) -> Vec<String> {
-    // A cluster whose data format is too old to measure its running time keeps such tokens.
+    // A cluster on an older data format, which has no `age_clock`, never removes an expired token
+    // to make way for a new one.
     let measures_running_time = tables.system.age_clock.is_some();
     if !measures_running_time || new.kind() != AclKind::Token {
         return Vec::new();

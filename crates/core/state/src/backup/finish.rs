@@ -28,7 +28,8 @@ use crate::{push, session};
 pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     continue_above(writer, highest);
 
-    // Only a secondary datacenter stores the CA roots of a primary.
+    // Find out whether the backup was taken in a secondary datacenter, in which case its ACL tokens
+    // were replicated from the primary. Only a secondary's backup has `ca.primary`.
     let is_from_secondary = staged.connect.mesh.ca.primary.is_some() && has_tokens(&staged.acl);
     replace_acl(writer, staged.acl);
     if is_from_secondary && writer.tables.copies.has_begun() {
@@ -89,7 +90,8 @@ fn replace_history(tables: &mut Tables, staged: HistoryTables, highest: Index, i
     if staged.has_begun() {
         let previous_history = replace(&mut tables.history, staged);
         if tables.has_safety_rules() {
-            // Keys whose history an operator has turned off stay without one.
+            // If an operator has turned off the change history for some keys, the restore must not
+            // turn it back on.
             tables.history.keep_off(index, &previous_history);
         }
         tables.history.add_restore(highest, index);
@@ -98,8 +100,9 @@ fn replace_history(tables: &mut Tables, staged: HistoryTables, highest: Index, i
     }
 }
 
-/// Replaces the configuration entries, if the cluster's data format has them, and the CA, if the
-/// backup has one.
+/// Restores the service mesh's configuration entries and its CA from a backup. The entries are
+/// skipped if the cluster's data format is too old to store them. The current CA is kept if the
+/// backup has none.
 fn replace_mesh(tables: &mut Tables, staged: ConnectTables, index: Index) {
     let mesh = Arc::make_mut(&mut tables.connect.mesh);
     if tables.system.level >= LEVEL_MESH {
@@ -173,8 +176,8 @@ fn replace_acl(writer: &mut Writer<'_>, mut staged: AclTables) {
         .map(|kind| (kind, writer.index))
         .collect_map();
 
-    // If the backup's ACL rows originate from a different cluster than the rows that they replace,
-    // they cannot be treated as replicated from the primary datacenter.
+    // `has_acl_copies` says that this datacenter's ACL data was replicated from its primary. That
+    // stops being true if the restore brings in ACL data that a different cluster created.
     if staged.origin() != writer.tables.acl.origin() {
         writer.tables.settings.has_acl_copies = false;
     }
@@ -202,7 +205,8 @@ fn keep_running_agents(writer: &mut Writer<'_>, previous: &CatalogTables) {
         if is_name_taken {
             restored.unload_node(&node.node);
         }
-        // No node with another id has this name now, so these writes cannot be refused.
+        // Ignore the results. These writes fail only if a node with a different id has the same
+        // name, and any such node was removed above.
         let _ = catalog::put_node(writer, node);
         let _ = catalog::put_check(writer, &node.node, health);
         if let Some(server) = previous.service(&node.node, &SERVER_SERVICE.into()) {

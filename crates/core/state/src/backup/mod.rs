@@ -37,7 +37,8 @@ use crate::store::{Tables, Writer};
 /// restore. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum BackupCommand {
-    /// Carries the encoded rows that start at `offset`. The first part cancels any other restore.
+    /// One chunk of the backup that is being restored. `offset` is the position of `bytes` in the
+    /// backup's data. The first chunk cancels any other restore in progress.
     Part { id: u64, offset: u64, bytes: Bytes },
     /// Completes a restore. `bytes` is the total length of its parts.
     Finish {
@@ -54,7 +55,7 @@ pub enum BackupCommand {
 /// What a restore replaces.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum RestoreScope {
-    /// Replaces everything. The index is the one at which the backup was saved.
+    /// Restores all data in the backup. The value is the index at which the backup was saved.
     All(Index),
     /// Replaces only the keys with this prefix.
     Keys(Key),
@@ -74,7 +75,7 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Res
     match command {
         BackupCommand::Schedule(schedule) => backup.history.schedule.clone_from(schedule),
         BackupCommand::Cancel { id } => {
-            // `take` removes the staged tables of this restore, which are then dropped.
+            // Discard the backup data that has been loaded so far for this restore.
             backup.take(*id);
         }
         // A command that is repeated after its restore has finished succeeds without an effect.
@@ -103,7 +104,8 @@ fn finish_restore(
 ) -> Result<(), RestoreError> {
     let staged = match writer.tables.backup.take(id) {
         Some(staged) => staged,
-        // An empty backup has no parts.
+        // A backup is uploaded in `Part` commands. An empty backup needs none, so finding no
+        // uploaded data is not an error.
         None if bytes == 0 => StagedRestore::default(),
         None => return Err(RestoreError::Cancelled),
     };
@@ -116,8 +118,8 @@ fn finish_restore(
                     index_max: INDEX_MAX,
                 });
             }
-            // `copies` tracks the replication between datacenters, which must learn of the restore
-            // for each kind of data that it has replaced.
+            // Tell the replication between datacenters (`copies`) which kinds of data the restore
+            // has replaced, such as keys or ACL data.
             let backup_copies = restored.copies.clone();
             let families = replace_tables(writer, restored, scope, highest_index.max(*saved_at));
             for family in families {

@@ -147,7 +147,8 @@ impl Row {
         }
     }
 
-    /// Refuses numbers that no cluster writes, and that servers could not compute with.
+    /// Checks that the numbers in a row from a backup are in range. A damaged backup could contain
+    /// a huge index or an infinite coordinate, which would break the servers' arithmetic.
     ///
     /// # Errors
     /// If a number is out of range.
@@ -180,12 +181,13 @@ pub struct RowDecoder {
 }
 
 impl RowDecoder {
-    /// Passes each row that `part` completes to `visit`, until `visit` fails. Rows are decoded one
-    /// at a time, so that each can reuse the memory that the previous one has freed.
+    /// Takes `part`, the next chunk of a backup, and calls `visit` with each row that has fully
+    /// arrived. Rows are decoded one at a time, so that each can reuse the memory of the previous
+    /// one.
     ///
     /// # Errors
-    /// The outer error reports an invalid row anywhere in the part, even after `visit` has failed.
-    /// The inner result is the first error of `visit`.
+    /// The outer `Result` fails if a row cannot be decoded. The inner one holds the first error
+    /// from `visit`. After that error, the remaining rows are still decoded, but not visited.
     pub fn decode<E>(
         &mut self,
         part: &[u8],

@@ -18,8 +18,9 @@ use crate::store::Tables;
 use crate::table::Table;
 use crate::{config_entry, copies};
 
-/// The index that catalog queries report for restored rows. Any value will do, because a reported
-/// index is always raised to at least the index at which the restore finished.
+/// The blocking-query index that is stored for each node and service loaded from a backup. Clients
+/// never see this value, because after a restore every query reports at least the index of the
+/// restore.
 const PLACEHOLDER_INDEX: Index = Index(1);
 
 /// The progress of a restore whose parts are still arriving.

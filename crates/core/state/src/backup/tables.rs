@@ -69,11 +69,13 @@ pub(crate) struct BackupHistory {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Schedule {
     pub interval_ms: u64,
-    /// When the last successful backup started or, if none has succeeded, the first attempt.
+    /// When the last successful backup started. If no backup has succeeded yet, this is when the
+    /// first attempt started.
     pub since_ms: u64,
     /// The server that made the last successful backup, and the name of that backup.
     pub last: Option<(String, String)>,
-    /// Why the last attempt failed; empty if it did not.
+    /// The error message of the latest attempt to make a scheduled backup. Empty if that attempt
+    /// succeeded.
     pub error: String,
 }
 
@@ -87,7 +89,7 @@ impl Schedule {
     /// True if the next backup is overdue by more than a whole interval.
     pub fn is_late(&self, now_ms: u64) -> bool {
         let elapsed_ms = now_ms.saturating_sub(self.since_ms);
-        // Halving the time, unlike doubling the interval, cannot overflow.
+        // This tests `elapsed_ms > 2 * interval_ms` in a way that cannot overflow.
         elapsed_ms / 2 > self.interval_ms
     }
 }

@@ -20,7 +20,8 @@ use crate::acl::{
     ANONYMOUS_ID, Access, AclKind, AclRow, AclTables, Details, Grant, Resource, Rule, digest,
 };
 
-/// A token with the policy of this name may get the certificate for a new node.
+/// The name of the ACL policy that lets new nodes join. A token that links to this policy may
+/// request a TLS certificate for a new node name through `auto_encrypt`.
 pub const NEW_NODE_POLICY: &str = "tribune-new-node";
 /// The gossip event that asks all agents to report their tokens. Unlike the events of users, it has
 /// no payload.
@@ -30,8 +31,9 @@ pub const REPORT_EVENT: &str = "tribune:report-tokens";
 const KEPT_SEPARATOR: &str = "-kept-";
 const DNS_TEMPLATE: &str = "builtin/dns";
 
-/// True if `name` is `NEW_NODE_POLICY`, with or without a `-kept-` suffix. A restore adds that
-/// suffix to the cluster's current policy if the backup has a different policy of the same name.
+/// True if `name` is the name of the ACL policy that lets new nodes get a TLS certificate. A suffix
+/// that starts with `-kept-` is ignored, because a restore may rename the policy that way to avoid
+/// a name clash.
 pub fn is_new_node_policy(name: &str) -> bool {
     name.split(KEPT_SEPARATOR).next() == Some(NEW_NODE_POLICY)
 }
@@ -105,9 +107,9 @@ pub fn keep_needed(
     changes
 }
 
-/// Returns the hashed secrets of the tokens that the restore would remove or leave with fewer
-/// permissions, but would keep if an agent said that it uses them. Tokens that `usage` already
-/// lists as used by an agent are safe, and are omitted.
+/// Returns the hashed secrets of the tokens that are at risk in a restore. Such a token would be
+/// removed or lose permissions, unless an agent reports that it uses the token. Tokens that agents
+/// have already reported in `usage` are not at risk.
 pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> BTreeSet<u64> {
     let has_manager = has_common_manager(present, restored);
     tokens(present)
@@ -121,8 +123,8 @@ pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> B
         .collect_set()
 }
 
-/// Whether a restore must keep a token as it is in the running cluster, by adding it to the tokens
-/// from the backup.
+/// Whether one of the cluster's current ACL tokens must survive a restore. If so, the token is
+/// added to those from the backup.
 enum TokenNeed {
     Always,
     /// The restore keeps the token only if an agent says that it uses it. The value is the hash of
@@ -196,7 +198,8 @@ fn loses_method(present: &AclTables, row: &AclRow, restored: &AclTables, usage: 
     has_method(present) && !has_method(restored) && !usage.copied.contains(&row.id)
 }
 
-/// True if a management token works both before and after the restore.
+/// True if at least one token is a non-expiring management token in both the running cluster and
+/// the backup. An operator who holds that token cannot be locked out by the restore.
 fn has_common_manager(present: &AclTables, restored: &AclTables) -> bool {
     tokens(present)
         .filter(|row| is_permanent_manager(present, row))
@@ -243,7 +246,9 @@ fn serves_agents(tables: &AclTables, token: &AclRow) -> bool {
         || may_write(tables, token, Resource::Node)
 }
 
-/// True for a node identity, the DNS template, or a link to the policy for new nodes.
+/// True if `grant` is typical of an agent's token. That is a node identity, the templated policy
+/// `builtin/dns`, or a link to the policy `tribune-new-node`, which lets a new node get its TLS
+/// certificate.
 fn is_agent_grant(tables: &AclTables, grant: &Grant) -> bool {
     matches!(grant.template(), Some((NODE | DNS_TEMPLATE, ..)))
         || tables
@@ -291,22 +296,23 @@ fn covers_permissions(
     if !has_all_rules {
         return false;
     }
-    // Check that `old` also has every service identity, node identity and templated policy of
-    // `row`. Links to policies and roles are skipped: the policies' rules were compared above, and
-    // `all_grants` already includes the contents of the roles.
+    // Check that the backup's version of the token (`old`) also has every service identity, node
+    // identity and templated policy of the current version (`row`). Policies were compared above.
+    // Roles need no check of their own, because `all_grants` expands them.
     present
         .all_grants(row)
         .filter(|grant| !matches!(grant, Grant::Link { .. }))
         .all(|grant| restored.all_grants(old).any(|old_grant| old_grant == grant))
 }
 
-/// Copies the token `row` from the running cluster into `restored`, the ACL tables of the backup.
-/// The policies and identities of its roles are attached to the token directly, since the backup's
-/// roles may differ.
+/// Makes the cluster's current token `row` survive a restore, by copying it into `restored`, the
+/// ACL tables of the backup. The policies and identities of its roles are attached to the token
+/// directly, since the backup's roles may differ.
 ///
-/// `old` is the same token in the backup, if that version is usable. The token then also gets the
-/// permissions of `old`, and takes its modify index. With a newer index, other datacenters would
-/// replicate the token, and so regain permissions that were revoked after the backup.
+/// `old` is the backup's version of the token. It is `None` if there is none, or if that version
+/// lacks a vital ability such as managing ACLs. The copy also gets the permissions of `old`,
+/// although some may have been revoked since the backup. It takes the modify index of `old` too, so
+/// that replication does not spread those revoked permissions to other datacenters.
 fn keep_token(
     present: &AclTables,
     row: &AclRow,
@@ -324,7 +330,8 @@ fn keep_token(
     if let Details::Token(token) = &mut kept.details {
         token.grants = unique_grants.into_iter().collect();
     }
-    // The kept token takes the place of the backup's version, even if that one is not usable.
+    // If the backup has a token with the same secret, overwrite it by reusing its accessor id. Do
+    // so even if `old` is `None`.
     if let Some(replaced) = same_token(restored, row) {
         kept.id = replaced.id.clone();
         kept.create_index = replaced.create_index;
@@ -368,9 +375,9 @@ fn carry_over_grants(
     grants
 }
 
-/// Returns a copy of `row` with its create and modify indexes raised above `saved_at`, so that the
-/// row counts as written after the backup was saved. A current row can have lower indexes if the
-/// backup comes from another cluster.
+/// Returns a copy of `row` with its create and modify indexes raised above `saved_at`, the index of
+/// the backup. Otherwise replication between datacenters would mistake the row for one that came
+/// from the backup. A current row can have lower indexes if the backup is from another cluster.
 fn written_after(row: &AclRow, saved_at: Index) -> AclRow {
     let after = |index: Index| index.max(Index(saved_at.0.saturating_add(1)));
     let create_index = after(row.create_index);
@@ -382,8 +389,9 @@ fn written_after(row: &AclRow, saved_at: Index) -> AclRow {
     }
 }
 
-/// Returns the id of a policy in `restored` that has the rules of `policy`. If the backup contains
-/// none, `policy` is added, with a new id and name if either is already in use.
+/// Makes sure that `policy`, from the running cluster, exists after a restore, and returns its id
+/// there. If `restored`, the backup's ACL tables, has an equal policy under the same id or name,
+/// that one is used. Otherwise `policy` is added, with a new id and name if either is taken.
 fn keep_policy(restored: &mut AclTables, mut policy: AclRow) -> String {
     let candidates = [
         restored.get(AclKind::Policy, &policy.id),

@@ -142,7 +142,8 @@ pub fn service_node(node: &NodeRow, row: &ServiceRow) -> ServiceNode {
         service_port: row.port,
         create_index: row.create_index.0,
         modify_index: row.modify_index.0,
-        // In this form, the names of the remaining fields start with `Service`.
+        // Fill in the other fields from `row.other`. The catalog API puts `Service` in front of
+        // their names, so that `Proxy` becomes `ServiceProxy`.
         ..row.other.read_as("Service")
     }
 }

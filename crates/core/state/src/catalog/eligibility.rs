@@ -12,7 +12,8 @@ use tribune_api::why::Reason;
 use super::query::Instance;
 use super::rows::{CheckRow, CheckStatus, ServiceRow};
 
-/// A kind of read that returns instances.
+/// The way in which a client looks up a service's healthy instances. It decides which check
+/// statuses exclude an instance from the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consumer {
     /// A query of the health API with the parameter `?passing`.
@@ -81,7 +82,8 @@ pub fn panic_threshold(service: &ServiceRow) -> Option<&str> {
     service.meta.as_ref()?.get(PANIC_THRESHOLD)
 }
 
-/// Describes a check that excludes its instance.
+/// Turns a failing check into the reason why its instance is left out of DNS answers or health
+/// queries.
 fn reason_of_check(check: &CheckRow) -> Reason {
     let notes = || check.notes.to_string();
     let check_id = check.id.to_string();

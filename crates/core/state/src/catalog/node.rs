@@ -34,7 +34,8 @@ pub(crate) fn put_node(writer: &mut Writer<'_>, desired: &NodeRow) -> Result<(),
     row.modify_index = writer.index;
     if let Some(old) = catalog.node(&desired.node).cloned() {
         row.create_index = old.create_index;
-        // Take the old index for the comparison, so that only the content can differ.
+        // Copy the stored `modify_index` for now, so that `==` detects whether the node's data has
+        // changed.
         row.modify_index = old.modify_index;
         if row == *old {
             return Ok(());

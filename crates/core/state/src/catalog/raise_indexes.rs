@@ -36,7 +36,8 @@ pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
         catalog.indexes.all.extinct = index;
     }
 
-    // A mesh endpoint, such as a proxy, also appears in queries for the service that it serves.
+    // If the instance is a sidecar proxy for `web`, for example, it also appears in Connect queries
+    // for `web`. Update the index of those queries too.
     if let Some(service) = row.connect_destination() {
         let has_endpoints = catalog.endpoints(&service).next().is_some();
         if has_endpoints {
@@ -55,7 +56,9 @@ pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
     }
 }
 
-/// Raises the indexes for an instance after one of its checks has changed.
+/// Raises the blocking-query index of the instance's service, after one of the instance's checks
+/// has changed. For a proxy or a Connect-native instance, this also raises the index of the Connect
+/// queries that return it.
 pub(super) fn touch_checked(writer: &mut Writer<'_>, row: &ServiceRow) {
     let indexes = &mut writer.tables.catalog.indexes;
     indexes.set_service(&row.service, writer.index);
@@ -67,9 +70,10 @@ pub(super) fn touch_checked(writer: &mut Writer<'_>, row: &ServiceRow) {
 /// Raises the blocking-query index of every service with an instance on `node`. Call it after the
 /// node or one of its node-level checks has changed.
 pub(super) fn touch_instances_on(writer: &mut Writer<'_>, node: &NodeName) {
-    // Doing this once per node and Raft log entry is enough. If the same entry adds an instance to
-    // the node later, adding it raises the index of its service anyway. Clusters at an older
-    // format level repeat the work, because all their servers must emit the same events.
+    // Raise the indexes of a node's services only once per Raft log entry. An instance that the
+    // same entry adds later raises its service's index itself. Older versions of Tribune lack this
+    // shortcut, and all servers must emit the same events, so it is used only once the cluster has
+    // upgraded.
     let is_first_touch = writer.touched_nodes.insert(node.folded());
     if !is_first_touch && writer.tables.system.level >= LEVEL_TOUCH_ONCE_PER_ENTRY {
         return;

@@ -27,7 +27,8 @@ use crate::query::ReadIndexes;
 use crate::store::Tables;
 use crate::table::section;
 
-/// Computes the answer to a catalog query, without its indexes.
+/// Computes the rows that answer a catalog query. The answer's blocking-query index is computed
+/// separately, by `indexes`.
 pub(crate) fn body(
     tables: &Tables,
     query: &CatalogQuery,
@@ -83,12 +84,15 @@ pub(crate) fn body_of_rows<'a>(
     Some(found)
 }
 
-/// Finds the indexes of a query's answer without computing the answer.
+/// Returns two indexes for a catalog query, without computing its answer. `answer` is the index to
+/// report to the client, and `change` decides when a blocking query wakes up.
 pub(crate) fn indexes(tables: &CatalogTables, query: &CatalogQuery) -> ReadIndexes {
     let answer = index_of(tables, query);
     let change = match &query.what {
-        // As in Consul, the reported index rises with every check in the catalog, but a blocking
-        // query waits for a change to this service.
+        // As in Consul, a query for one service's checks reports an index that rises when any check
+        // in the catalog changes. A blocking query should wake only for changes to this service, so
+        // cap `change` at the service's own index.
+        //
         // Source: recordings agent/alias, random/catalog1.
         Catalog::ServiceChecks(service) => answer.min(tables.indexes.of_service(service)),
         _ => answer,
@@ -96,8 +100,9 @@ pub(crate) fn indexes(tables: &CatalogTables, query: &CatalogQuery) -> ReadIndex
     ReadIndexes { answer, change }
 }
 
-/// Returns the index to report for a query that does not block. For service lists and check states,
-/// Consul's index ignores changes to nodes, although a node's fields can decide which rows match.
+/// Returns the index to report for a query that does not block. This is normally `index`. For the
+/// list of services and for checks by state, Consul reports an index that ignores changes to nodes,
+/// so this function does the same.
 ///
 /// Source: recordings random/catalog2, random/catalog3, random/catalog8.
 pub(crate) fn index_without_wait(
@@ -168,7 +173,8 @@ struct Reader<'a> {
     gateways: Vec<(&'static str, ServiceName)>,
     query: &'a CatalogQuery,
     permissions: &'a RowFilter<'a>,
-    /// The work that the read may still do.
+    /// The number of steps that the read may still spend on filtering rows. If they run out, the
+    /// query fails as too costly.
     budget: Budget,
 }
 

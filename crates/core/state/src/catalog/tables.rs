@@ -100,8 +100,9 @@ impl CatalogTables {
         self.load_service_like(row, sibling.as_deref())
     }
 
-    /// Stores an instance like `load_service`, but saves a lookup. `sibling` is another instance of
-    /// the same service to share strings with, or `None` if there is none.
+    /// Stores a service instance. To save memory, it reuses the strings that it has in common with
+    /// `sibling`, another instance of the same service. Use `load_service` instead if no such
+    /// instance is at hand: it looks one up.
     pub(crate) fn load_service_like(
         &mut self,
         mut row: ServiceRow,
@@ -305,9 +306,9 @@ impl CatalogTables {
         keys.filter_map(|(node, id)| self.service(node, id))
     }
 
-    /// Returns the instances of the services that `wanted` selects, together with the sidecar
-    /// proxies and Connect-native instances that it selects. They are sorted by service, node and
-    /// id.
+    /// Returns the instances of the services in `wanted.services`, along with their sidecar
+    /// proxies. If `wanted.has_callers` is true, the result also has the proxies and Connect-native
+    /// instances of the services that call them. It is sorted by service, node and id.
     pub(super) fn neighbourhood(&self, wanted: &Neighbourhood) -> Vec<&Arc<ServiceRow>> {
         let mut mesh_services: Vec<_> = wanted.services.iter().collect();
         if wanted.has_callers {

@@ -44,7 +44,8 @@ impl VirtualAddresses {
             .map(|number| Ipv4Addr::from(NETWORK + number))
     }
 
-    /// Returns the number assigned to a service, or the lowest free number if it has none yet.
+    /// Returns a service's virtual IP address, as an offset from 240.0.0.0. If the service has none
+    /// yet, returns the lowest free offset, or `None` if all are taken.
     fn number_for(&self, service: &ServiceName) -> Option<u32> {
         if let Some(number) = self.numbers.get(service) {
             return Some(*number);

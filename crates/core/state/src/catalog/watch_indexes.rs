@@ -44,8 +44,9 @@ pub(crate) struct WatchIndexes {
 }
 
 impl WatchIndexes {
-    /// The index of a service. For a service without instances, this is an index that its next
-    /// registration will exceed.
+    /// Returns the blocking-query index of a service. A service without instances gets a
+    /// catalog-wide index instead. Registering an instance later gives the service a higher index,
+    /// so that waiting queries wake up.
     pub fn of_service(&self, service: &ServiceName) -> Index {
         self.by_service
             .get(&service.folded())
@@ -97,8 +98,8 @@ impl WatchIndexes {
             .unwrap_or(self.all.node_extinct)
     }
 
-    /// Returns the kind of change that must wake a blocking query for a service without instances.
-    /// These are the changes that raise the index which such a query reports.
+    /// Returns what a blocking query must watch if its service has no instances. Such a query
+    /// reports a catalog-wide index, so it must wake whenever that index rises.
     pub fn topic_of_absent(&self) -> Topic {
         if self.no_service_ever_removed() {
             Topic::Services

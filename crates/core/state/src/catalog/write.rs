@@ -85,8 +85,9 @@ fn decode_batch<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<CatalogCommand
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &CatalogCommand) -> Outcome {
     match command {
         CatalogCommand::Register(register) => {
-            // A check without an id is the only cause of a refusal after rows have already been
-            // changed, so only that case needs a rollback.
+            // A registration is normally refused before it changes anything. The exception is a
+            // check without an id, which is noticed only after other rows have been written. So
+            // only that case needs a rollback.
             let lacks_check_id = register
                 .checks
                 .iter()

@@ -52,8 +52,9 @@ pub enum DataFormat {
     Two = 2,
 }
 
-/// The first byte of every encoded log entry, snapshot record or message, which identifies its data
-/// format. Formats 1 and 2 both use the byte 1. Later formats will use their own number.
+/// The first byte of every encoded log entry, snapshot record or message. It lets this version
+/// reject data in a newer format, which will start with its own format number. The existing
+/// formats, 1 and 2, both start with 1.
 const MARK: u8 = 1;
 
 /// The byte that follows an encoded answer if ACLs have filtered it.
@@ -88,9 +89,9 @@ pub fn decode_entry(bytes: &[u8]) -> Result<(Stamp, Command), CodecError> {
     decode(bytes)
 }
 
-/// True if the log entry is a `PutServer` command, which exists only in data format 2 and later. A
-/// server that uses such a format writes this command each time it starts. The entry therefore
-/// shows where the part of the log in format 1 ends.
+/// True if the log entry is a `PutServer` command, which proves that the log has switched from data
+/// format 1 to format 2 or later. Format 1 lacks this command, and newer servers write it each time
+/// they start.
 pub fn is_since_format_2(bytes: &[u8]) -> bool {
     matches!(
         decode_entry(bytes),
@@ -190,7 +191,8 @@ pub(crate) struct Header {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Indexes {
     pub kv: Index,
-    /// A lower bound for the index of every key prefix.
+    /// The lowest index that a query for a KV prefix may report. It keeps that index from going
+    /// backwards when the tombstones of deleted keys are discarded.
     pub kv_floor: Index,
     pub sessions: Index,
     pub catalog: TableIndexes,
@@ -215,9 +217,11 @@ pub(crate) enum Record {
     NodeIndex(NodeName, Index),
     CaRoot(Arc<CaRoot>),
     Coordinate(Arc<CoordinateRow>),
-    /// The id of one run of an agent, and what is known about its writes.
+    /// The id of an agent process, and which of its writes it can still retry. Servers use this to
+    /// avoid applying a retried write twice. An agent gets a new process id each time it starts.
     Process(u64, Process),
-    /// The result of a write, by the id of the agent's run and the write's sequence number.
+    /// The saved result of a write, which is returned again if the write is retried. The key is the
+    /// id of the agent process that sent the write, and the write's sequence number.
     WriteResult((u64, u64), WriteResult),
     Server(Arc<ServerRow>),
     Autopilot(AutopilotRow),

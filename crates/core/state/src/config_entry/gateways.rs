@@ -11,8 +11,9 @@ use crate::catalog::{Catalog, CatalogQuery};
 use crate::store::Tables;
 use crate::{Index, ServiceName, Topic};
 
-/// Returns the kind of gateway that a query includes, and the service that the query asks for.
-/// Returns `None` if the answer never contains gateways.
+/// Some catalog queries for a service also return gateways: terminating gateways for a Connect
+/// query, and ingress gateways for an ingress query. Returns that kind of gateway and the queried
+/// service, or `None` for any other query.
 fn gateway_kind_and_service(query: &CatalogQuery) -> Option<(&'static str, &ServiceName)> {
     match &query.what {
         Catalog::Service(read) | Catalog::ServiceStatus(read) if read.connect => {
@@ -37,9 +38,11 @@ fn candidates<'a>(tables: &'a Tables, kind: &str, service: &ServiceName) -> Vec<
         .collect()
 }
 
-/// Returns the kind and name of each gateway that belongs in the answer to a query. At an ingress
-/// gateway, a wildcard covers the services in the mesh. At a terminating gateway, it covers the
-/// services outside the mesh.
+/// Returns the kind and name of each gateway that leads to the service that `query` asks for. Only
+/// Connect and ingress queries return gateways.
+///
+/// A gateway can list its services as `*`. For an ingress gateway, that means all services in the
+/// mesh. For a terminating gateway, it means all services outside the mesh.
 pub(crate) fn of(tables: &Tables, query: &CatalogQuery) -> Vec<(&'static str, ServiceName)> {
     let Some((kind, service)) = gateway_kind_and_service(query) else {
         return Vec::new();
@@ -71,8 +74,9 @@ fn is_covered_by_wildcard(tables: &Tables, gateway_kind: &str, service: &Service
         .any(|row| row.kind.is_empty())
 }
 
-/// Returns the services whose instances decide which gateways appear in the answer to a query, or
-/// `None` if the query never includes gateways.
+/// Returns the services to watch for changes to the gateways in the answer to `query`. These are
+/// the gateways themselves. If a gateway lists `*`, the queried service is included too, because
+/// its instances decide whether `*` covers it. Returns `None` if the query never returns gateways.
 fn dependencies(tables: &Tables, query: &CatalogQuery) -> Option<Vec<ServiceName>> {
     let (kind, service) = gateway_kind_and_service(query)?;
     let mut names = Vec::new();

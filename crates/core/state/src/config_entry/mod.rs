@@ -66,7 +66,8 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &EntryCommand) -> Outcome 
         touch(writer, key.clone());
     }
 
-    // Release addresses last, so that a service keeps its address if a new entry names it again.
+    // Release the virtual IP addresses that the replaced or deleted entries had reserved. This
+    // comes last, so that a service keeps its address if a new entry names it again.
     for service in &previous_services {
         release_unused(writer.tables, service);
     }
@@ -95,10 +96,10 @@ pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
     }
     for row in entries.list(ALL_KINDS) {
         insert(writer.tables, EntryRow::clone(row));
-        // Under the older rules, a configuration entry with non-ASCII names could lose its
-        // reservation of a virtual IP address. Whether that happened on a given server depends on
-        // when the server last restarted. All such entries are therefore marked as changed, so that
-        // every server produces the same events.
+        // Before the upgrade to `LEVEL_ADDRESSES`, an entry with non-ASCII names could lose its
+        // virtual IP address on some servers but not on others. Mark every such entry as changed,
+        // whether or not it was affected here, so that all servers report the same changes to their
+        // clients.
         let is_ascii = row.name.is_ascii() && row.links.iter().all(|link| link.is_ascii());
         if !is_ascii {
             touch(writer, row.key());
@@ -111,7 +112,8 @@ fn insert(tables: &mut Tables, mut row: EntryRow) {
     let services = row.addressed();
     row.addresses.resize(services.len(), NO_ADDRESS);
     for (service, address) in services.iter().zip(&mut row.addresses) {
-        // A row that already has an address keeps it if possible.
+        // If the configuration entry already records a virtual IP address for this service, as it
+        // does when loaded from a snapshot, try to keep that address.
         let preferred = *address;
         *address = tables.catalog.virtuals.pin(service, preferred);
     }
@@ -133,7 +135,9 @@ fn release_unused(tables: &mut Tables, service: &ServiceName) {
     if tables.system.level >= LEVEL_ADDRESSES {
         catalog.virtuals.unpin(service);
     } else {
-        // The older rules do not count reservations down, so search the entries for another one.
+        // Before `LEVEL_ADDRESSES`, the reference counts of virtual IP addresses are never
+        // decremented. So search the configuration entries to find out whether any still needs this
+        // address.
         if is_address_reserved(entries, service) {
             return;
         }

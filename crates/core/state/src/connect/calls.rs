@@ -60,9 +60,9 @@ impl CallReport {
 pub struct ReceivedCalls {
     pub source: String,
     pub calls: Calls,
-    /// How many of the errors in `calls` the calling service's proxy reports as well, because it
-    /// had already given up on the call or saw the response break off. The leader uses this to
-    /// avoid counting those errors twice.
+    /// The number of errors in `calls` that both ends report. This happens when the caller's proxy
+    /// has already given up on a call, or sees the response break off. The leader uses this number
+    /// to avoid counting those errors twice.
     pub late_errors: u64,
     /// The time until the headers of each response arrived. The histogram is empty for TCP.
     pub latencies: Latencies,
@@ -82,7 +82,8 @@ pub struct SentCalls {
     /// error counts from the destination's proxy. It uses this number if that proxy sends no
     /// reports, for example because it lacks a valid token.
     pub error_responses: u64,
-    /// The calls that never arrived, so the destination has not counted them.
+    /// The number of calls that never reached the destination service's proxy. They are missing
+    /// from the counts which that proxy reports.
     pub unreached: u64,
     /// The number of calls that were sent but got no complete response. Unlike the `unreached`
     /// calls, these also appear in the request count that the destination's proxy reports.
@@ -142,7 +143,7 @@ pub struct PairList {
     /// services.
     pub is_filtered: bool,
     pub now_s: u64,
-    /// The earliest time within the last hour for which the leader has data.
+    /// The start of the period for which the leader has call statistics. It is at most an hour ago.
     pub since_s: u64,
     /// The length of the interval that each point of a `CallHistory` covers.
     pub step_s: u64,
@@ -164,7 +165,8 @@ pub struct PairCalls {
     /// The totals of the last minute.
     pub minute: CallSummary,
     pub failing: Option<Failing>,
-    /// The history of the last hour. It is set only for `PairSelection::Service`.
+    /// How the calls between these two services developed over the last hour. It is set only if the
+    /// request asked about one service (`PairSelection::Service`).
     pub hour: Option<Box<CallHistory>>,
 }
 

@@ -46,9 +46,11 @@ pub struct RootUse {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, DeserializePositional)]
 pub enum LeafKind {
-    /// Service certificates chain to the primary's roots, and all datacenters verify them.
+    /// The certificate of a service in the mesh. It is verified in every datacenter, against the
+    /// primary datacenter's roots.
     Service,
-    /// Agent certificates, from `auto_encrypt`, chain to the datacenter's own roots.
+    /// The certificate that a client agent gets through `auto_encrypt`. It is verified against the
+    /// roots of the agent's own datacenter.
     Agent,
 }
 
@@ -65,12 +67,13 @@ pub struct SharedSettings {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SettingValue {
-    /// The value as the operator wrote it.
+    /// The value of the CA setting as JSON, exactly as the operator wrote it.
     pub json: String,
     /// The CA setting's value in a canonical form, so that different spellings of the same value
     /// compare as equal.
     pub normalized: String,
-    /// True if the value comes from the servers' configuration files, and not from the API.
+    /// True if this CA setting comes from the servers' configuration files, and false if it was set
+    /// through the API.
     pub is_from_files: bool,
 }
 
@@ -91,8 +94,8 @@ pub enum LedgerChange {
         from_ms: u64,
         to_ms: u64,
     },
-    /// Records another datacenter, and the id of the CA root that it has confirmed as the active
-    /// one.
+    /// Adds or updates the record of another datacenter. `confirmed_root` is the id of the CA root
+    /// that this other datacenter last reported as active.
     PutDatacenter {
         name: String,
         confirmed_root: Option<String>,

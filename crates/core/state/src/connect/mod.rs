@@ -91,14 +91,16 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
                 .ledger
                 .apply(change, is_own_root);
         }
-        // The precondition of the command does not hold.
+        // These commands do nothing if their guard above fails, for example because the CA has
+        // changed since the command was prepared.
         ConnectCommand::InitialRoot(_)
         | ConnectCommand::Change(_)
         | ConnectCommand::Inherit(..)
         | ConnectCommand::Rotate { .. } => {}
     }
 
-    // Apart from new settings, every change to the roots adds or removes one.
+    // Comparing the number of roots is enough to detect a change to them. A command that brings no
+    // new CA settings can only add one root or remove one.
     let has_changed = has_new_settings || connect.roots.len() != root_count_before;
     if has_changed {
         connect.index = index;

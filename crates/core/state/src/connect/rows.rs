@@ -109,7 +109,8 @@ impl ConnectTables {
         &self.roots
     }
 
-    /// Returns the record of what still depends on each root certificate.
+    /// Returns the record of how much longer each CA root must be kept for the certificates that
+    /// were issued under it.
     pub fn ledger(&self) -> &CaLedger {
         &self.mesh.ledger
     }
@@ -130,7 +131,9 @@ impl ConnectTables {
             holds_ms.retain(|root_use, _| root_use.kind != LeafKind::Agent);
             return;
         }
-        // Put the replaced roots in front of the restored ones, in their original order.
+        // The backup is from the same CA, so keep trusting the roots from before the restore
+        // (`replaced`). Add those that the backup lacks to the front of the list, in their original
+        // order.
         for root in replaced.iter().rev() {
             let is_restored = self.roots.iter().any(|restored| restored.id == root.id);
             if !is_restored {
@@ -140,11 +143,13 @@ impl ConnectTables {
         }
     }
 
-    /// True if `root`, which comes from a backup, belonged to this datacenter before the restore.
-    /// `replaced` are the roots that the datacenter had then.
+    /// True if `root`, a CA root from a backup, has ever been one of this datacenter's own roots,
+    /// as far as it can tell. `replaced` lists the roots that the datacenter had just before the
+    /// restore.
     fn was_own_root(&self, root: &CaRoot, replaced: &[Arc<CaRoot>]) -> bool {
-        // `holds_ms` lists the roots that agent certificates need. Only the datacenter's own roots
-        // sign those, and an entry stays after its root is removed.
+        // A root that was retired before the restore is missing from `replaced`. It was still this
+        // datacenter's own if it has signed agent certificates here. `holds_ms` records that, even
+        // for retired roots.
         let use_by_agents = RootUse {
             root_id: root.id.clone(),
             kind: LeafKind::Agent,

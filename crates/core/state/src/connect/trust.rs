@@ -22,14 +22,15 @@ pub(crate) struct MeshTables {
     pub ledger: CaLedger,
 }
 
-/// The settings of the mesh's CA, and the certificates that link its roots.
+/// The settings of the mesh's CA, and the cross-signed certificates that let clients who trust one
+/// root accept certificates issued under another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct MeshCa {
     /// The CA configuration that an operator has set through the API (its `Config` object), as
     /// JSON. While this is `None`, the servers' configuration files apply.
     pub config: Option<Secret<String>>,
-    /// The time by which all leaf certificates expire that were signed before the CA's
-    /// configuration last changed, in seconds since 1970.
+    /// Leaf certificates from before the last change of the CA's configuration have all expired by
+    /// this time, in seconds since 1970.
     pub earlier_leaves_end_s: i64,
     /// The cross-signed certificates that chain the active root to the earlier roots, as PEM. The
     /// certificate closest to the active root comes first.

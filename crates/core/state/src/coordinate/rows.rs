@@ -54,8 +54,9 @@ impl Coordinate {
         squares.sum::<f64>().sqrt()
     }
 
-    /// True if this coordinate differs enough from the stored one to be worth a write. A coordinate
-    /// without measurements never is, so that it does not overwrite one that an API client has set.
+    /// True if this coordinate differs enough from `stored` to be worth a write. Always false if
+    /// this coordinate has no measurements yet, so that it cannot overwrite one that an API client
+    /// has set.
     pub fn replaces(&self, stored: &Coordinate) -> bool {
         /// How far a coordinate must move to be worth a write. Distances between coordinates are
         /// round-trip times, so the unit is seconds. Less is just noise on a local network.
@@ -94,7 +95,8 @@ pub struct CoordinateRow {
 /// The coordinates by node and segment.
 #[derive(Clone, Debug, Default)]
 pub struct CoordinateTables {
-    /// The key is the node's name in lower case (`NodeName::folded`), and the segment.
+    /// The key is a pair of node name and network segment. The node name is in lower case
+    /// (`NodeName::folded`).
     rows: Table<(NodeName, String), Arc<CoordinateRow>>,
     /// The index of the last change to any coordinate.
     pub(crate) index: Index,

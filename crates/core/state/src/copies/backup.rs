@@ -13,13 +13,17 @@ use super::{CopyScope, CopyTables, RowFamily, RowId, RowVersion, VersionVector};
 use crate::Index;
 use crate::table::section;
 
-/// One record in a backup that describes which writes this datacenter has made, or has replicated
-/// from other datacenters. Variants are appended, never reordered.
+/// One record of a backup's replication metadata. This metadata says which writes the datacenter
+/// had made itself, and which it had replicated from other datacenters. Variants are appended,
+/// never reordered.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum LineageRow {
-    /// The epochs in which this datacenter has written one family of rows, with their starts.
+    /// This datacenter's own write history for one kind of data, such as keys. The history is
+    /// divided into epochs, and each election, restore or recovery begins a new one. `Epochs` has
+    /// the id and first index of each.
     Epochs(RowFamily, Epochs),
-    /// The writes of other datacenters that this one has replicated, for the rows in the scope.
+    /// How far this datacenter has replicated the writes of other datacenters. `CopyScope` says
+    /// which data this is about, such as the keys under one prefix.
     Learned(CopyScope, VersionVector),
     /// Describes a row that was replicated from another datacenter: its id, the writes that created
     /// and last changed it, and the local index at which it was stored.
@@ -35,7 +39,8 @@ impl LineageRow {
         }
     }
 
-    /// Returns the highest local index in this row. Indexes of other datacenters do not count.
+    /// Returns the highest index from this datacenter's own log that this backup record mentions,
+    /// or 0 if there is none. Indexes from the logs of other datacenters are ignored.
     pub(crate) fn index(&self) -> Index {
         match self {
             LineageRow::Epochs(_, epochs) => epochs
@@ -50,7 +55,8 @@ impl LineageRow {
     }
 }
 
-/// Returns the rows that store the lineage of `tables` in a backup.
+/// Converts the replication metadata in `tables` to rows for a backup. The metadata says which
+/// writes this datacenter has made, and which it has replicated from others.
 pub(crate) fn rows(tables: &CopyTables) -> impl Iterator<Item = LineageRow> {
     let epochs = RowFamily::ALL.into_iter().filter_map(|family| {
         let epochs = &tables.lines.of(family).epochs;

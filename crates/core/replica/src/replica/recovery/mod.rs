@@ -32,16 +32,17 @@ pub struct Survivor {
     /// The index of the last log entry. If several remaining servers have the same `last_term`, the
     /// one with the highest index has the most data.
     pub last_index: u64,
-    /// The term of the last log entry. If several servers remain, the one with the highest term has
-    /// the most data.
+    /// The term of the last log entry. It helps an operator choose which server to recover the
+    /// cluster from: the one with the highest term has the most data.
     pub last_term: u64,
 }
 
-/// A member of the cluster that is being recovered, from before it lost its quorum.
+/// A server that was a member of the cluster before the cluster lost its quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormerMember {
     pub raft_id: u64,
-    /// The member's name and address, if the survivor's data contains them.
+    /// The member's name and address. `None` if they are missing from the data that the cluster is
+    /// being recovered from.
     pub server: Option<ServerRow>,
     /// True if the member was a voter.
     pub is_voter: bool,

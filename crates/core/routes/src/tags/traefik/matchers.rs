@@ -37,8 +37,9 @@ pub(super) struct Translator<'a> {
     pub syntax: Option<Syntax>,
     /// Warnings about parts of the rule that can match no request, neither here nor in Traefik.
     pub warnings: Vec<Problem>,
-    /// The first part of the rule that Traefik may be able to evaluate, but Tribune cannot. The
-    /// condition is then widened, so that it matches at least every request that the rule matches.
+    /// The first matcher in the rule that Tribune cannot evaluate, although Traefik might. The
+    /// translation gives such a matcher the benefit of the doubt, so the resulting condition may
+    /// match more requests than the rule, but never fewer.
     pub untested: Option<Problem>,
 }
 

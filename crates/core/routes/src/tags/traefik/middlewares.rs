@@ -36,7 +36,8 @@ pub(super) fn read(
     };
     let kind = kind.to_ascii_lowercase();
     let outcome = read_parts(reader, protocol, name, &kind, options);
-    // The kind does not tell what a chain does, or a middleware with an unsupported option.
+    // A middleware's kind, such as `basicauth`, normally tells what it does. That is not so for a
+    // `chain` of other middlewares, or for a middleware with an unsupported option.
     let may_exceed_its_kind = kind == "chain" || matches!(outcome, Err(Problem::Unsupported(_)));
     Middleware {
         parts: outcome.unwrap_or_else(|problem| vec![Part::Closed(problem)]),
@@ -53,8 +54,9 @@ fn tag_prefix(options: &Options<'_>) -> String {
     options.name("")
 }
 
-/// Refers to another middleware. With a provider other than `consulcatalog`, as in `name@file`, it
-/// is one from the operator's settings. Otherwise it is one that service tags define.
+/// Turns a middleware name from a tag into a reference to that middleware. A plain name, or one
+/// that ends in `@consulcatalog`, is looked up in service tags. A name with any other suffix, such
+/// as `auth@file`, is looked up in the load balancer's settings.
 pub(super) fn reference(protocol: Protocol, name: &str) -> Part {
     Part::Middleware(match name_and_provider(name) {
         (name, None) => Reference::Catalog(protocol.qualified(&shortened(name))),

@@ -158,8 +158,8 @@ impl Instance {
         }))
     }
 
-    /// Returns the backend for the instances of the catalog service `service` that define the
-    /// Traefik service `name`.
+    /// Returns the backend for the Traefik service `name`. It consists of those instances of the
+    /// Consul service `service` whose tags define `name`.
     fn backend(&self, service: &str, name: &str) -> BackendKey {
         let subset = Subset::Declared(name.to_owned());
         BackendKey {

@@ -71,8 +71,9 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// Returns the full tag key of the option `key`, for use in a warning. If `key` is empty,
-    /// returns the prefix that all tags in this set share.
+    /// Returns the full tag key of the option `key`, such as `traefik.http.routers.web.rule` for
+    /// `rule`, for use in a warning. If `key` is empty, returns only the prefix
+    /// (`traefik.http.routers.web`).
     pub fn name(&self, key: &str) -> String {
         shortened(format!("{}.{key}", self.parent).trim_end_matches('.'))
     }

@@ -54,12 +54,12 @@ pub(super) fn read(
 
 /// Converts the Traefik routers of one instance to routes.
 ///
-/// If Tribune cannot evaluate any part of a router's rule, the router matches every request and
-/// answers 503. That would block the routes of all other services, so it is restricted to the
-/// requests that the instance's other routers match.
+/// A router whose rule Tribune cannot evaluate at all answers 503. If it matched every request, it
+/// would block the routes of all other services. So it gets a substitute condition, which matches
+/// whatever the instance's other routers match.
 ///
-/// Copying the conditions of those routers takes memory. For each transport (such as HTTPS or TCP),
-/// only the restricted router with the highest priority is therefore kept. The others are dropped
+/// Each substitute condition takes memory. So for each transport (such as HTTPS or TCP), only the
+/// router with the highest priority gets one. The remaining routers with unusable rules are dropped
 /// with a warning.
 pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<DeclaredRoute> {
     let mut unevaluable: Vec<_> = routers
@@ -130,8 +130,8 @@ fn read_matching(
         },
     };
 
-    // Invalid options are collected in `parts`, which makes the route answer 503. Returning an
-    // error instead would omit the route from the routing table.
+    // An invalid option adds an entry to `parts` that makes the route answer 503. Returning an
+    // error instead would drop the route, and its requests could then reach another route.
     let mut parts = Vec::new();
     let syntax = value_or_close(read_syntax(options), &mut parts);
 
@@ -146,7 +146,8 @@ fn read_matching(
     };
     let condition = translator.translate(&rule)?;
     let mut unevaluable_rule = None;
-    // The translator leaves a matcher that Tribune cannot evaluate out of `condition`.
+    // The rule contains a matcher that Tribune cannot evaluate, so `condition` may match too many
+    // requests. Such a route must not forward any of them.
     if let Some(problem) = translator.untested {
         if condition == Condition::ALWAYS {
             if !options.has("middlewares") {
@@ -212,8 +213,8 @@ fn value_or_close<T>(option: Result<Option<T>, Problem>, parts: &mut Vec<Part>) 
     }
 }
 
-/// The priority of a router that sets none: the length of its rule. A TCP router that matches every
-/// connection comes after those.
+/// Returns the priority of a router that sets none, which is the length of its rule. A TCP router
+/// that matches every connection gets -1, so that more specific routers are tried first.
 fn default_priority(rule: &str, is_tcp_catch_all: bool) -> i64 {
     if is_tcp_catch_all {
         -1

@@ -93,7 +93,8 @@ fn read_tcp(balancer: &mut Options<'_>, backend: &mut BackendKey) -> Result<(), 
 fn sticky_cookie(service: &str, mut sticky: Options<'_>) -> Result<Option<StickyCookie>, Problem> {
     let mut cookie = sticky.take_below("cookie");
     let has_cookie = !cookie.is_empty();
-    // The empty key reads the value of `sticky` or `sticky.cookie` itself.
+    // The tags `sticky=false` and `sticky.cookie=false` turn the cookie off. Nothing follows
+    // `sticky` or `cookie` in their keys, so they are read as the option `""`.
     let sticky_flag = sticky.optional_flag("")?;
     let cookie_flag = cookie.optional_flag("")?;
     sticky.finish()?;

@@ -60,5 +60,6 @@ pub(super) fn resembles(word: &str, expected: &str) -> bool {
 /// The largest edit distance at which a word counts as a misspelling. With a larger one, the names
 /// of different options would resemble each other.
 const TYPOS_MAX: usize = 2;
-/// One typo is tolerated for this many bytes, so a short word such as `rule` may have only one.
+/// A word counts as a misspelling only if it has at most one typo per this many bytes of the
+/// correct word. So a short word such as `rule` may have only one typo.
 const BYTES_PER_TYPO: usize = 3;
