@@ -34,7 +34,8 @@ pub(crate) struct Clock {
     gap_max: Duration,
     /// The monotonic time that was last passed to [`Clock::advance`].
     last_driver_now: Duration,
-    /// The time since the replica started, without suspensions.
+    /// The time since the replica started. Periods in which the process or the machine was
+    /// suspended are not counted.
     now: Duration,
     /// The value of `now` at the last tick.
     ticked_at: Duration,
@@ -135,8 +136,9 @@ impl Clock {
 #[derive(Debug, Default)]
 pub(crate) struct ClockSkew {
     last_stamp_ms: u64,
-    /// The first in the current series of log entries whose timestamps all lag behind this server's
-    /// wall clock by about the same amount.
+    /// The log entry with which this server first noticed that the leader's timestamps lag behind
+    /// its own wall clock. If later entries lag by about the same amount, the cause is a wrong
+    /// clock rather than a delay.
     first_late: Option<LateEntry>,
     /// True once the current difference between the clocks has been reported.
     is_reported: bool,

@@ -31,14 +31,16 @@ pub struct ReplicaConfig {
     /// The message with which this server introduces itself to others. `None` if the members are
     /// fixed, as in some tests.
     pub hello: Option<Hello>,
-    /// True if there are other agents to join. A server without data then waits for an answer
-    /// before it starts a cluster.
+    /// True if this server is configured to join other agents by gossip. If it has no data, it then
+    /// waits a few seconds for that join, to find an existing cluster before it starts a new one.
     pub joins: bool,
     /// The cluster that this server belonged to, if that was stored separately from the log.
     pub remembered_cluster: Option<uuid::Uuid>,
     /// True if this server keeps everything in memory.
     pub is_temporary: bool,
-    /// True if the machine has rebooted, or this server was stopped for more than a minute.
+    /// True if this server starts after a reboot of the machine, or after more than a minute of
+    /// downtime. The catalog may then be stale, so as the leader it checks for missing nodes
+    /// sooner.
     pub was_down_long: bool,
     /// The registration of this server in the catalog. Some tests have none.
     pub own: Option<Register>,
@@ -59,16 +61,17 @@ pub struct ReplicaConfig {
     pub seed: u64,
 }
 
-/// The configuration entries that a new cluster creates automatically. A new cluster without user
-/// data may be discarded so that its server can join an existing one. These entries do not count as
-/// user data, because discarding them loses nothing.
+/// The configuration entries that a new cluster gets without any action by a user.
+///
+/// A server may abandon its new cluster to join an existing one, but only if no user data would be
+/// lost. These entries do not count as user data.
 #[derive(Clone, Debug, Default)]
 pub struct AutomaticEntries {
     /// The configuration entries that the setting `config_entries.bootstrap` listed when this
     /// server started.
     pub bootstrap: EntryTables,
-    /// True in a secondary datacenter. It replicates its configuration entries from the primary
-    /// datacenter, rather than creating those in `bootstrap`.
+    /// True in a secondary datacenter, where configuration entries are replicated from the primary
+    /// datacenter. The setting `config_entries.bootstrap` creates no entries there.
     pub are_copies: bool,
 }
 
@@ -76,7 +79,8 @@ impl AutomaticEntries {
     /// True if the cluster created this entry by itself, and no user has changed it since.
     pub(crate) fn contains(&self, row: &EntryRow) -> bool {
         if self.are_copies {
-            // The kinds that exist only in Tribune (`OWN`) are not treated as copies.
+            // In a secondary datacenter, assume that the entry was replicated from the primary,
+            // unless its kind exists only in Tribune and not in Consul.
             return !kind::OWN.contains(&row.kind.as_str());
         }
         self.bootstrap

@@ -85,14 +85,16 @@ impl ConsulQuorum {
         programs.fold(ConsulQuorum::None, ConsulQuorum::with_member)
     }
 
-    /// Returns the quorum after counting one more live member, which runs `program`.
+    /// Takes one more live gossip member into account when working out whether Consul's servers
+    /// could elect a leader. `program` is the software that the member runs.
     fn with_member(self, program: Program) -> ConsulQuorum {
         match (self, program) {
             (_, Program::Tribune | Program::ConsulClient) => self,
             (ConsulQuorum::None, Program::ConsulServer { leads_alone: false }) => {
                 ConsulQuorum::WithoutQuorum
             }
-            // This is a second server, or one that can elect itself.
+            // Consul may be able to elect a leader: either at least two of its servers are alive,
+            // or this one can lead on its own.
             (_, Program::ConsulServer { .. }) => ConsulQuorum::Electable,
         }
     }
@@ -170,8 +172,9 @@ impl ServingPolicy {
             && self.consul_quorum != ConsulQuorum::Electable
     }
 
-    /// True if Consul's servers may be in charge instead of this cluster. They may then have newer
-    /// data, and may grant locks that this cluster still shows as held.
+    /// True if Consul's servers may be handling the clients instead of this cluster, as before a
+    /// migration or after its rollback. They may then have newer data, and may grant locks that
+    /// this cluster still shows as held.
     pub fn is_superseded(self) -> bool {
         self.mode == Some(Mode::Withdrawn) || self.consul_quorum == ConsulQuorum::Electable
     }
@@ -187,8 +190,9 @@ impl ServingPolicy {
     pub fn answers_consul_agents(self) -> bool {
         match self.mode {
             None => self.consul_quorum == ConsulQuorum::None,
-            // After a migration, keep answering if a single old Consul server comes back. It has no
-            // quorum, so the agents would otherwise have no working server at all.
+            // After a migration, one old Consul server may be started again. It cannot elect a
+            // leader on its own, so this cluster keeps serving Consul's agents. If it stopped, they
+            // would have no working server at all.
             Some(Mode::Serving | Mode::Standby) => self.consul_quorum != ConsulQuorum::Electable,
             Some(Mode::Withdrawn) => false,
         }
@@ -229,10 +233,12 @@ pub fn needs_current_data(query: &Query, read: &Read) -> bool {
 /// Consul's agents send it their requests.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate {
-    /// Whether a migration has told the cluster to serve, stand by or withdraw. `None` if not.
+    /// The mode that a migration has set: the cluster accepts writes (`Serving`), refuses them
+    /// (`Standby`), or refuses them and hides from Consul's agents (`Withdrawn`). `None` if no mode
+    /// was ever set.
     pub mode: Option<Mode>,
-    /// True once this server has caught up with a leader. Until then, the cluster may have entered
-    /// or left standby without `mode` showing it.
+    /// True once this server has caught up with the leader's log. Until then, its `mode` field may
+    /// be outdated, and so be wrong about whether the cluster accepts writes.
     pub is_current: bool,
     /// True if this server is set up to handle the requests of Consul's agents.
     pub serves_consul_agents: bool,
@@ -257,18 +263,19 @@ impl Candidate {
             return self.is_current && is_needed;
         }
 
-        // This list includes failed Consul servers, because they may come back until an operator
-        // removes them.
+        // A failed Consul server still counts as present here, because it may come back until an
+        // operator removes it.
         let has_no_consul_servers = census.consul_servers.is_empty();
         if has_older_tribune_agents {
-            // Servers of older Tribune versions recognise this server only by `role=consul`, and
-            // may need its vote to elect a leader.
+            // Advertise `role=consul` even before this server has caught up with a leader, unless
+            // the pool has Consul servers. Older versions of Tribune find servers only by that tag,
+            // and may need this server's vote to elect a leader at all.
             return has_no_consul_servers || self.is_current;
         }
 
-        // A Consul server can join at any time, and could add this server to its own Raft cluster
-        // before `role=consul` is removed. So a cluster that has never seen a Consul server sets
-        // that tag only while a Consul client agent needs it.
+        // The tag `role=consul` is risky: if a Consul server joins the pool, it may add this server
+        // to its own Raft cluster. So outside a migration, set the tag only while a Consul client
+        // agent needs it.
         let is_needed = self.serves_consul_agents && !census.consul_clients.is_empty();
         is_needed && has_no_consul_servers && self.is_current
     }

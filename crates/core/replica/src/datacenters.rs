@@ -27,7 +27,8 @@ pub struct Datacenter {
 pub struct WanServer {
     /// The server's node name, without the `.datacenter` suffix that it has in the WAN pool.
     pub node: String,
-    /// The server's WAN address, with the number of its server port.
+    /// The server's IP address on the WAN, combined with the port on which it accepts RPCs (not its
+    /// gossip port).
     pub address: SocketAddr,
     pub is_alive: bool,
     /// The server's network coordinate, or `None` until it has answered a probe.
@@ -107,8 +108,9 @@ impl Datacenter {
         usable.map(|server| server.address).collect_set()
     }
 
-    /// Returns the median round-trip time from a server in `from` to this datacenter's servers, or
-    /// `None` until it has been measured.
+    /// Estimates the round-trip time between the datacenter `from` and this one. The result is the
+    /// median of the times from one server in `from` to each server here. Returns `None` until both
+    /// sides have network coordinates.
     pub fn round_trip_ms(&self, from: &Datacenter) -> Option<f64> {
         let here = from
             .servers

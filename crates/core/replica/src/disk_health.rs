@@ -22,7 +22,8 @@ pub enum DiskHealth {
     /// The disk stores new entries.
     #[default]
     Good,
-    /// The disk has little space left, but still stores new entries. Other servers see it as full.
+    /// The disk has little space left, but still stores new entries. The gossip tag reports it as
+    /// full anyway, so that this server is not chosen to lead.
     AlmostFull,
     /// A write to the disk has been in progress for a long time.
     Stalled,
@@ -60,7 +61,8 @@ impl DiskHealth {
 #[derive(Debug, Default)]
 pub(crate) struct DiskWatch {
     health: DiskHealth,
-    /// When the disk was last found to be as bad as `health`.
+    /// The last time that a check confirmed the current value of `health`. An improvement is only
+    /// reported once `BETTER_AFTER` has passed since then.
     found_at: Duration,
 }
 

@@ -19,12 +19,14 @@ use crate::message::{QueryRequest, ServerMessage};
 use crate::no_leader::NoLeaderCause;
 use crate::request_types::{ClusterError, HandOver, RequestId, SignalOutcome};
 
-/// An instruction to the driver.
+/// An action that the replica (the core of a server) asks its caller to perform. The replica does
+/// no I/O itself.
 #[derive(Debug)]
 pub enum Effect {
     /// Send these messages to other servers. Any of them may be lost, delayed or repeated.
     Send(Vec<ServerMessage>),
-    /// Introduce this server with this message, as the first one on every new connection.
+    /// Send this message first on every new connection to another server. It tells the receiver who
+    /// this server is.
     Introduce(ServerMessage),
     /// Keep connections to exactly these servers, each given by its Raft id and its address. Close
     /// the connections to any other members.
@@ -51,7 +53,8 @@ pub enum Effect {
     /// Finish a consistent read, which has waited for a quorum to confirm the leader.
     ReadReady {
         request: RequestId,
-        /// Where the answer to the read comes from.
+        /// Says whether to read this server's own state or to use the leader's answer. It is an
+        /// error if the read has failed.
         result: Result<ConfirmedRead, ClusterError>,
     },
     /// Answer the query of another server with [`crate::requests::answer_query`], on another
@@ -77,7 +80,7 @@ pub enum Effect {
     },
     /// Drop the log up to this index, which a durable snapshot contains.
     Compact {
-        /// The last index to drop.
+        /// The index of the last entry to remove from the start of the log.
         through: u64,
     },
     /// Tell request handlers this server's new Raft status. This is returned not only after an
@@ -91,13 +94,13 @@ pub enum Effect {
 /// server's own state, or with the leader's answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfirmedRead {
-    /// Answer from this server's own state, which must include the log entry at this index. That
-    /// entry is already visible to readers.
+    /// Answer the read from this server's own state. That state is recent enough, because it
+    /// already includes the log entry at this index.
     State(u64),
     /// The answer of the leader, as [`tribune_state::codec::encode_answer`] writes it.
     Answer(Bytes),
-    /// The leader cannot send the answer, because it is too long or the two servers' versions
-    /// differ.
+    /// This server forwarded the read to the leader, but the leader could not return a result.
+    /// Either the result is too large, or the leader runs a different version of Tribune.
     NoAnswer,
 }
 
@@ -108,7 +111,7 @@ pub struct RemoteQuery {
     pub own: u64,
     /// The random id of this server's process, which changes at each start.
     pub own_process: u64,
-    /// The Raft id of the other server.
+    /// The Raft id of the server that sent the query.
     pub from: u64,
     pub request: QueryRequest,
 }
@@ -199,7 +202,9 @@ pub struct Role {
     pub snapshot_term: u64,
     /// The health of this server's disk.
     pub disk: DiskHealth,
-    /// The highest log index of a write that this server answered before it had applied the write.
+    /// A follower that lags behind may confirm a write to its client with the leader's result,
+    /// before it has applied the write itself. This is the highest log index of those writes. Until
+    /// this server has applied that index, it sends reads to the leader.
     pub answered_at: u64,
     /// The newest data format that the leader's version of Tribune is known to support.
     pub leader_level: Level,
@@ -212,15 +217,17 @@ impl Role {
         self.disk >= DiskHealth::Stalled && !self.is_leader
     }
 
-    /// True if the change since `before` must be pushed to client agents, instead of waiting for
-    /// their next status request. Besides a new leader, this includes a change of `caught_up`,
-    /// because a server that lags behind may not know the leader's address yet.
+    /// True if client agents must be told at once about the change from `before`, rather than at
+    /// their next status request. That is the case if the leader or `caught_up` has changed.
+    /// Catching up matters because a server may only then learn the leader's address.
     pub fn is_news_for_agents(&self, before: &Role) -> bool {
         self.leader != before.leader || self.caught_up != before.caught_up
     }
 
-    /// True if a read should go to the leader because `view`, this server's state, is too old. Even
-    /// a stale read must show what its client has written through this server.
+    /// True if a read should go to the leader, because `view`, this server's state, is too old.
+    /// That is the case if this server's disk stores no new entries, or if `view` lacks a write
+    /// that this server has already confirmed to a client. Clients must see their own writes even
+    /// in stale reads.
     pub(crate) fn leader_has_newer(&self, view: &View) -> bool {
         let has_leader = self.leader != 0;
         if !has_leader {

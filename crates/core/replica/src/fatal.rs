@@ -15,7 +15,7 @@ pub enum Fatal {
          can also delete the directory, and this server copies their data"
     )]
     Entry {
-        /// The index of the entry.
+        /// The index of the log entry that cannot be decoded.
         index: u64,
         why: String,
     },

@@ -30,10 +30,9 @@ pub enum Refusal {
          {own}: correct retry_join{}", deletion_advice(*own, *other)
     )]
     Cluster {
-        /// The number of servers in the cluster of the server that refuses.
+        /// The number of servers in this server's own cluster.
         own: usize,
-        /// The number of known servers in the foreign cluster, to which the rejected server
-        /// belongs.
+        /// The number of known servers in the other server's cluster.
         other: usize,
     },
     /// The cluster was recovered from one server's data, and the refused server has older data.
@@ -55,7 +54,8 @@ pub enum Refusal {
          them, delete its directory, and give it a name of its own"
     )]
     Copied {
-        /// The address of the other server with the same data, which is allowed to keep running.
+        /// Two servers run on copies of one data directory. This is the address of the one that may
+        /// keep running.
         address: String,
     },
     /// A running server has the same name, node ID or address as the refused server.
@@ -64,9 +64,10 @@ pub enum Refusal {
          another {what}, or stop the running server to replace it"
     )]
     InUse {
-        /// What the new server has in common with the running one: "name", "address" or "node ID".
+        /// The property that the joining server shares with an existing member: "name", "address"
+        /// or "node ID".
         what: String,
-        /// The name of the running server.
+        /// The name of the existing member with which the joining server conflicts.
         name: String,
         address: String,
     },
@@ -121,12 +122,13 @@ impl Refusal {
 /// announces in its `Hello` message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Comparison {
-    /// The two servers may belong to the same cluster.
+    /// Nothing shows that this server and the sender of the `Hello` message belong to different
+    /// clusters.
     Same,
     /// The other server must not take part in this cluster, for the given reason.
     Refused(Refusal),
-    /// The other server's cluster was recovered after an outage, and this server still has the data
-    /// from before. This server must stop, unless it still has a leader.
+    /// An operator has rebuilt the cluster after an outage, and this server missed that, so its
+    /// data is outdated. It must stop, unless the old cluster still has a leader.
     Outdated(Fatal),
 }
 
@@ -150,8 +152,9 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
             other: other_servers,
         });
     }
-    // The lists of disaster recoveries show which server has outdated data. They do not matter if
-    // either server has not joined a cluster yet, because that server has no data.
+    // Each server lists the times that an operator has rebuilt its cluster from one server's data.
+    // A server that lacks the latest items has outdated data. Skip this check if either server has
+    // not joined a cluster yet, and so has no data.
     if own_hello.recoveries == other.recoveries || !own_hello.is_member || !other.is_member {
         Comparison::Same
     } else if own_hello.recoveries.starts_with(&other.recoveries) {
@@ -163,13 +166,15 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
     }
 }
 
-/// Decides which of two processes may continue if both run with copies of one data directory. A
-/// process that knows of a leader wins. If that does not decide, the lower `boot_count` wins.
+/// Decides which of two server processes may keep running, if one runs on a copy of the other's
+/// data directory. A process that knows of a leader is preferred. If both or neither do, the one
+/// with fewer recorded starts (`boot_count`) is preferred.
 ///
 /// # Errors
-/// Returns [`Fatal::Copied`] if the other process wins, so that this one must stop.
+/// Returns [`Fatal::Copied`] if the other process is preferred, so that this one must stop.
 pub(crate) fn compare_copies(own_hello: &Hello, other: &Hello) -> Result<(), Fatal> {
-    // The lower rank wins, and `false` sorts before `true`. The random process id breaks a tie.
+    // The process with the lower rank keeps running. `false` sorts before `true`, so knowing a
+    // leader lowers the rank. The random process id breaks a tie.
     let rank = |hello: &Hello| (!hello.has_leader, hello.server.boot_count, hello.process);
     if rank(own_hello) < rank(other) {
         return Ok(());

@@ -24,19 +24,20 @@ use crate::request_types::{ClusterError, LeaderWork, Priority, RequestId, Signal
 /// A request is sent again after this time without an answer: the network may have lost it.
 const RESEND_AFTER: Duration = Duration::from_secs(2);
 
-/// How soon a forwarded write is first resent to the leader while this server cannot apply entries.
+/// How soon a follower with a full or stalled disk first resends a forwarded write to the leader.
 ///
-/// A follower normally learns the result of a write by applying it. Failing that, it has to resend
-/// the write, and the leader then replies with the result. So the interval starts short. It doubles
-/// with each attempt, since a write may be large.
+/// A follower normally learns the result of a write by applying its log entry. With a bad disk it
+/// cannot, but the leader replies to a resent write with the result. So the interval starts short.
+/// It doubles with each attempt, since a write may be large.
 const RESEND_AFTER_IF_STUCK: Duration = Duration::from_millis(200);
 
 /// After the leader has reported the outcome of a write, the answer to the client waits at most
 /// this long for this server to apply the write.
 const OUTCOME_WAIT: Duration = Duration::from_millis(500);
 
-/// A new leader answers no request until it has committed an entry. A follower that is too far
-/// behind to see that commit waits this long, and then sends its requests anyway.
+/// The longest time that a follower holds back client requests after it learns of a new leader. It
+/// normally forwards them once it has applied the new leader's first entry, which shows that the
+/// leader is ready. A follower that is far behind uses this timeout instead.
 pub(crate) const READY_AFTER: Duration = Duration::from_millis(500);
 
 /// Identifies a request by the process id and the sequence number of its [`Origin`].
@@ -62,13 +63,18 @@ pub(crate) struct Forwarding {
     leader_id: u64,
     leader_term: u64,
     leader_since: Duration,
-    /// The outcomes of writes that this server has not applied yet, keyed by log index and request.
+    /// The results that the leader has sent for forwarded writes, keyed by log index and request.
+    /// Each result is held back briefly, so that this server can apply the write before it replies
+    /// to the client.
     outcomes: BTreeMap<(u64, RequestId), HeldOutcome>,
-    /// The highest log index of a write that this server answered before it had applied the write.
+    /// The highest log index of a write that this server has confirmed to a client without having
+    /// applied it yet. Reads go to the leader until that index is applied, so that clients see
+    /// their own writes.
     answered_at: u64,
 }
 
-/// An outcome that the leader has reported, and that the client has not been told yet.
+/// The leader's result for a forwarded write, which this server has not passed on to the client
+/// yet.
 #[derive(Debug)]
 struct HeldOutcome {
     arrived_at: Duration,
@@ -79,8 +85,8 @@ struct HeldOutcome {
 struct WaitingRequest {
     request: RequestId,
     work: LeaderWork,
-    /// For a write from a client agent, the sequence number up to which that agent no longer needs
-    /// answers to its writes.
+    /// Client agents number their writes. If this write came from an agent, that agent is done with
+    /// all of its writes up to this number, and will not retry them.
     answered: u64,
     bytes: usize,
     /// The request fails at this time. Each new leader extends the deadline.
@@ -215,10 +221,12 @@ impl Forwarding {
             .map_or(self.last_number, |first| first - 1)
     }
 
-    /// Queues a client's request. `origin` is set if a client agent has assigned one.
+    /// Queues a client's request, to be forwarded to the leader. `origin` is the unique id by which
+    /// retries of the request are recognised. It is `None` unless the request came through a client
+    /// agent that has already given it an id.
     ///
-    /// Returns an error answer for this request if the queue is full, or for an earlier copy of the
-    /// same request that this one replaces.
+    /// Returns an error reply in two cases. If the queue is full, the reply is for this request. If
+    /// this request is a retry that replaces a queued one, the reply is for the queued one.
     pub fn add(
         &mut self,
         request: RequestId,

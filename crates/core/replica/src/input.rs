@@ -22,8 +22,9 @@ pub enum Input {
     Message(ServerMessage),
     /// Append a write to the Raft log, and answer it once it has been applied.
     Propose(Proposal),
-    /// Prepare a consistent read by confirming the leader with a quorum. The reply either allows
-    /// reading this server's own state, or contains the leader's answer to the query.
+    /// Prepare a consistent read by confirming the leader with a quorum. The replica responds with
+    /// `Effect::ReadReady`, which normally tells the caller to read this server's own state. If
+    /// this server is far behind, it carries the leader's answer to the query instead.
     Read {
         /// The id that the answer will carry.
         request: RequestId,
@@ -44,10 +45,12 @@ pub enum Input {
     Pool {
         /// The agents that this server knows of.
         agents: PoolMembers,
-        /// True once `agents` covers the whole pool.
+        /// True once this server has learned of all members of the gossip pool. Before that, the
+        /// list of agents may be partial.
         is_complete: bool,
     },
-    /// An event of the log, such as the answer to [`crate::Effect::Append`].
+    /// A report from the code that writes the log to disk, for example that an
+    /// [`crate::Effect::Append`] has finished or that the disk is full.
     Log(LogEvent),
     /// A snapshot has been written and synced to disk.
     SnapshotSaved {

@@ -38,9 +38,11 @@ pub enum MessageBody {
     Request(Box<LeaderRequest>),
     /// The leader's answer to a request.
     Response(Box<LeaderResponse>),
-    /// The description of a server: usually the sender itself, or a server whose `Hello` the sender
-    /// passes on. If it describes the receiver, it asks the receiver to send a fresh `Hello`. Older
-    /// versions of Tribune ignore that request.
+    /// A server's description of itself. The sender is usually that server, but may also be passing
+    /// the message on.
+    ///
+    /// Sending a server its own `Hello` asks it to reply with a fresh one. Older versions of
+    /// Tribune ignore that request.
     Hello(Box<Hello>),
     /// Tells the receiver that the sender refuses to have it in the cluster. The receiver ignores
     /// this message if it has restarted since, which it can tell from `process`.
@@ -62,7 +64,8 @@ pub enum MessageBody {
 pub struct SnapshotOffer {
     /// The Raft message that offers the snapshot.
     pub raft: RaftMessage,
-    /// The lock delays, which no snapshot contains.
+    /// The lock delays that are currently running on the leader. The follower needs them because it
+    /// skips the log entries that started them.
     pub lock_delays: Vec<LockDelay>,
 }
 
@@ -71,9 +74,10 @@ pub struct SnapshotOffer {
 pub struct LeaderRequest {
     /// The random id of the process that received the request from a client.
     pub process: u64,
-    /// The sequence number of the request within `process`.
+    /// The sequence number of the request. Each process numbers its requests separately.
     pub number: u64,
-    /// All requests of `process` up to this number have been answered.
+    /// The process that received this request from a client has had answers to all its requests
+    /// with sequence numbers up to this value.
     pub answered: u64,
     /// The leader's term. A leader of another term ignores the request.
     pub term: u64,
@@ -96,11 +100,13 @@ pub struct LeaderResponse {
 /// The outcome of a request to the leader.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum LeaderAnswer {
-    /// The outcome of a write for which the leader appended no new entry. The outcome of a new
-    /// entry is not sent, because every server computes it when it applies the entry.
+    /// The result of a write for which the leader needed no new log entry, for example because the
+    /// write was refused or was a retry. For other writes, no result is sent: the forwarding server
+    /// computes it when it applies the entry.
     Write {
         outcome: Outcome,
-        /// The log index that a state must have reached to reflect this outcome.
+        /// The log index that the receiving server must have applied before its own reads reflect
+        /// the result of the write.
         at: u64,
     },
     /// The outcome of a change to data that only the leader holds, such as a session's renewal.
@@ -112,7 +118,7 @@ pub enum LeaderAnswer {
 pub struct QueryRequest {
     /// The random id of the server process that received the query from a client.
     pub process: u64,
-    /// The sequence number of the query within `process`.
+    /// The sequence number of the query. Each server process numbers its queries separately.
     pub number: u64,
     /// The query must be answered from a state that contains the entry at this index.
     pub at: u64,
@@ -130,7 +136,8 @@ pub struct QueryResponse {
     pub process: u64,
     /// Copied from [`QueryRequest::number`].
     pub number: u64,
-    /// Copied from [`QueryRequest::at`].
+    /// The answer reflects at least the log entries up to this index. It is copied from
+    /// [`QueryRequest::at`].
     pub at: u64,
     /// The answer, as [`tribune_state::codec::encode_answer`] writes it; none if it is longer than
     /// [`ANSWER_BYTES_MAX`], or if this version does not know the query.
@@ -220,7 +227,8 @@ pub struct Hello {
     pub datacenter: String,
     /// The id of the server's cluster, or nil if it has none yet.
     pub cluster_id: Uuid,
-    /// The recoveries that the server's cluster has gone through, oldest first.
+    /// One item for each time that an operator has rebuilt the server's cluster from a single
+    /// server's data, oldest first.
     pub recoveries: Vec<Recovery>,
     /// True if the server is a member of a cluster, or is starting one.
     pub is_member: bool,

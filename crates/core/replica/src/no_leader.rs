@@ -155,8 +155,9 @@ impl MissingVoters {
                 "start {names} again or, if the data there is lost, {recover}"
             )
         } else {
-            // The servers that still gossip may have elected a leader, so a recovery is not
-            // suggested: it would split the cluster.
+            // Some unreachable servers are still alive in gossip, and may have elected a leader
+            // among themselves. So do not advise the operator to rebuild the cluster from this
+            // server's data, which would split it in two.
             write!(
                 out,
                 "gossip still finds {} alive: if that lasts, check TLS and the firewall at the \

@@ -42,7 +42,8 @@ struct Process {
 }
 
 impl Process {
-    /// True if the process has been silent for so long that it counts as gone.
+    /// True if this remote server process is presumed dead, because no message has arrived from it
+    /// for `GONE_AFTER`.
     fn is_gone(&self, now: Duration) -> bool {
         now >= self.heard_at + GONE_AFTER
     }
@@ -56,14 +57,15 @@ struct Duplicate {
     hello: Hello,
 }
 
-/// The explanation for a second process that claims the Raft id of a known server from another
-/// address.
+/// Two processes at different addresses have used the same Raft id. This enum says why: either the
+/// server has moved, or its data directory was copied.
 #[derive(Debug, PartialEq)]
 pub(crate) enum DuplicateVerdict {
-    /// The process at the old address has gone silent, so the server has moved to the new address.
+    /// The server has moved to a new address. Its Raft id is being used from there, and no more
+    /// messages arrive from the old address.
     Moved(Hello),
-    /// The original process is still running, so the second one uses a copy of its data directory.
-    /// The string is the address of the original process.
+    /// Two processes with the same Raft id are running at once, so the newer one must be using a
+    /// copy of the original's data directory. The string is the address of the original.
     Copy(Hello, String),
 }
 
@@ -73,9 +75,9 @@ impl Processes {
     pub fn hear(&mut self, server: u64, process: u64, now: Duration) -> bool {
         match self.accepted.get_mut(&server) {
             Some(current) if current.id == process => current.heard_at = now,
-            // Ignore other processes while the known one is still sending. Also ignore them while a
-            // duplicate is pending, even if the known process has gone silent, because `decide`
-            // must first report the duplicate's address.
+            // The sender's Raft id belongs to a different process, `current`. Ignore the sender
+            // unless `current` has gone silent. If a second address has been seen for this id, keep
+            // ignoring it until `decide` has reported that address.
             Some(current) if !current.is_gone(now) || current.duplicate.is_some() => {
                 return false;
             }
@@ -111,7 +113,9 @@ impl Processes {
                 return true;
             }
             Some(current) if !current.is_gone(now) => {
-                // A relayed message may be old, so it cannot replace a running process.
+                // This `Hello` comes from a different process than the one that is actively using
+                // the Raft id. If another server relayed it, it may date from before a restart, so
+                // ignore it.
                 if !is_direct {
                     return false;
                 }

@@ -15,34 +15,37 @@ use uuid::Uuid;
 use crate::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL};
 use crate::consul_members::{ConsulQuorum, ServingPolicy};
 
-/// A cluster's priority for acting as the servers of the Consul agents in its gossip pool. If
-/// several Tribune clusters share the pool, only the one with the greatest value may do so. Between
-/// two values of the same variant, the one with the earlier timestamp is greater, which is why the
-/// timestamps are wrapped in `Reverse`.
+/// Decides which Tribune cluster gets the requests of Consul's agents, if several clusters share
+/// one gossip pool. The cluster with the greatest value wins.
+///
+/// Later variants are greater. If two clusters have the same variant, the one that reached it first
+/// wins, which is why the timestamps are wrapped in `Reverse`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Claim {
-    /// The cluster has not asked to act as the servers of Consul's agents.
+    /// The cluster does not compete with other Tribune clusters for the requests of Consul's
+    /// agents.
     #[default]
     None,
-    /// The cluster is waiting for a migration from Consul. Until then, it rejects writes and hides
-    /// its servers from Consul's agents.
+    /// The cluster is waiting to take over from Consul in a migration. While it waits, it rejects
+    /// writes and hides its servers from Consul's agents.
     Reserved,
-    /// The cluster is ready to act as the servers of Consul's agents: it has advertised its servers
-    /// to them, or an operator has told it to take over. The value is the wall time at which it
-    /// became ready, in milliseconds.
+    /// The cluster is ready to handle requests from Consul's agents. Either it has advertised its
+    /// servers to those agents, or an operator has told it to replace Consul's servers. The value
+    /// is the wall time at which it became ready, in milliseconds.
     Ready(Reverse<u64>),
-    /// The cluster has advertised its servers to Consul's agents while at least one Consul client
-    /// agent was in the pool. The value is the wall time at which this first happened, in
-    /// milliseconds.
+    /// The cluster holds the role of serving Consul's agents: it has advertised its servers while
+    /// the gossip pool had a Consul client agent that could use them. The value is the wall time at
+    /// which this first happened, in milliseconds.
     Held(Reverse<u64>),
 }
 
-/// The highest possible priority, because no timestamp is earlier than 0.
+/// The value that beats all others when Tribune clusters compete to serve Consul's agents. `Held`
+/// is the highest variant, and its timestamp of 0 makes it older than that of any rival.
 const STRONGEST_CLAIM: Claim = Claim::Held(Reverse(0));
 
-/// Whether a server may be used by Consul's agents, whether it advertises itself to them, and
-/// whether the pool has any Consul client agents. This is only determined once the server has
-/// caught up with the Raft log.
+/// Describes how a Tribune server currently relates to the Consul agents in its gossip pool, for
+/// example whether it advertises itself to them. It is only determined once the server has caught
+/// up with the Raft log.
 #[derive(Clone, Copy, Debug)]
 pub struct ServingState {
     pub policy: ServingPolicy,
@@ -52,14 +55,15 @@ pub struct ServingState {
 }
 
 impl Claim {
-    /// Returns the cluster's updated priority for acting as the servers of Consul's agents, given
-    /// this server's current situation. `self` must be the highest priority that any server of the
-    /// cluster announces, so that new servers inherit it.
+    /// Recomputes this cluster's priority, which decides who serves Consul's agents if several
+    /// Tribune clusters share a gossip pool. `self` must be the highest priority that any server of
+    /// this cluster announces, so that new servers inherit it.
     #[must_use]
     pub fn next(self, serving: ServingState, wall_ms: u64) -> Claim {
         let consul_can_elect = serving.policy.consul_quorum == ConsulQuorum::Electable;
         let earned = match serving.policy.mode {
-            // Consul's servers have the agents again. Only here can the priority decrease.
+            // This cluster has stepped back and Consul's servers can elect a leader, so the agents
+            // use Consul again. This is the only case in which the result can be lower than `self`.
             Some(Mode::Withdrawn) if consul_can_elect => return Claim::Reserved,
             Some(Mode::Withdrawn) => Claim::Reserved,
             _ if serving.is_offered && serving.has_consul_clients => Claim::Held(Reverse(wall_ms)),
@@ -70,16 +74,20 @@ impl Claim {
     }
 }
 
-/// The value of the gossip tag [`SERVES_CONSUL`], in which a server announces its cluster's
-/// priority for acting as the servers of Consul's agents. The server also saves this value on disk,
-/// so that it survives a restart.
+/// The value of the gossip tag [`SERVES_CONSUL`]. If several Tribune clusters share a gossip pool,
+/// only one of them may serve Consul's agents. Each server announces its cluster's priority in this
+/// tag, and the highest priority wins.
+///
+/// The server also saves the value on disk, so that it survives a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClaimTag {
     pub claim: Claim,
-    /// Another Tribune cluster that Consul's agents were using before this server restarted. This
-    /// server does not take over from that cluster while it is missing from the gossip pool. Its
-    /// servers may only be down, because gossip does not tell a restarted agent about failed
-    /// members.
+    /// The id of another Tribune cluster that was serving Consul's agents before this server
+    /// restarted.
+    ///
+    /// After a restart, gossip does not list failed members, so a cluster that is briefly down
+    /// looks as if it no longer existed. This server therefore waits for that cluster to reappear,
+    /// instead of serving Consul's agents in its place.
     pub awaited: Option<Uuid>,
 }
 
@@ -88,9 +96,10 @@ impl ClaimTag {
     /// which means that `member` is not a server with `serve_consul_agents`.
     pub fn of(member: &Member) -> Option<ClaimTag> {
         Some(match member.tags.get(SERVES_CONSUL)? {
-            // Older versions of Tribune set `SERVES_CONSUL` to "1" and announce no priority. If one
-            // of those servers already advertises itself to Consul's agents, give it the highest
-            // priority, so that other clusters stand back.
+            // If several clusters compete to serve Consul's agents, the highest priority wins.
+            // Older versions of Tribune send "1" instead of a priority. If an older server already
+            // advertises itself to those agents, let it win, so that no second cluster serves them
+            // too.
             "1" if member.tags.get(ROLE) == Some(ROLE_SERVER) => ClaimTag {
                 claim: STRONGEST_CLAIM,
                 awaited: None,
@@ -99,7 +108,8 @@ impl ClaimTag {
         })
     }
 
-    /// Parses the value of the gossip tag `SERVES_CONSUL`, such as `held=1700000000000`. Unknown
+    /// Parses the gossip tag `SERVES_CONSUL`. For example, `held=1700000000000` says that the
+    /// sender's cluster has served Consul's agents since that Unix time in milliseconds. Unknown
     /// words are ignored, because newer versions of Tribune may add some.
     pub fn parse(text: &str) -> ClaimTag {
         let mut tag = ClaimTag::default();

@@ -37,9 +37,9 @@ pub struct OwnCluster {
     pub servers: BTreeSet<SocketAddr>,
     /// The servers of other clusters, by their names.
     pub foreign: SortedMap<String, ClusterId>,
-    /// The addresses of the servers that share the gossip pool but belong to a different cluster.
-    /// The agent must not be connected to any of them. An address that one of the agent's own
-    /// servers also uses is left out.
+    /// The addresses of other clusters' servers in the gossip pool. The agent must avoid these
+    /// servers, and close any connection to them. If a server of the agent's own cluster has reused
+    /// one of the addresses, that address is not listed.
     pub foreign_addresses: BTreeSet<SocketAddr>,
     /// True until the agent knows the whole pool. Until then it chooses no cluster, because the
     /// first server that it sees may belong to the wrong one.
@@ -128,8 +128,9 @@ impl OwnCluster {
         is_as_large.then_some(candidate)
     }
 
-    /// Returns how many live servers another cluster needs to take the place of `own_id`. A server
-    /// that announces no cluster counts as one of the agent's own.
+    /// Returns how many live servers another cluster must have before this agent switches to it.
+    /// That is the number of servers in the agent's current cluster, `own_id`. Servers that do not
+    /// gossip a cluster id are included in that number.
     fn size_to_match(&self, servers: &[PoolServer], own_id: ClusterId) -> usize {
         let size_in_pool = servers
             .iter()
@@ -150,8 +151,9 @@ impl OwnCluster {
                 .iter()
                 .any(|server| server.is_of(cluster))
         };
-        // Remember the cluster to switch back to. One that is already remembered stays, unless the
-        // cluster that the agent is leaving still has a server in the pool.
+        // Remember the cluster that the agent is leaving, so that the agent can return if its
+        // servers come back. On a second switch, keep the cluster from the first switch instead,
+        // unless the one being left still has a server in the pool.
         if self.earlier.is_none() || self.id.is_some_and(is_still_in_pool) {
             self.earlier = self.id;
         }
@@ -214,11 +216,15 @@ impl OwnCluster {
     /// may use, and which it must avoid because they belong to a different cluster.
     fn update_servers(&mut self, servers: &[PoolServer], has_old_server: bool) {
         let is_own = |server: &&PoolServer| match (self.id, server.tag) {
-            // A server that announces no cluster is not known to be foreign.
+            // This server does not gossip a cluster id. Use it, since nothing shows that it belongs
+            // to a different cluster.
             (_, ClusterTag::Unknown) => true,
-            // The agent has no cluster yet, and may belong with the servers that announce none.
+            // The agent has not chosen a cluster yet. The right one may be that of a live server
+            // whose older version of Tribune gossips no cluster id, so avoid all other servers for
+            // now.
             (None, _) if has_old_server => false,
-            // While the agent is joining the pool, it only uses servers that have no data.
+            // The agent has not chosen a cluster yet. Until it has seen the whole gossip pool, a
+            // server with data may belong to the wrong cluster, so use only empty servers.
             (None, tag) => !self.is_joining || tag == ClusterTag::Empty,
             (Some(own_id), tag) => tag.cluster() == Some(own_id),
         };
@@ -239,11 +245,13 @@ impl OwnCluster {
     }
 }
 
-/// Returns `own_id` with the highest recovery count that any server of that cluster announces. The
-/// count rises each time the cluster is recovered from one server's data. Adopting it makes the
-/// agent avoid servers that missed the recovery and have outdated data.
+/// Updates the agent's cluster id, `own_id`, from the gossip tags of that cluster's servers.
 ///
-/// Returns `None` if the cluster existed only in memory, and all its servers are gone.
+/// The id counts how often an operator has rebuilt the cluster from one server's data. Adopting the
+/// highest count makes the agent avoid servers that missed a rebuild and have outdated data.
+///
+/// Returns `None` if the cluster is gone for good, because it stored nothing on disk and none of
+/// its servers is left.
 fn latest_identity(servers: &[PoolServer], own_id: ClusterId) -> Option<ClusterId> {
     let latest_announced = servers
         .iter()
@@ -281,11 +289,12 @@ const REPLACED_AFTER: Duration = Duration::from_secs(10);
 /// operator has rebuilt the cluster from scratch.
 #[derive(Debug, Default)]
 pub struct Replacement {
-    /// The names of the agents that were reached through `retry_join` since a server of this
-    /// agent's own cluster was last alive.
+    /// The names of the agents that `retry_join` has reached. This agent only switches to another
+    /// cluster if one of that cluster's servers is listed here. The set is cleared whenever a
+    /// server of the agent's current cluster is alive.
     joined_names: BTreeSet<String>,
-    /// When the agent will switch to the cluster that it has found through `retry_join`, unless its
-    /// own servers come back first.
+    /// The time at which the agent will switch to another cluster, because all servers of its
+    /// current cluster are gone. The switch is cancelled if one of them comes back first.
     due_at: Option<Duration>,
 }
 
@@ -314,9 +323,10 @@ impl Replacement {
     ) -> bool {
         own_cluster.update(members, datacenter);
         let servers = pool_servers(members, datacenter);
-        // While a server of the agent's own cluster is alive, forget which agents `retry_join` has
-        // reached. They are no sign that another cluster has taken over: even one without a cluster
-        // id may just be a new server of the agent's own cluster.
+        // `joined_names` lists the agents that `retry_join` has reached, as evidence that a new
+        // cluster has replaced this agent's cluster. Discard that evidence while the agent's
+        // cluster has a live server. A listed server that has no cluster id yet may simply be
+        // joining the same cluster.
         if own_cluster
             .id
             .is_some_and(|id| has_live_server(&servers, id))
@@ -381,7 +391,8 @@ impl PoolServer {
         })
     }
 
-    /// True if the server belongs to `cluster`, even if its data is from before a recovery.
+    /// True if the server belongs to `cluster`. Only the UUIDs are compared, so this also holds for
+    /// a server that missed a disaster recovery of the cluster and has outdated data.
     fn is_of(&self, cluster: ClusterId) -> bool {
         self.tag
             .cluster()

@@ -41,8 +41,9 @@ pub enum ClusterTag {
     /// The agent belongs to a cluster that is only a few minutes old and has no user data. Its
     /// servers may still discard that cluster, and join an existing one that they find in the pool.
     New(ClusterId),
-    /// The agent belongs to a permanent cluster, normally one that has user data or is more than a
-    /// few minutes old. Its servers never discard it on their own to join another cluster.
+    /// The agent belongs to an established cluster, normally one that has user data or is more than
+    /// a few minutes old. Unlike with `New`, the servers never leave this cluster on their own to
+    /// join a different one.
     Of(ClusterId),
 }
 
@@ -53,7 +54,7 @@ pub enum ClusterTag {
 pub struct ClusterId {
     /// The random id that the cluster got when it was started.
     pub id: Uuid,
-    /// How many times the cluster has been recovered.
+    /// How many times an operator has rebuilt the cluster from the data of a single server.
     pub recoveries: u32,
     /// True if the servers keep everything in memory, so that the cluster is gone once they stop.
     pub is_temporary: bool,
@@ -147,9 +148,9 @@ impl ClusterTag {
     }
 }
 
-/// Returns the clusters of the two named agents if they belong to different clusters, and will stay
-/// that way without an operator's help. Returns `None` if one agent is expected to switch to the
-/// other's cluster automatically.
+/// Checks whether the two named agents belong to different clusters, and if so returns both
+/// clusters. Returns `None` if the split is expected to heal without an operator, because one of
+/// the agents will switch clusters by itself.
 pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
     let [own_name, other_name] = names;
     let own_cluster = ClusterTag::of(members.get(own_name)?).cluster()?;
@@ -167,16 +168,19 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
 /// an operator's help.
 fn will_join(members: &Members, cluster: ClusterId, other: ClusterId) -> bool {
     match live_server_tags(members, cluster).as_slice() {
-        // `cluster` has no live server, so its client agents will switch to another cluster.
+        // All servers of `cluster` are gone, so expect its client agents to move to the cluster
+        // `other`.
         [] => true,
-        // A lone server discards its newly started, empty cluster to join a permanent one. This
-        // does not happen if either cluster exists only in memory.
+        // `cluster` is a single server that has just started and has no user data. That server will
+        // join `other`, provided that `other` is well established and both clusters store their
+        // data on disk.
         [ClusterTag::New(only)] if !only.is_temporary => is_permanent(members, other),
         _ => false,
     }
 }
 
-/// True if a live server announces that `cluster` is neither new nor only in memory.
+/// True if a live server reports that `cluster` is here to stay: it stores its data on disk, and is
+/// past its first minutes or already has user data.
 fn is_permanent(members: &Members, cluster: ClusterId) -> bool {
     live_server_tags(members, cluster)
         .iter()
@@ -216,9 +220,10 @@ pub(crate) fn choose(
         .into_iter()
         .filter(|(_, tally)| tally.servers > 0)
         .max_by_key(|(cluster, tally)| {
-            // A cluster that has only just started may soon be discarded by its servers, so prefer
-            // one that will last, even if it has fewer agents. The cluster id breaks any remaining
-            // tie, so that all agents choose the same cluster.
+            // If a newly started, empty cluster finds an existing one, its servers may abandon it
+            // and join the existing one. So prefer a cluster that will last, even if it has fewer
+            // agents. The cluster id breaks any remaining tie, so that all agents choose the same
+            // cluster.
             let will_last = tally.is_established || tally.servers >= SERVERS_USUAL;
             (
                 !cluster.is_temporary,

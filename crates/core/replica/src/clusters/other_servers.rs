@@ -20,40 +20,47 @@ use crate::leader::node_reconciliation::PoolStatus;
 /// What a server knows of the servers outside its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OtherServers {
-    /// The id of another Tribune cluster that has precedence in acting as the servers of Consul's
-    /// agents. While this is set, this server does not advertise itself to those agents.
+    /// Only one Tribune cluster in a gossip pool may serve Consul's agents. If a different cluster
+    /// has won that role, this is its id, and this server does not advertise itself to those
+    /// agents.
     pub winner: Option<Uuid>,
-    /// The server names of the other Tribune cluster that Consul's agents should use (`winner`). If
-    /// the gossip pool lists none of its servers, this holds its cluster id instead.
+    /// If a different Tribune cluster has won the right to serve Consul's agents, these are the
+    /// names of its servers. If gossip lists none of them, the set holds that cluster's id instead.
     pub preferred: BTreeSet<String>,
-    /// Another Tribune cluster that Consul's agents were using before this server restarted. This
-    /// becomes `None` once a server of that cluster appears in the gossip pool again.
+    /// The id of another Tribune cluster that was serving Consul's agents before this server
+    /// restarted. It may only be down for a moment, so this server does not serve those agents in
+    /// its place. This becomes `None` once gossip lists one of its servers again.
     pub awaited: Option<Uuid>,
-    /// The priority of this server's cluster for acting as the servers of Consul's agents. It is
-    /// the highest priority that any server of the cluster announces.
+    /// This cluster's priority when several Tribune clusters compete to serve Consul's agents. If
+    /// the servers of this cluster announce different priorities, the highest one counts.
     pub own_claim: Claim,
     /// True if the gossip pool lists a server that runs Consul rather than Tribune, even one that
     /// has failed or left.
     pub lists_consul_server: bool,
-    /// True if a server of this cluster reports, with the gossip tag [`MET_SERVERS`], that it has
-    /// seen another cluster's servers in the pool. A report from a server that has no cluster id
-    /// yet counts too.
+    /// True if a server of this cluster has seen another cluster's servers in the gossip pool, and
+    /// says so with the tag [`MET_SERVERS`]. A new cluster may then have to refuse writes. A server
+    /// that has no cluster id yet is assumed to belong to this cluster.
     pub were_met: bool,
 }
 
-/// A Tribune cluster that competes to act as the servers of the Consul agents in the pool.
-/// `servers` omits the servers that have left, but includes failed ones, because they are expected
-/// to come back.
+/// One of the Tribune clusters in the gossip pool that could serve Consul's agents. Only one of
+/// them may do so.
+///
+/// `servers` includes failed servers, because they are expected to come back, but not those that
+/// have left.
 #[derive(Debug, Default)]
 struct Contender {
     claim: Claim,
-    /// True if the cluster stores its data on disk. This breaks a tie between equal claims.
+    /// True if the cluster stores its data on disk. If two clusters have the same priority for
+    /// serving Consul's agents, one that stores its data on disk wins.
     is_durable: bool,
     servers: BTreeSet<String>,
 }
 
 impl OtherServers {
-    /// Evaluates the members of the gossip pool, from the view of the server `own_name`.
+    /// Scans the gossip pool for servers of other clusters, and works out whether one of those
+    /// clusters should serve Consul's agents instead of this one. `own_name` is the name of this
+    /// server.
     pub fn of(members: &Members, datacenter: &str, own_name: &str) -> OtherServers {
         let own_cluster = members.get(own_name).and_then(cluster_id_of);
         let own_tag = members
@@ -105,29 +112,30 @@ impl OtherServers {
         found
     }
 
-    /// True if this new cluster has seen another cluster's servers in the pool, and its leader has
-    /// yet to decide whether to put it in standby, where it rejects writes. Until the leader
-    /// decides, no server may advertise itself to Consul's agents.
+    /// True while the leader of this new cluster has yet to decide whether to refuse writes, after
+    /// another cluster's servers were seen in the gossip pool. In the meantime, no server may
+    /// advertise itself to Consul's agents.
     ///
-    /// This is false for a cluster that those agents already use, so that adding a server to it
-    /// does not cut them off.
+    /// This is always false if Consul's agents already use this cluster. Otherwise, adding a server
+    /// could leave them without servers.
     pub fn is_undecided(&self, mode: Option<Mode>) -> bool {
         mode.is_none() && self.were_met && self.own_claim == Claim::None
     }
 }
 
-/// Returns the cluster id and the claim that a server announces, if it announces both.
+/// Reads from a server's gossip tags its cluster id, and that cluster's priority for serving
+/// Consul's agents. Returns `None` if either is missing.
 fn cluster_and_claim_of(member: &Member) -> Option<(Uuid, Claim)> {
     let tag = ClaimTag::of(member)?;
     Some((cluster_id_of(member)?, tag.claim))
 }
 
-/// True if this cluster must let another cluster act as the servers of Consul's agents. `own_claim`
-/// is this cluster's priority, and `strongest_claim` is that of the other cluster, which ranks
-/// first in the pool.
+/// True if this cluster must leave Consul's agents to a rival Tribune cluster. `own_claim` and
+/// `strongest_claim` are the priorities of this cluster and of the rival.
 ///
-/// If the priorities are equal, this cluster yields too, unless neither cluster is ready for
-/// Consul's agents yet.
+/// The rival already ranks first in the gossip pool, so it also wins if the priorities are equal.
+/// The exception is a tie at `Claim::Reserved` or below, where neither cluster is trying to serve
+/// those agents yet.
 fn must_yield(own_claim: Claim, strongest_claim: Claim) -> bool {
     let is_ready = own_claim > Claim::Reserved;
     strongest_claim > own_claim || is_ready

@@ -13,7 +13,8 @@ use rand_chacha::rand_core::RngCore;
 use super::ELECTION_TICKS;
 use super::tail::Tail;
 
-/// The time until a server starts an election, or starts it again.
+/// Decides when a server starts an election, and when it retries an election that produced no
+/// leader.
 #[derive(Debug, Default)]
 pub(super) struct ElectionTimeout {
     /// The latest term in which this server was a candidate.

@@ -50,12 +50,14 @@ pub struct RaftMessage {
 /// after they have applied the same log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct StateHash {
-    /// The index of the last applied log entry that the hash covers.
+    /// The index of the log entry that the server had just applied when it computed this hash of
+    /// its state.
     pub index: u64,
     /// A running hash of the bytes and the results of all log entries up to `index`.
     pub chain: u64,
-    /// True once the leader has declared `chain` correct, because a majority agrees or the time for
-    /// objections is over. A server that has computed a different hash must then stop.
+    /// True once the leader has declared its own state hash correct. It does so when a majority of
+    /// the voters reports the same hash, or after a timeout. A follower that has computed a
+    /// different hash must then stop.
     pub is_decided: bool,
 }
 
@@ -180,7 +182,8 @@ impl RaftMessage {
         };
         Some(ServerMessage {
             from: message.from,
-            // The replica fills in the id of its process before it sends the message.
+            // This is a placeholder. `Outbox::flush` sets the sender's process id when it sends the
+            // message.
             process: 0,
             to: message.to,
             body,
@@ -228,7 +231,8 @@ impl RaftMessage {
 /// really lost are still resent after the next heartbeat.
 #[derive(Debug, Default)]
 pub(super) struct SentEntries {
-    /// The appends that this leader has sent.
+    /// The Raft append messages that this leader has sent since the last tick. They are remembered
+    /// so that duplicates can be dropped.
     appends: BTreeSet<AppendKey>,
     /// The term and index that this follower last acknowledged. They are used to drop the duplicate
     /// acknowledgement that Raft produces each time the leader announces a commit.

@@ -101,7 +101,8 @@ pub(crate) struct Consensus {
     pending: Batch,
     /// The number of the last `Ready` in the `pending` batch.
     pending_number: u64,
-    /// The number of the last `Ready` in the batch that the disk is writing.
+    /// The `raft` crate numbers the `Ready` values in which it hands out work. This is the highest
+    /// number among those that are being written to disk right now.
     in_flight_number: Option<u64>,
     unsynced: UnsyncedBytes,
     ticks: u32,
@@ -350,8 +351,8 @@ impl Consensus {
         self.begin()
     }
 
-    /// Replaces this engine with one whose log is empty and follows the entry at `index` and
-    /// `term`.
+    /// Restarts Raft with an empty log, as if it had just loaded a snapshot that ends at `index`
+    /// and `term`.
     fn rebuild(&mut self, members: Members, index: u64, term: u64) -> Result<(), Fatal> {
         let mut next = Consensus::new(ConsensusStart {
             id: self.node.raft.id,
@@ -365,7 +366,8 @@ impl Consensus {
             entries: Vec::new(),
             entropy: fork_entropy(&mut self.entropy),
         })?;
-        // Keep following the same leader, whose lease relies on this server not voting for another.
+        // Tell the new Raft instance who the leader is. Otherwise it could vote for another server
+        // at once, which would break the leader's lease.
         next.node.raft.leader_id = self.leader();
         next.durable_term = self.durable_term;
         *self = next;

@@ -132,9 +132,11 @@ impl Reads {
         Some(number)
     }
 
-    /// Records that Raft has confirmed the reads of request `number`, which can be answered once
-    /// the entry at `committed` is applied. `is_stuck` is true if this server is not expected to
-    /// get that far. The queries are then sent to the leader without delay.
+    /// Records that Raft has confirmed the reads of request `number`. They can be answered once
+    /// this server has applied the entry at index `committed`.
+    ///
+    /// `is_stuck` is true if this server cannot apply entries because of a disk problem. The
+    /// queries are then sent to the leader without delay.
     pub fn confirm(&mut self, now: Duration, number: u64, committed: u64, is_stuck: bool) {
         let ask_at = if is_stuck { now } else { now + OWN_STATE_WAIT };
         let Some(batch) = self.unconfirmed.remove(&number) else {

@@ -31,7 +31,8 @@ const ENTRY_BYTES: usize = size_of::<Entry>();
 /// many entries.
 const TAIL_CAPACITY_MAX: usize = 1024;
 
-/// The end of the log.
+/// The in-memory storage that the `raft` crate reads. It holds the newest log entries, the hard
+/// state (term, vote and commit index) and the cluster's members.
 pub(crate) struct Tail {
     pub hard_state: RaftHardState,
     pub members: Members,
@@ -43,8 +44,9 @@ pub(crate) struct Tail {
     bytes: usize,
     /// The newest snapshot on the disk.
     pub snapshot: Option<SnapshotSource>,
-    /// True once a follower has needed a snapshot and none was usable: the snapshot must list the
-    /// follower as a member, and the entries in memory must continue where the snapshot ends.
+    /// True if a new snapshot must be written, because a follower needs one and none is suitable. A
+    /// snapshot is suitable if it lists the follower as a member, and all entries after it are
+    /// still in memory.
     pub wants_snapshot: Cell<bool>,
     /// True while a follower is fetching a snapshot from this leader.
     pub is_sending_snapshot: bool,
@@ -67,7 +69,8 @@ impl Tail {
             .entries
             .last()
             .map_or(start.applied_index, |entry| entry.index);
-        // Applied entries are committed, but the commit index cannot lie beyond the end of the log.
+        // Correct the saved commit index: it must be at least the last applied index, and at most
+        // the last index in the log.
         let commit = start
             .hard_state
             .commit
@@ -115,8 +118,9 @@ impl Tail {
         self.entries.extend(entries);
     }
 
-    /// Removes entries up to index `through` from memory, but keeps the newest ones, which
-    /// followers may still need. All followers have the entries up to index `replicated`.
+    /// Frees memory by removing the oldest log entries, at most up to index `through`. Recent
+    /// entries are kept for followers that may still need them. Entries up to index `replicated`
+    /// are removed sooner, because all followers already have them.
     pub fn trim(&mut self, through: u64, replicated: u64) {
         let is_only_server = self.members.only().is_some();
         let bytes_max = if is_only_server {
@@ -144,8 +148,9 @@ impl Tail {
 
     /// True if the oldest entry in memory should be removed.
     fn should_trim(&self, bytes_max: usize, replicated: u64) -> bool {
-        // The very first entry of the log is always removed. That forces a new server to start
-        // from a snapshot, which it must do because the log does not contain the first members.
+        // Never keep log entry 1 in memory, so that Raft has to send each new server a snapshot.
+        // The log alone would not be enough, because it does not record the cluster's initial
+        // members.
         if self.before_index == 0 {
             return true;
         }

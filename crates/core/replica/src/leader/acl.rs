@@ -69,9 +69,10 @@ impl AclTasks {
             .insert(report.node.folded(), report.clone(), bytes);
     }
 
-    /// Returns, for each agent, how often the token with this accessor has used each ACL rule. Once
-    /// the response reaches half of its size limit, counts are added only for rules that are not in
-    /// the response yet.
+    /// Returns, for each agent, how often the token with this accessor has used each ACL rule.
+    ///
+    /// The response has a size limit. Once it is half full, the remaining space is saved for rules
+    /// that no earlier agent has listed, so that as many different rules as possible appear.
     pub fn usage(&self, accessor: &str) -> Vec<UsageReport> {
         let mut response_bytes = 0;
         let mut listed_rules = SortedSet::new();
@@ -101,9 +102,11 @@ impl AclTasks {
     }
 }
 
-/// A secondary datacenter ignores its configured initial management token if it has replicated ACLs
-/// or was once the primary. The secret may be a leftover in an old configuration file. If this
-/// datacenter later became the primary, that secret would grant full access in all datacenters.
+/// True if the configured initial management token must be ignored. That is the case in a secondary
+/// datacenter that holds replicated ACLs, or that used to be the primary.
+///
+/// The token may have been forgotten in an old configuration file. If it were created, and this
+/// datacenter later became the primary, it would grant full access in all datacenters.
 fn ignores_initial_token(view: &View, settings: &AclSettings) -> bool {
     let replicates_acls = view.copies().streams().contains_key(&CopyScope::Access);
     let was_primary = view

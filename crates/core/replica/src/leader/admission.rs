@@ -92,9 +92,9 @@ impl AdmissionContext<'_> {
         if self.apply.lock_delays.contains(self.now, key) {
             return Some(lock_delay_text(key));
         }
-        // An entry that ends the holder's session may be in the log but not applied yet, so its
-        // lock delay has not begun. A lock request appended now would find the key free and bypass
-        // that delay.
+        // Refuse the lock if an unapplied log entry may end the session that currently holds the
+        // key. Otherwise this request would be applied right after that entry, find the key free,
+        // and bypass the lock delay.
         let holder = self
             .apply
             .view()
@@ -157,7 +157,8 @@ impl Admission {
         }
 
         self.add_ids(leader, &mut command);
-        // The note holds the writer's address and reason, which older log formats cannot store.
+        // A write can carry a note with the client's address and the reason for the change. Drop
+        // the note if the cluster still uses an older log format that cannot store it.
         let can_store_note = level >= level::LEVEL_HISTORY;
         let note = note.filter(|_| can_store_note).unwrap_or_default();
         // The client's address is recorded only if no token identifies the author.
@@ -193,8 +194,9 @@ impl Admission {
         acl::admit(view, &permissions, &write.command).map(|outcome| (permissions, outcome))
     }
 
-    /// Gives new sessions and service instances random UUIDs. In a transaction, this also replaces
-    /// each lock that the leader refuses with `TxnOp::Refused`.
+    /// Gives new sessions and service instances random UUIDs. In a transaction, this also checks
+    /// each lock operation. If the leader must refuse the lock, the operation is replaced by
+    /// `TxnOp::Refused`.
     fn add_ids(&mut self, leader: &AdmissionContext<'_>, command: &mut Command) {
         match command {
             Command::Session(SessionCommand::Create(create)) if create.id.0.is_nil() => {
@@ -263,7 +265,8 @@ fn lock_delay_text(key: &Key) -> String {
     )
 }
 
-/// The error message for a lock that another session holds. The state uses the same text.
+/// The error message for a lock that another session holds. It matches the message that the state
+/// machine produces in the same case.
 ///
 /// Source: transcript txn/more.
 fn lock_held_text(key: &Key) -> String {

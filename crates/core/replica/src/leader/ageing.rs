@@ -9,8 +9,9 @@ use std::time::Duration;
 use tribune_state::system::SystemCommand;
 use tribune_state::{Command, View};
 
-/// An idle leader writes an entry after this time. The cluster's total running time is counted only
-/// up to the last log entry, so an election or a restart then leaves at most an hour uncounted.
+/// A leader writes a no-op entry after it has been idle for this long. The cluster measures the age
+/// of data with a clock that only advances with log entries. The no-op ensures that this clock
+/// loses at most an hour in an election or a restart.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 /// How long an idle leader waits before it writes a no-op entry that is needed soon, for example to
 /// clear an expired lock delay. Any entry will do, so the wait gives an ordinary write the chance
@@ -27,9 +28,9 @@ pub(crate) struct IdleLog {
 }
 
 impl IdleLog {
-    /// Returns a no-op command if the log has been idle for too long. The cluster measures the age
-    /// of data by its total running time, which advances only with log entries. `last_index` is the
-    /// end of the log.
+    /// Returns a no-op command if no log entry has been written for too long. The cluster measures
+    /// the age of data with a clock that only advances with log entries, so the no-op keeps that
+    /// clock going. `last_index` is the index of the last log entry.
     pub fn tick(
         &mut self,
         now: Duration,
@@ -50,8 +51,8 @@ impl IdleLog {
             // An expired lock delay stays in the state until the next log entry is applied. Write
             // one soon, or a server that restarts would enforce the delay again.
             Some(running_ms) => view.sessions().lock_delays.has_any_ended(running_ms),
-            // The count of the cluster's running time pauses at an election, and resumes only when
-            // the next command is written to the log.
+            // The clock that measures the age of data stops at an election, until the next command
+            // is written to the log. Write one soon to restart it.
             None => true,
         };
         let idle_max = if is_urgent {

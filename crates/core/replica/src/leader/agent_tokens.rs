@@ -35,8 +35,8 @@ pub(crate) struct ReportedTokens {
 struct TokenReport {
     /// The name of the agent's node, in lower case.
     node: NodeName,
-    /// How many times the leader had asked for fresh reports when this one arrived. The report is
-    /// outdated if the leader has asked again since.
+    /// The leader asks the agents in numbered rounds which ACL tokens they use. This is the round
+    /// in which this agent's report arrived. The report is outdated once a later round has begun.
     round: u64,
     fingerprints: Vec<u64>,
 }
@@ -88,8 +88,9 @@ impl ReportedTokens {
         let mut missing_bytes = 0;
         for agent in agents {
             let has_reported_before = match round_by_node.get(&agent.name.folded()) {
-                // An agent that has left cannot start to use other tokens, so even an old list of
-                // its tokens is still valid.
+                // Skip an agent that has reported its ACL tokens since the leader last asked. If
+                // the agent has left the pool, an earlier report is good enough, because its tokens
+                // cannot have changed.
                 Some(round) if *round == self.round || agent.has_left => continue,
                 Some(_) => true,
                 None => false,

@@ -22,7 +22,8 @@ pub(crate) enum DiskSpace {
     Ample,
     /// Little space is left. The leader accepts only commands that free space.
     Low,
-    /// Not even the current batch fits. The leader admits no command.
+    /// The disk has no room even for the log entries that are waiting to be written. The leader
+    /// accepts no commands.
     Exhausted,
     /// The log cannot be written, and freeing space would not help. The leader admits no command.
     Unwritable,
@@ -42,7 +43,7 @@ impl From<LogEvent> for DiskSpace {
 }
 
 impl DiskSpace {
-    /// True if the disk is short of space, so that removing data would help.
+    /// True if the disk is nearly or completely full. False if it is unwritable for another reason.
     pub fn is_short(self) -> bool {
         matches!(self, DiskSpace::Low | DiskSpace::Exhausted)
     }

@@ -203,8 +203,9 @@ impl Leader {
         }))
     }
 
-    /// Resumes the leader's tasks when the cluster accepts writes again after refusing them. Every
-    /// session gets its full TTL again, and the catalog is reconciled with the gossip pool.
+    /// Restarts the leader's paused tasks when the cluster leaves standby, the mode in which it
+    /// refuses writes. Every session gets its full TTL again, and the catalog is reconciled with
+    /// the gossip pool.
     fn resume(&mut self, now: Duration, view: &View) {
         for row in view.sessions().iter() {
             if !self.state.sessions.is_ending(row.id) {
@@ -285,14 +286,14 @@ pub(crate) struct LeaderState {
     /// The version of the data format to which this leader has proposed to upgrade the cluster. The
     /// log entry for the upgrade may not be applied yet.
     pub level: Level,
-    /// Whether the cluster serves or stands by and refuses writes, as of the last entry in the log.
-    /// That entry may not be applied yet.
+    /// The cluster's mode, which says whether it accepts writes. This includes a change of mode
+    /// that is in the log but not applied yet.
     pub mode: Option<Mode>,
     /// The Raft ids of the members that are running, including this server. The set is empty until
     /// the leader's first tick.
     pub running: BTreeSet<u64>,
-    /// The index of the last entry that this leader wrote on taking office, including its own
-    /// registration in the catalog.
+    /// A new leader first writes a few entries of its own, for example to register itself in the
+    /// catalog. This is the index of the last of those entries.
     pub registered_through: u64,
     /// The index of the last entry with which this leader finished a restore.
     pub restored_through: u64,
@@ -304,11 +305,13 @@ pub(crate) struct LeaderState {
     pub relays: relay::Relays,
     /// The call statistics of the mesh.
     pub traffic: traffic::Traffic,
-    /// Which version of the keys each node has applied, and the timers of staged rollouts.
+    /// Tracks the nodes that sync KV keys to local files: which version of the keys each node has,
+    /// and the timers of changes that are rolled out to the nodes in stages.
     pub pushes: pushes::Pushes,
     /// Cancels a restore that stops making progress.
     restore: RestoreWatch,
-    /// Purges the history of keys that are deleted while disk space is low.
+    /// The task that frees disk space when it is low, by erasing the stored old values of newly
+    /// deleted keys.
     deleted_keys: disk_space::DeletedKeys,
 }
 
@@ -331,7 +334,8 @@ impl LeaderState {
         }
     }
 
-    /// Updates the deadlines after sessions were created or ended.
+    /// Starts the TTL timer of each session that `events` create, and removes the timer of each
+    /// session that they end.
     pub fn apply_events(&mut self, now: Duration, view: &View, events: &[Event]) {
         for event in events {
             let Event::Session { id, removed, .. } = event else {

@@ -48,8 +48,9 @@ pub struct PoolMember {
     /// The day on which one of the agent's certificates expires, if that is soon.
     pub certificate_end: Option<String>,
     pub program: Program,
-    /// True if the agent has the tag [`crate::agents::MET_SERVERS`]. A server sets it if it sees
-    /// another cluster's servers in the gossip pool while its own cluster is just being formed.
+    /// True if this agent is a server that saw another cluster's servers in the gossip pool while
+    /// its own cluster was forming. It announces this with the tag [`crate::agents::MET_SERVERS`],
+    /// so that its leader can make the new cluster refuse writes.
     pub has_met_servers: bool,
     /// True if the agent has the tag [`crate::agents::ASKS_FOR_STANDBY`]. A server that was started
     /// with `start_in_standby` sets it, to ask that its new cluster refuse writes for the time
@@ -115,12 +116,11 @@ pub(crate) struct PoolNodes {
     /// The log index of the leader's last own proposal. The catalog is not compared with the gossip
     /// pool again until that entry has been applied.
     written_through: u64,
-    /// Nodes that will be compared with the gossip pool after a short delay, each with its due time
-    /// (`None` until the next tick).
+    /// Nodes that were just registered in the catalog although gossip contradicts that: the agent
+    /// has left, or it is a server with a different node id. The agent may have just returned or
+    /// been replaced, so gossip gets a moment to catch up before the node is corrected.
     ///
-    /// These nodes were registered although gossip shows their agent as having left, or shows a
-    /// server of that name with another node id. The agent may have just returned or been replaced,
-    /// and gossip needs a moment to notice.
+    /// The value is the time at which to check the node again. It is `None` until `tick` sets it.
     returning: SortedMap<NodeName, Option<Duration>>,
     /// True once no node in the catalog carries an earlier name of this datacenter.
     is_datacenter_current: bool,
@@ -165,15 +165,15 @@ impl PoolNodes {
     /// a backup has replaced the catalog.
     pub fn begin(&mut self, now: Duration) {
         self.queue = self.members.keys().cloned().collect_set();
-        // Agents may still have to find this server, so nodes that are missing from the gossip pool
-        // normally get a full interval before they are marked as failed. After a long downtime, the
-        // first check comes sooner: their machines may have lost power too, while the catalog still
-        // shows them as healthy.
+        // A node that is missing from the gossip pool is normally marked as failed only after
+        // `COMPARE_INTERVAL`, because its agent may not have found this server yet. After a long
+        // downtime, check sooner. Other machines may have lost power too, and the catalog would
+        // still show them as healthy.
         self.early_compare_at = self.may_have_stale_catalog.then_some(now + RETURN_TIME);
         self.may_have_stale_catalog = false;
         self.compare_at = now + COMPARE_INTERVAL;
-        // Do not wait for entries that this server proposed in an earlier term, because the log may
-        // have lost them.
+        // `tick` normally pauses until the leader's last proposal is applied. Reset that, because a
+        // proposal from an earlier term may have been lost.
         self.written_through = 0;
         self.is_datacenter_current = false;
     }
@@ -190,7 +190,8 @@ impl PoolNodes {
         DiskHealth::Good
     }
 
-    /// True if a server responds to gossip and does not announce that it has no data.
+    /// True if gossip shows `server` as alive. Returns false if its gossip tag says that it is
+    /// empty, as after a restart without its data directory.
     pub fn is_alive_with_data(&self, view: &View, server: &ServerRow) -> bool {
         self.member(view, &server.name.folded())
             .is_some_and(|member| {
@@ -205,8 +206,9 @@ impl PoolNodes {
         &self.members
     }
 
-    /// True if the gossip pool lists a Consul server, or if a server of this cluster announces that
-    /// it has seen another cluster's servers in the pool.
+    /// True if another cluster may already hold this datacenter's data, so that a new cluster
+    /// should refuse writes. That is the case if the gossip pool lists a Consul server, or if a
+    /// server of `cluster` reports having seen another cluster's servers.
     pub fn has_met_servers(&self, cluster: uuid::Uuid) -> bool {
         self.standby_causes
             .iter()
@@ -255,8 +257,9 @@ impl PoolNodes {
         agents
     }
 
-    /// Returns the agent with this lower-case name, if it belongs to this cluster. A server without
-    /// data belongs to the cluster only once the state lists it as a server.
+    /// Returns the gossip member with this lower-case name, if it belongs to this cluster. A new
+    /// server with an empty data directory only counts once it has been added to the cluster's list
+    /// of servers.
     fn member(&self, view: &View, name: &NodeName) -> Option<&PoolMember> {
         let member = self.members.get(name)?;
         let is_empty_server = member.is_server && member.cluster == ClusterTag::Empty;
@@ -294,7 +297,8 @@ impl PoolNodes {
                 .is_some_and(|node| !may_be_node_of(node, member));
             let may_be_replaced = member.is_server && has_other_id;
             if member.status == PoolStatus::Left || may_be_replaced {
-                // The next tick sets the due time.
+                // Check this node again after a short delay, in case gossip is just lagging behind.
+                // The next call of `tick` starts that delay.
                 self.returning.entry(name).or_default();
             } else {
                 self.queue.insert(name);
@@ -321,8 +325,8 @@ impl PoolNodes {
                 break;
             };
             match self.member(view, &name) {
-                // Before it stops, this server announces in gossip that it has left. Unlike with
-                // other agents, that must not deregister its node.
+                // Never deregister the leader's own node. Gossip shows it as having left while it
+                // shuts down, but it is still leading the cluster.
                 Some(member)
                     if member.status == PoolStatus::Left && name == own_node.node.folded() => {}
                 Some(member) => {
@@ -342,8 +346,9 @@ impl PoolNodes {
         if self.early_compare_at.is_some_and(|at| at <= now) {
             self.early_compare_at = None;
             self.queue.extend(nodes_to_fail_early(view));
-            // Postpone the next full comparison, which removes failed nodes. A node that this early
-            // check marks as failed then has `COMPARE_INTERVAL` to return.
+            // Postpone the next comparison of all nodes with the gossip pool, because it
+            // deregisters failed nodes. If one of the nodes that were just queued is marked as
+            // failed, its agent then has `COMPARE_INTERVAL` to rejoin.
             self.compare_at = now + COMPARE_INTERVAL;
         }
         if now >= self.compare_at {
@@ -368,10 +373,11 @@ impl PoolNodes {
     }
 }
 
-/// Returns the lower-case names of the nodes that can safely be checked against the gossip pool
-/// before their agents have had much time to rejoin. These are the passing nodes without sessions,
-/// for which being marked as failed does no lasting harm. Other nodes would lose their sessions, or
-/// be removed if they had already failed.
+/// Returns the lower-case names of the healthy nodes that have no sessions.
+///
+/// Shortly after a long outage, the leader marks these nodes as failed if their agents have not
+/// rejoined the gossip pool. For them, a false alarm does no lasting harm. Other nodes would lose
+/// their sessions, or be deregistered if they had already failed.
 fn nodes_to_fail_early(view: &View) -> Vec<NodeName> {
     let with_sessions = view
         .sessions()
@@ -456,9 +462,9 @@ fn register_member(member: &PoolMember, datacenter: &str, replaces_node: bool) -
         node: member.name.clone(),
         address: member.address.to_string(),
         datacenter: datacenter.to_owned(),
-        // A node with `meta: None` counts as new, and any holder of a token that several agents
-        // share may claim it as its own. A node that replaces an earlier one must not count as
-        // new, so it gets an empty map.
+        // A node with `meta: None` looks as if no agent has used it yet, so anyone with the shared
+        // `auto_encrypt.token` can obtain an ACL token for it. That must not be possible if the
+        // node replaces an existing one, so it then gets an empty map instead.
         meta: replaces_node.then(Default::default),
         ..NodeRow::default()
     };

@@ -30,7 +30,8 @@ pub(crate) struct Proposals {
     /// The writes in the log, by index.
     in_log: BTreeMap<u64, LoggedWrite>,
     in_log_bytes: usize,
-    /// The writes that wait for room in the log, oldest first.
+    /// The writes that have not been appended to the log yet, oldest first. They wait here, for
+    /// example, while too many log entries are still on their way to the disk.
     queue: VecDeque<QueuedWrite>,
     queue_bytes: usize,
 }
@@ -111,9 +112,11 @@ impl Proposals {
         requesters
     }
 
-    /// Removes the write whose entry has just been applied. Returns `None` if another leader wrote
-    /// the entry at this index. This server has then lost its leadership, and `drain` returns the
-    /// write.
+    /// Removes and returns the pending write whose log entry has just been applied at `index` and
+    /// `term`.
+    ///
+    /// Returns `None` if the applied entry came from another leader. Any write that this server had
+    /// proposed at that index then stays pending until `drain` is called.
     pub fn take(&mut self, index: u64, term: u64) -> Option<LoggedWrite> {
         let entry = self.in_log.first_entry()?;
         if *entry.key() != index || entry.get().term != term {

@@ -29,9 +29,9 @@ pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum size of a node's report of the keys that it syncs to files and of the clients that
 /// watch keys. Agents keep their reports below this size.
 const REPORT_BYTES_MAX: usize = 512 << 10;
-/// The memory limit for the reports in which nodes say which versions of keys they have applied. As
-/// it fills up, the leader shortens new reports. It first omits the clients that watch keys, and
-/// then everything except the key prefixes.
+/// The memory limit for the status reports of nodes that sync KV keys to files. As the limit
+/// approaches, the leader stores less of each new report. It first drops the list of clients that
+/// watch keys, and later keeps only the synced key prefixes.
 const REPORTS_BYTES_MAX: usize = 64 << 20;
 /// The size at which a list with data of many nodes is cut off. It applies to a page of the nodes'
 /// sync statuses, and to a log entry that records which key prefixes each node syncs.
@@ -49,13 +49,13 @@ const QUICK_NODES_MAX: usize = 500;
 /// has applied, and the timers of changes that are rolled out in stages.
 #[derive(Debug, Default)]
 pub struct Pushes {
-    /// Each node's latest report of which versions of keys it has applied, by the node's name in
-    /// lower case.
+    /// The latest status report of each node, by lower-case node name. A report says which version
+    /// of the KV keys the node has synced to its files.
     reports: SortedMap<NodeName, StoredReport>,
     /// The total size of `reports`.
     bytes: usize,
-    /// The nodes that have started or stopped syncing a key prefix, where the change still has to
-    /// be written to the log.
+    /// The nodes that have changed which key prefixes they sync to files. The leader has yet to
+    /// write their new lists of prefixes to the log.
     changed_nodes: BTreeSet<NodeName>,
     /// The timers of each running rollout (a change of keys that reaches the nodes in stages), by
     /// the rollout's id and the number of its current stage.
@@ -67,19 +67,19 @@ struct StoredReport {
     report: Arc<NodeReport>,
     bytes: usize,
     received_at: Duration,
-    /// When the node last reported a change in the status of the keys that it syncs
-    /// (`report.syncs`).
+    /// When the node's file sync status (`report.syncs`) last changed. Unlike `received_at`, this
+    /// stays the same if the node merely repeats its report.
     changed_at: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct StepTimes {
     began_at: Duration,
-    /// When all nodes in this stage of the rollout had first reported that they applied the new
-    /// values.
+    /// A rollout delivers new key values to the nodes in stages. This is the time at which the
+    /// leader first saw that every node of this stage had applied them.
     reported_at: Option<Duration>,
-    /// When the leader last proposed either to finish this stage or to abort the staged change of
-    /// keys.
+    /// When the leader last proposed a command to advance or abort the rollout (a change of keys
+    /// that reaches the nodes in stages). The command is repeated if it does not take effect soon.
     decided_at: Option<Duration>,
 }
 
@@ -87,16 +87,20 @@ struct StepTimes {
 enum Verdict {
     /// The rollout goes on to its next stage.
     Pass,
-    /// The rollout is aborted for this reason.
+    /// Stop delivering the new key values to further nodes. The string gives the reason.
     Stop(String),
 }
 
 impl Pushes {
-    /// Stores a node's report of which versions of keys it has applied.
+    /// Stores a node's status report, which says which version of the KV keys it has synced to its
+    /// files.
     ///
-    /// Returns false if the node should report again soon. That is the case if the report could not
-    /// be stored, if the state does not list the node's key prefixes yet, or if a staged rollout
-    /// needs proof that the node is alive.
+    /// Returns false if the node should report again soon, for one of these reasons:
+    ///
+    /// - The report could not be stored.
+    /// - The replicated state does not list the node's key prefixes yet.
+    /// - The node has received new values in a gradual rollout, and the leader is checking that it
+    ///   stays alive.
     pub fn keep(&mut self, now: Duration, view: &View, report: &NodeReport) -> bool {
         let node = report.node.folded();
         let earlier = self.reports.remove(&node);
@@ -131,7 +135,9 @@ impl Pushes {
         state_has_prefixes && !must_prove_alive
     }
 
-    /// Copies a node's report. The more memory the stored reports use, the more is left out.
+    /// Returns a copy of a node's file sync report for the leader to store. If memory is getting
+    /// short, the copy omits the clients that watch keys. If it is nearly used up, only the synced
+    /// key prefixes remain.
     fn shortened(&self, report: &NodeReport) -> NodeReport {
         let mut kept = report.clone();
         if self.bytes > REPORTS_BYTES_MAX / 2 {
@@ -149,9 +155,9 @@ impl Pushes {
         kept
     }
 
-    /// Returns one page of the nodes' reports on how they sync or watch the keys under `prefix`.
-    /// The page starts after the node `after`. If it is full, the second value is the `after` for
-    /// the next page.
+    /// Returns one page of the nodes' status reports, reduced to the file syncs and key watches
+    /// that concern `prefix`. The page starts after the node `after`. If the page is full, the
+    /// second value is the `after` to pass for the next page.
     pub fn page(
         &self,
         now: Duration,
@@ -208,9 +214,9 @@ impl Pushes {
         failures
     }
 
-    /// Forgets the status of nodes that have stopped reporting, and returns the commands that are
-    /// due. These record which key prefixes each node syncs, and advance or stop staged rollouts of
-    /// key changes.
+    /// Forgets the status of nodes that have stopped reporting, and returns the commands that the
+    /// leader should propose. A command either stores which key prefixes the nodes sync to files,
+    /// or advances or aborts a gradual rollout of new key values.
     pub fn tick(&mut self, now: Duration, view: &View) -> Vec<Command> {
         let is_idle =
             self.reports.is_empty() && self.changed_nodes.is_empty() && self.steps.is_empty();
@@ -259,8 +265,8 @@ impl Pushes {
         commands.into_iter().map(Command::Push).collect()
     }
 
-    /// Returns one command that updates the stored list of key prefixes that each node keeps in
-    /// sync. It covers only nodes whose list has changed.
+    /// Returns a command that records in the replicated state which key prefixes each node syncs to
+    /// local files. It covers only the nodes whose prefixes have changed.
     fn follow_command(&mut self) -> Option<PushCommand> {
         let mut nodes = Vec::new();
         let mut bytes = 0;
@@ -324,8 +330,9 @@ impl Pushes {
             return Some(Verdict::Stop(reason));
         }
 
-        // Gossip needs several seconds to notice a dead node. So every node that received the new
-        // values must prove that it is alive, by reporting after `hold_end`.
+        // A bad change of keys may have crashed a node, and gossip needs several seconds to notice
+        // that. So before the rollout continues, every node that received the change must send
+        // another status report after the observation period (`hold_end`).
         let mut witnesses = rollout.witnesses.keys();
         let Some(silent) = witnesses.find(|node| !self.has_reported_since(node, hold_end)) else {
             return Some(Verdict::Pass);
@@ -409,7 +416,9 @@ fn prefixes(report: &NodeReport) -> BTreeSet<Key> {
         .collect_set()
 }
 
-/// True if so few nodes have received the new key values that they report twice a second.
+/// True if the nodes that `rollout` has reached should send their status to the leader twice a
+/// second, instead of every `REPORT_INTERVAL`. They only do so while there are at most
+/// `QUICK_NODES_MAX` of them.
 fn has_quick_reports(rollout: &Rollout) -> bool {
     rollout.witnesses.len() <= QUICK_NODES_MAX
 }

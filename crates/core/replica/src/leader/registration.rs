@@ -38,8 +38,12 @@ impl OwnRegistration {
             .map(|registration| &registration.node)
     }
 
-    /// Registers the server again if a client has removed its service or a check: without
-    /// `serfHealth`, nobody can create a session. The agent updates the node's other fields.
+    /// Returns a command that registers the leader in the catalog again, if a client has removed
+    /// its `consul` service or one of its checks. Without the `serfHealth` check, nobody could
+    /// create a session on this node.
+    ///
+    /// If the node itself still exists, it is left unchanged, because this server's agent keeps it
+    /// up to date.
     pub fn tick(&mut self, now: Duration, view: &View) -> Option<Command> {
         if now < self.checked_at + CHECK_INTERVAL {
             return None;

@@ -13,13 +13,13 @@ use tribune_state::ids::NodeName;
 use crate::request_types::SignalOutcome;
 use crate::request_types::relay::{RELAYED_BYTES_MAX, Relay, RelayedAnswer, RelayedRequest};
 
-/// A client repeats a request for another node's agent until it gets the answer. The leader drops
-/// the request this long after the last repeat, so that the agent does not run it long after the
-/// client has given up.
+/// The leader relays requests from clients to the agents of other nodes, and each client polls
+/// until its answer is ready. If a client stops polling for this long, its request is dropped.
+/// Otherwise the agent might run it long after the client has given up.
 const UNASKED_TIME_MAX: Duration = Duration::from_secs(2);
-/// The maximum number of reads that the leader holds for relaying to agents. Writes have a separate
-/// limit of the same size. Further requests are ignored, which is harmless because their callers
-/// keep retrying.
+/// The maximum number of read requests that can wait at the leader to be relayed to other nodes'
+/// agents. Write requests have a separate limit of the same size. Further requests are ignored,
+/// which is harmless because their callers keep retrying.
 const REQUESTS_MAX: usize = 32;
 /// The maximum size of a relayed request, which contains only a few names and a reason.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
@@ -88,7 +88,9 @@ impl Relays {
         self.pending.retain(|pending| now < pending.expires_at);
     }
 
-    /// Stores a new request, or renews a stored one. Returns its answer once there is one.
+    /// Handles a client that polls for the answer of another node's agent. The first call stores
+    /// `request` for that agent to collect, and each repeat extends its expiry. Returns the agent's
+    /// answer once it has arrived.
     fn ask(&mut self, now: Duration, request: &RelayedRequest) -> Option<RelayedAnswer> {
         let expires_at = now + UNASKED_TIME_MAX;
         // Check whether this is a retry of a stored request. The whole request must match and not

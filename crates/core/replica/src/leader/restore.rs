@@ -19,7 +19,7 @@ pub(crate) struct RestoreWatch {
     changed_at: Duration,
 }
 
-/// The id of a restore, and the number of bytes that it has delivered.
+/// The id of a running restore, and how many bytes of the backup have arrived so far.
 #[derive(Debug, PartialEq)]
 struct Progress {
     id: u64,

@@ -25,7 +25,9 @@ pub(crate) struct SessionTtl {
     deadlines: Deadlines<SessionId>,
     /// Sessions whose destruction has been proposed, and may already be in the log.
     ending: SortedSet<SessionId>,
-    /// Sessions that a write in the log may end, with the index of that write.
+    /// Sessions that a pending write may invalidate, for example by deregistering their node, each
+    /// with the log index of that write. Until the write is applied, no other session may acquire
+    /// their locks.
     at_risk: SortedMap<SessionId, u64>,
     /// Sessions whose creation is in the log but may not be applied yet, each with the index of
     /// that log entry.
@@ -62,13 +64,15 @@ impl SessionTtl {
         self.is_ending(id) || self.at_risk.get(&id).is_some_and(|index| *index > applied)
     }
 
-    /// Records that the log contains, at `index`, a write that may end `risk.sessions`.
+    /// Records that the write at log index `index` may invalidate the sessions in `risk`, for
+    /// example by deregistering their node. `may_end` returns true for them until that write is
+    /// applied.
     pub fn note_risk(&mut self, risk: SessionRisk, index: u64, applied: u64) {
         if risk.has_unknown_node_id {
-            // This write has a node id that is not in the catalog. An unapplied earlier write may
-            // give that id to a node, which this write would then rename, ending its sessions. So
-            // any session that those earlier writes may end stays in `at_risk` until this write is
-            // applied.
+            // This write uses a node id that is not in the catalog yet, so it is unknown which node
+            // it affects. It may rename a node that an earlier, unapplied write touches, which
+            // would end that node's sessions. To be safe, treat all sessions that those earlier
+            // writes endanger as endangered by this write too.
             self.at_risk
                 .retain(|_, earlier_index| *earlier_index > applied);
             for earlier_index in self.at_risk.values_mut() {
@@ -84,8 +88,8 @@ impl SessionTtl {
         self.beginning.insert(id, index);
     }
 
-    /// Stops treating a session as about to be created, because a later log entry already destroys
-    /// it.
+    /// Records that a session was destroyed before the log entry that creates it was applied.
+    /// `is_beginning` then returns false for it, so that it cannot be renewed.
     pub fn cancel_beginning(&mut self, id: SessionId) {
         self.beginning.remove(&id);
     }
@@ -99,12 +103,14 @@ impl SessionTtl {
             .is_some_and(|index| *index > applied)
     }
 
-    /// Stops tracking the new sessions whose creating log entries have been applied.
+    /// Cleans up `beginning`, the list of sessions whose creation is still waiting in the log, by
+    /// removing those whose entries have been applied.
     pub fn forget_beginnings(&mut self, applied: u64) {
         self.beginning.retain(|_, index| *index > applied);
     }
 
-    /// Records that the log contains the end of a session.
+    /// Records that a command to destroy this session has been appended to the log, but is not
+    /// applied yet.
     pub fn note_ending(&mut self, id: SessionId) {
         self.ending.insert(id);
     }

@@ -10,13 +10,15 @@ use tribune_state::Index;
 /// The age at which a tombstone is removed.
 const AGE_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// The interval between two samples of the index, and so the precision of a tombstone's age.
+/// How often the leader notes the current index together with the time. Tombstones have only an
+/// index, so their age is looked up in these notes, and is accurate to this interval.
 const STEP: Duration = Duration::from_secs(30);
 
 /// Samples of the current index over time, from which the leader derives the age of a tombstone.
 #[derive(Debug, Default)]
 pub(crate) struct Tombstones {
-    /// The time of each sample and the index at that time, oldest first.
+    /// Pairs of a time and the cluster's index at that time, oldest first. They show roughly when a
+    /// tombstone with a given index was created.
     samples: VecDeque<(Duration, Index)>,
     /// Tombstones up to this index are old enough to be removed.
     removable_through: Index,

@@ -80,8 +80,8 @@ pub(crate) struct Writes {
     /// The writes that are queued, and those that are in the log but not applied yet.
     proposals: Proposals,
     disk_space: DiskSpace,
-    /// The time until which another server is expected to take over as the leader. Until then,
-    /// writes for which the disk has no space are queued instead of refused.
+    /// A leader that is short of disk space may expect another server to take over. Until this
+    /// deadline, it queues the writes that do not fit on its disk, instead of refusing them.
     takeover_until: Duration,
     /// The unanswered writes that other servers have forwarded, by process id and sequence number.
     forwarded: BTreeSet<(u64, u64)>,
@@ -283,9 +283,9 @@ impl Writes {
         caller: Caller,
     ) -> Result<(), ClusterError> {
         if self.has_clock_jumped_ahead {
-            // The cluster measures the age of data by adding up the time between log entries, but
-            // skips any gap that contains an empty entry. Append one, so that the jump of the wall
-            // clock does not make data expire early.
+            // The wall clock has jumped ahead, which could make data expire early, because the age
+            // of data is measured from the timestamps of log entries. Append an empty entry to
+            // prevent that: the time across an empty entry is not counted.
             let empty_entry = Vec::new();
             context
                 .consensus
@@ -366,8 +366,9 @@ impl Writes {
         }
     }
 
-    /// Answers everyone who waits for a write in the log with `ClusterError::Unsaved`: the disk
-    /// cannot store the write at present, but it may still be applied later.
+    /// Replies with `ClusterError::Unsaved` to every client whose write is already in the Raft log.
+    /// That error means that the disk cannot store the write at present, but that it may still be
+    /// applied later.
     pub fn release_logged(&mut self) {
         for (requester, origin) in self.proposals.take_requesters() {
             self.answer(Some(requester), origin, Err(ClusterError::Unsaved));
@@ -456,9 +457,11 @@ fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
         restored_through,
         ..
     } = *context.leader_state;
-    // Writes wait until two kinds of entries have been applied. The entries that a leader writes on
-    // taking office may create the token that a write needs. The last entry of a restore may start
-    // a lock delay on a key, even if the session that held the lock still exists.
+    // Hold back new writes while either of these is not applied yet, because checking a write
+    // depends on them:
+    //
+    // - The first entries of a new leader, which may create the ACL token that the write uses.
+    // - The last entry of a restore, which may release locks and so start lock delays.
     let awaits_own_entries = context.apply.at() < registered_through.max(restored_through);
     if consensus.is_handing_over() || awaits_own_entries {
         return false;
@@ -468,8 +471,9 @@ fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
     is_all_synced || unsynced_bytes + bytes <= UNSYNCED_BYTES_MAX
 }
 
-/// Records the effects of a newly appended command that the admission of later writes depends on:
-/// the cluster's mode, the end of a restore, and the sessions that are created or may end.
+/// Updates the leader's in-memory data right after `command` was appended to the log, because later
+/// writes are checked before it is applied. The data covers whether the cluster accepts writes,
+/// where a restore ends, and which sessions are being created or may end.
 fn note_for_admission(context: &mut WriteContext<'_>, command: &Command) {
     let stored_sessions = context.apply.view().sessions();
     if let Command::Backup(BackupCommand::Finish { .. }) = command {

@@ -16,9 +16,9 @@ use crate::message::Hello;
 /// message is the oldest is forgotten.
 const MET_MAX: usize = 256;
 
-/// If a server's messages have been ignored for this long because it seems to belong to another
-/// cluster, it is asked to state its cluster again. The delay helps while a cluster forms, when
-/// either side may be just about to learn the cluster's id.
+/// How long this server ignores a server that seems to belong to another cluster, before it asks
+/// that server for its cluster id again. Asking at once would often be pointless: while a cluster
+/// forms, either side may be just about to learn the id.
 const ASK_AFTER: Duration = Duration::from_millis(200);
 
 /// The servers from which this one has received a `Hello` message, including servers of other
@@ -36,8 +36,9 @@ struct MetServer {
     /// date.
     hello: Hello,
     received_at: Duration,
-    /// Since when the remote server's messages have been ignored. This is reset each time that
-    /// server is asked to send a new `Hello`.
+    /// The time at which this server began to drop the remote server's messages, because it seems
+    /// to belong to another cluster. This is reset whenever the remote server is asked to state its
+    /// cluster again.
     ignored_since: Option<Duration>,
 }
 

@@ -33,8 +33,9 @@ pub(crate) const GONE_AFTER: Duration = Duration::from_secs(3);
 /// `Hello` messages are kept.
 const OTHERS_MAX: usize = 64;
 
-/// When a new server announces the name of an existing one, the old process may have just exited.
-/// If the old one still sends messages this long afterwards, both must be running.
+/// A new server with the name of an existing member may be that member after a restart, or a
+/// duplicate. It counts as a duplicate if the member still sends messages this long after the new
+/// server appeared.
 const BOTH_RUN_AFTER: Duration = Duration::from_secs(1);
 
 /// What this server knows about other servers: the members of its cluster, and those that want to
@@ -53,11 +54,13 @@ pub(crate) struct Membership {
     /// Tracks which process may send messages under each Raft id. Two processes use the same id if
     /// a data directory was copied.
     pub processes: Processes,
-    /// Why the cluster does not accept this server, as far as it was reported.
+    /// The reason that another server last gave for refusing to let this server into the cluster,
+    /// if any.
     pub refused_by: Option<Refusal>,
     /// When the cluster last reported that it refuses this server.
     pub refused_at: Duration,
-    /// What the driver, which does this server's I/O, was last told.
+    /// The membership facts, such as the servers to connect to, that were last passed to this
+    /// server's I/O layer. They are kept so that only changes are passed on.
     pub published: DriverState,
     /// When this server last sent its `Hello` message, which describes it to the other servers.
     pub introduced_at: Duration,
@@ -87,9 +90,9 @@ impl Membership {
         }
     }
 
-    /// Records a message from another server. Returns false if the message must be ignored, because
-    /// its sender is not the process that is accepted for that Raft id. Tests that run without
-    /// `Hello` messages accept every sender.
+    /// Records that a message has arrived from another server. Returns false if the message must be
+    /// ignored, because a different process already uses the sender's Raft id. In tests that run
+    /// without `Hello` messages, this always returns true.
     pub fn hear(&mut self, message: &ServerMessage, now: Duration) -> bool {
         let is_accepted = self.processes.hear(message.from, message.process, now);
         is_accepted || self.own_hello.is_none()
@@ -98,8 +101,8 @@ impl Membership {
     /// True if the last `Hello` message of the server `id` shows that it does not belong to this
     /// cluster.
     pub fn is_foreign(&self, id: u64, view: &View, members: &Members) -> bool {
-        // Members are checked too, because a leader may have added a server before learning that it
-        // belongs to another cluster.
+        // Compare the cluster ids even if the server is a Raft member. A leader may have added it
+        // before learning that it belongs to another cluster.
         if let Some(own_cluster) = self.own_cluster()
             && let Some(their_cluster) = self.announced_cluster(id)
             && own_cluster != their_cluster
@@ -109,13 +112,16 @@ impl Membership {
         self.is_outsider(id, view, members)
     }
 
-    /// Records that a message was dropped because its sender seems to belong to another cluster.
-    /// From time to time, returns two `Hello` messages to send back: this server's own, and the
-    /// sender's last one. A server that receives its own `Hello` replies with a current one.
+    /// Records that a message from the server `id` was dropped, because that server seems to belong
+    /// to another cluster.
     ///
-    /// The exchange is needed because either side may be wrong about the other. A server without
-    /// data takes its cluster id from gossip, and that cluster may be gone. A member that has a
-    /// leader does not resend its `Hello` unless it is asked.
+    /// Either side may have outdated information about the other. For example, an empty server
+    /// takes its cluster id from gossip, and that cluster may be gone. So from time to time, this
+    /// returns two `Hello` messages to send to that server:
+    ///
+    /// - This server's current `Hello`.
+    /// - An echo of the last `Hello` from that server, which asks it to send a fresh one. A member
+    ///   that has a leader would not do so unasked.
     pub fn ignore(&mut self, id: u64, now: Duration) -> Option<[Hello; 2]> {
         let own_hello = self.own_hello.as_ref()?;
         let their_hello = self.met.ignore(id, now)?;
@@ -162,13 +168,13 @@ impl Membership {
             .filter(|cluster| !cluster.is_nil())
     }
 
-    /// Returns the cluster id to announce while this server's state does not contain one yet. This
-    /// is the leader's cluster id if that is known, and otherwise the id that this server announced
-    /// before.
+    /// Returns the cluster id that this server should announce while its replicated state has none
+    /// yet. That is the leader's cluster id if it is known, and otherwise the id that this server
+    /// announced before.
     ///
-    /// The earlier id may be a wrong guess from gossip, which would make this server ignore the
-    /// next leader. So while the leader is silent, only an id that the leader or a voter confirms
-    /// is announced. Learners do not count, because they may have joined another cluster.
+    /// If the leader has not been heard from recently, the id must come from the leader or a voter.
+    /// This server's earlier id may be a wrong guess, and keeping it would make the server ignore
+    /// the next leader. Learners are not consulted, because they may have joined another cluster.
     pub fn cluster_to_name(&self, leader: u64, members: &Members, now: Duration) -> Option<Uuid> {
         let cluster = self.announced_cluster(leader).or(self.own_cluster())?;
         if self.is_alive(leader, now) {
@@ -178,16 +184,17 @@ impl Membership {
         self.met.cluster_named_by(voters_and_leader, now)
     }
 
-    /// True if `member` is still running although the server `new` has appeared with the same name,
-    /// address or node id. If this is false, `new` may be the same server, restarted without its
-    /// data.
+    /// True if the existing server `member` and the joining server `new` are running at the same
+    /// time. Call this when they share a name, address or node id. If the result is false, `new`
+    /// may simply be `member`, restarted without its data.
     pub fn runs_beside(&self, member: u64, new: u64) -> bool {
         let new_appeared_at = self
             .others
             .get(&new)
             .map_or(Duration::ZERO, |other| other.first_received_at);
-        // If no message has ever arrived from the member, it may be this server itself, which sends
-        // no messages to itself. So it counts as running.
+        // The member counts as running if it has sent a message well after the new server appeared.
+        // It also counts as running if it has never sent one, because the member may be this
+        // server, which does not message itself.
         self.heard_at(member)
             .is_none_or(|heard_at| heard_at >= new_appeared_at + BOTH_RUN_AFTER)
     }
@@ -283,8 +290,8 @@ impl Membership {
         Some(own_hello)
     }
 
-    /// Forgets the `Hello` messages that other servers have not repeated recently. Refusals to let
-    /// a server join the cluster expire in the same way.
+    /// Forgets the `Hello` messages that other servers have not repeated recently. Also forgets old
+    /// records of servers that were denied entry to the cluster.
     fn expire(&mut self, now: Duration, view: &View, members: &Members) {
         // Keep the `Hello` message of a member whose address has changed. It is the only source of
         // the new address until that address is written to the replicated state.
@@ -294,9 +301,9 @@ impl Membership {
         });
         self.refused.expire(now);
 
-        // The leader keeps refusing this server with `InUse` while a running server has the same
-        // name, address or node id. Forget the refusal once it is not repeated, since the conflict
-        // may just have been with this server's own previous process.
+        // The leader repeatedly sends this server an `InUse` refusal while another running server
+        // has the same name, address or node id. Once those messages stop, consider the conflict
+        // resolved. The other server may just have been this one before a restart.
         let is_in_use = matches!(self.refused_by, Some(Refusal::InUse { .. }));
         if is_in_use && now >= self.refused_at + GONE_AFTER * 2 {
             self.refused_by = None;

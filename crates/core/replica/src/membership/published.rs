@@ -21,10 +21,11 @@ const REPORT_NO_LEADER_AFTER: Duration = Duration::from_secs(5);
 /// replica and does its I/O).
 #[derive(Debug, Default)]
 pub(crate) struct DriverState {
-    /// The Raft ids and addresses of the servers that the network layer was last told to stay
-    /// connected to.
+    /// The Raft id and address of each server in the last `Effect::Connect`, which tells the
+    /// network layer which connections to keep open.
     pub(super) connected: Vec<(u64, String)>,
-    /// The names of the voters and learners when they were last compared.
+    /// The names of the voters and learners at the last call of `changed_names`. They are kept to
+    /// detect a change.
     names: MemberNames,
     /// True once the network layer has been given this server's `Hello` message, which it sends
     /// first on every new connection.
@@ -35,7 +36,7 @@ pub(crate) struct DriverState {
     no_leader: Option<NoLeaderCause>,
     /// When `no_leader` last changed.
     no_leader_since: Duration,
-    /// True once the current value of `no_leader` has been reported to the operator.
+    /// True once the operator has been told the current reason why the cluster has no leader.
     is_no_leader_reported: bool,
 }
 
@@ -59,8 +60,12 @@ impl DriverState {
         Some(tag)
     }
 
-    /// Records why there is no leader. Returns two flags: whether the cause has changed, and
-    /// whether it must be reported to the operator now, which happens once for each cause.
+    /// Records `cause`, the reason why the cluster has no leader, and returns `(is_changed,
+    /// must_report)`.
+    ///
+    /// `is_changed` is true if the cause differs from that of the last call. `must_report` is true
+    /// if the operator should be notified. That happens once, when a cause has lasted for
+    /// `REPORT_NO_LEADER_AFTER`.
     pub fn changed_no_leader(
         &mut self,
         now: Duration,

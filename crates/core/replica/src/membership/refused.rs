@@ -9,7 +9,8 @@ use super::{GONE_AFTER, OTHERS_MAX};
 use crate::foreign_servers::Refusal;
 use crate::message::{Hello, MessageBody};
 
-/// A refusal is reported to the operator again if the refused server was silent for this long.
+/// The operator is notified only once that a server was denied entry to the cluster. If that server
+/// makes no attempt for this long, it is forgotten, and its next attempt is reported again.
 const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 /// The servers that were refused a short time ago.

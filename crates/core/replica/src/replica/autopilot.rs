@@ -213,11 +213,11 @@ fn is_long_ago(contact_at: Option<Duration>, now: Duration) -> bool {
     now >= contact_at.unwrap_or_default() + REMOVE_AFTER
 }
 
-/// Raises the cluster's level (the newest data format that it may write) to the highest one that
-/// all members and all `added` servers support.
+/// Upgrades the cluster to the newest data format that all members and all `added` servers support.
 ///
-/// Call this only while no membership change is under way, and before the change that adds those
-/// servers. A new cluster then has its level before its second member and before its first write.
+/// Call this only while no membership change is under way, and before proposing to add the `added`
+/// servers. That way, a new cluster chooses its format before it gains a second member or accepts a
+/// write.
 pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: &[ServerRow]) {
     if level(replica) >= LEVEL_MAX {
         return;
@@ -238,9 +238,9 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
         return;
     }
 
-    // A leader that already accepts writes must use the newer data format at once, because those
-    // writes will follow the `Level` entry in the log. Otherwise it is enough to wait until that
-    // entry is applied.
+    // If this leader already accepts writes, switch to the new data format at once, because those
+    // writes will follow the upgrade entry in the log. A leader that does not accept writes yet can
+    // wait until that entry is applied.
     if replica.role.is_leader {
         replica.leadership.tasks.state.level = common;
     }
@@ -248,8 +248,8 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
     leader.propose_own(context, vec![Command::System(SystemCommand::Level(common))]);
 }
 
-/// Returns the commands that write the cluster's initial settings, prune servers that left long
-/// ago, and carry out the leader's ACL tasks.
+/// Returns the maintenance commands that are due. They write the cluster's initial settings, forget
+/// servers that left long ago, create the built-in ACL objects, and remove expired tokens.
 pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
     let mut commands = Vec::new();
     let view = replica.log.view();
@@ -299,8 +299,8 @@ fn common_level(replica: &ReplicaState, members: &Members, added: &[ServerRow]) 
     let ids = members.voters.iter().chain(&members.learners);
     let member_levels = ids.map(|id| member_level(replica, *id));
     let added_levels = added.iter().map(|row| Some(row.level));
-    // `None` sorts before every `Some`, so the minimum is `None` if any member's supported format
-    // is unknown.
+    // Find the newest data format that every server can read. `None` sorts before every `Some`, so
+    // the minimum is `None` if that is unknown for any member.
     let lowest = member_levels.chain(added_levels).min().flatten()?;
     Some(lowest.min(LEVEL_MAX))
 }

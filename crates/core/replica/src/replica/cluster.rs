@@ -46,8 +46,9 @@ fn cluster_discovery<'a>(
     })
 }
 
-/// Returns the cluster that this server wants to belong to. A new server that is still copying its
-/// leader's data names that leader's cluster, so that no other cluster adds the server.
+/// Returns the cluster that this server wants to belong to. For a new server that is still copying
+/// a leader's data, this is that leader's cluster. Announcing it keeps other clusters from adding
+/// the server too.
 pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster {
     if let Some(discovery) = cluster_discovery(replica, members) {
         return discovery.wanted_cluster();
@@ -76,7 +77,8 @@ pub(super) fn obstacle(replica: &ReplicaState, members: &Members) -> Option<Obst
         .obstacle(membership.introduced(), |name| membership.met.has_met(name))
 }
 
-/// The cluster tag that this server announces in gossip.
+/// Returns the value of the gossip tag `cluster`, which tells other agents which cluster this
+/// server belongs to.
 pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
     let view = replica.log.view();
     let system = view.system();
@@ -93,9 +95,9 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
             ClusterTag::Of(cluster)
         };
     }
-    // `Empty` means that this server has not joined or started any cluster. A missing cluster id
-    // does not prove that: the id is also missing while a cluster forms, and while a new member
-    // copies the data.
+    // This server has no cluster id. That alone does not mean that it has no cluster: the id is
+    // also missing while a cluster forms, and while a new member copies the data. In those cases,
+    // announce `Unknown` rather than `Empty`.
     if has_no_cluster(replica, members) {
         ClusterTag::Empty
     } else {
@@ -163,8 +165,8 @@ fn is_unused(replica: &ReplicaState) -> bool {
     if has_user_data(view, moving_server) {
         return false;
     }
-    // If the cluster is only a few minutes old, do not count configuration entries as user data.
-    // They may come from the `config_entries.bootstrap` setting.
+    // Configuration entries normally show that someone has used the cluster. In its first few
+    // minutes they do not, because they may come from the `config_entries.bootstrap` setting.
     is_young(replica) || view.entries().count() == 0
 }
 
@@ -186,12 +188,12 @@ fn knows_larger_cluster(replica: &ReplicaState) -> bool {
     successor.is_some_and(|(_, cluster)| servers_of(replica, cluster.id) > 1)
 }
 
-/// True if the state contains more than what Tribune writes by itself, which is the nodes of agents
-/// with their `serfHealth` check, the service of each server, and the initial settings.
+/// True if a user has stored anything in the cluster. Data that Tribune writes by itself does not
+/// count: the agents' nodes and `serfHealth` checks, the service of each server, and the initial
+/// settings. Configuration entries are not examined here.
 ///
 /// `moving_server` is the Raft id of a server that is about to move to another cluster. Its
-/// services and checks do not count, because its agent keeps them and registers them there.
-/// Configuration entries are not examined here.
+/// services and checks do not count either, because its agent will register them there.
 fn has_user_data(view: &View, moving_server: Option<u64>) -> bool {
     !view.kv().is_empty()
         || view.kv().oldest_tombstone().is_some()
@@ -232,7 +234,8 @@ fn is_automatic_node(view: &View, node: &NodeName) -> bool {
     let catalog = view.catalog();
     let is_server = view.servers().any(|row| row.name == *node);
     let mut checks = catalog.checks_on(node).peekable();
-    // A client agent's node always has `serfHealth`, so one without checks was registered by hand.
+    // Tribune registers every client agent's node with a `serfHealth` check. So a node that has no
+    // checks and is not a server must have been registered by a user.
     if !is_server && checks.peek().is_none() {
         return false;
     }
@@ -260,17 +263,19 @@ pub(super) fn give_way(
 ) -> Result<(), Fatal> {
     let own_id = replica.config.id;
     let consensus = &replica.log.consensus;
-    // The only voter can safely drop its log, because no other server relies on its entries or can
-    // add any.
+    // To join the other cluster, this server must discard its log. That is safe for a sole voter,
+    // because no other server relies on its entries or can add any.
     let is_alone = members.voters == [own_id] && !members.is_changing() && consensus.is_elected();
     let is_dispensable = is_alone || members.learners.contains(&own_id);
-    // Decide only once all members of the gossip pool are known. The first server that gossip finds
-    // may belong to an unrelated cluster, which this server must not join.
+    // Wait until the whole gossip pool is known before abandoning this cluster for another. The
+    // first server that gossip finds may belong to an unrelated cluster, which this server must not
+    // join.
     let decides = is_dispensable && replica.leadership.tasks.pool.is_complete;
     let (ClusterTag::New(cluster), Some(hello)) = (tag, replica.membership.hello()) else {
         return Ok(());
     };
-    // Entries that are not applied yet may contain user data.
+    // Do not abandon this cluster while its log has unapplied entries. They may contain user data,
+    // which would be lost.
     let has_unapplied_entries = consensus.last_index() > replica.log.apply.at();
     if !decides || cluster.is_temporary || has_unapplied_entries {
         return Ok(());
@@ -286,8 +291,8 @@ pub(super) fn give_way(
     }
 }
 
-/// Stops this server if it dropped out while a cluster was forming, and the other servers have
-/// since formed one without it. This can happen only if more servers started without data than
+/// Stops this server if it is stuck in an unfinished attempt to form a cluster, while the other
+/// servers have formed one without it. They can only do so if there are more empty servers than
 /// `bootstrap_expect` requires.
 ///
 /// # Errors
@@ -298,15 +303,17 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
     if !log.view().system().cluster_id.is_nil() || replica.role.is_leader {
         return Ok(());
     }
-    // Only a leader that has applied an entry of its own term knows that the log contains no later
-    // change of the members.
+    // Check that this server is certainly the only voter. It must be the leader and have applied an
+    // entry of its own term. Otherwise its log might hold an unapplied entry that adds another
+    // voter.
     let is_alone = !membership.is_formed(log.view(), members)
         && members.voters == [replica.config.id]
         && log.consensus.is_elected()
         && log.applied_own_term()
         && !has_learner_with_entries(replica, members);
-    // If `is_alone` is false, this server may be a valid member of the cluster that has formed, and
-    // merely lag behind. So it drops its data only after that cluster's leader has refused it.
+    // Unless this server is certainly alone, it may be a valid member of the other servers' cluster
+    // that merely lags behind. In that case, discard its data only if their leader has explicitly
+    // refused to let it join.
     let is_refused = membership.refused_by == Some(Refusal::Unformed)
         && !(log.follows() && membership.is_alive(log.consensus.leader(), replica.clock.now()));
     if !is_alone && !is_refused {
@@ -336,9 +343,9 @@ fn has_learner_with_entries(replica: &ReplicaState, members: &Members) -> bool {
         .any(|id| replica.log.consensus.has_entries(*id, missing_max))
 }
 
-/// The number of servers in this server's cluster. A learner does not count if its gossip tag names
-/// a different cluster. It was added before it had any data, and may have joined that cluster
-/// instead.
+/// Returns the number of servers in this server's cluster. A learner is not counted if its gossip
+/// tag names a different cluster. That can happen if this cluster added an empty server, which then
+/// joined the other cluster instead.
 pub(super) fn own_servers(replica: &ReplicaState) -> usize {
     let members = replica.log.members();
     let view = replica.log.view();

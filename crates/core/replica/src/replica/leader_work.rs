@@ -74,7 +74,9 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
                 number: request.number,
                 result,
             };
-            // Handle the refusal as if the leader had sent it.
+            // The leader's version of Tribune cannot decode this request, so it is not sent. Pass
+            // the locally built error through the code that handles the leader's responses, so that
+            // the client gets it.
             let applied_at = replica.log.apply.at();
             if let Some(effect) = replica.requests.receive(now, applied_at, response) {
                 effects.push(effect);
@@ -93,9 +95,9 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     }
 }
 
-/// The newest data format that the leader is known to support. Besides the replicated state, this
-/// consults the leader's `Hello` message, because a new member's state is empty until it has copied
-/// the data.
+/// Returns the newest data format that the leader is known to support. The replicated state records
+/// a format, but a server that has just joined has not received that state yet. So the leader's
+/// `Hello` message is consulted too.
 pub(super) fn leader_level(replica: &ReplicaState) -> Level {
     let leader = replica.log.consensus.leader();
     let level_in_hello = replica.membership.met.level_of(leader);
@@ -228,8 +230,9 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
     }
 }
 
-/// Answers the query of a server that is far behind, if this server has applied the necessary
-/// entries. Otherwise the query is dropped, and its sender asks again.
+/// Handles a read that another server has forwarded because its own state is far behind. If this
+/// server has not applied the log up to `request.at` either, the read is dropped, and the sender
+/// retries.
 pub(super) fn query(replica: &ReplicaState, from: u64, request: QueryRequest) -> Option<Effect> {
     let has_timed_out = request.remaining_ms == 0;
     if has_timed_out || request.at > replica.log.apply.at() {
@@ -292,8 +295,9 @@ fn carry_out_signal(
             if is_settled {
                 SignalOutcome::Done
             } else {
-                // For this request, `NotFound` is the agreed way to ask the agent to resend its
-                // report of synced keys soon.
+                // An agent has reported the status of its file syncs, and should do so again soon.
+                // In the reply to `Signal::Report`, `NotFound` has that meaning and is not an
+                // error.
                 SignalOutcome::NotFound
             }
         }

@@ -48,7 +48,8 @@ pub(super) struct MemberHealth {
     /// after it has joined, or right after an election. The value is `None` if no message has
     /// arrived at all.
     pub answered_at: SortedMap<u64, Option<Duration>>,
-    /// The time of the last health check that could mark members as unhealthy.
+    /// When the leader last updated its record of unhealthy members. It does so only once per
+    /// `HEALTH_EVERY`, whereas good health is recorded at once.
     pub checked_at: Duration,
     /// The members whose failure has already been reported to the operator.
     pub failed: SortedSet<u64>,
@@ -84,23 +85,25 @@ impl MemberHealth {
 /// The progress of a transfer of leadership from this server to another.
 #[derive(Debug, Default)]
 pub(super) struct Transfer {
-    /// An operator's request for a transfer: the Raft id of the target (`None` for any server), and
-    /// the time at which the request expires.
+    /// An operator's request to hand the leadership to another server. It holds the Raft id of that
+    /// server (`None` for any), and the time at which the request expires.
     pub requested: Option<(Option<u64>, Duration)>,
     /// The last term in which another server was asked to take over. That server may do so at any
     /// later time without waiting for the lease to expire, so the lease is not renewed in this
     /// term.
     pub term: u64,
-    /// The term in which this leader, short of disk space, expects another server to take over the
-    /// leadership.
+    /// The last Raft term in which this server, as the leader, was short of disk space and began to
+    /// wait for another server to replace it.
     pub takeover_term: u64,
-    /// While this leader is short of disk space and expects to be replaced, writes wait until this
-    /// time instead of failing. The deadline is set once for each `takeover_term`.
+    /// A leader that is short of disk space tries to hand the leadership to another server. Until
+    /// this deadline, it holds writes back instead of failing them. The deadline is set at most
+    /// once per Raft term.
     pub takeover_until: Duration,
     /// How long each voter takes to store a log entry. This shows whether another server's disk is
     /// faster than the leader's.
     pub delays: WriteDelays,
-    /// The earliest time at which a leader with little disk space may append another test entry to
-    /// measure the speed of the voters' disks.
+    /// A leader that is short of disk space needs a successor with a fast disk, and appends no-op
+    /// entries to measure the voters' write speed. This is the earliest time for the next
+    /// measurement.
     pub probe_due: Duration,
 }

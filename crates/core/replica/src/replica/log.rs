@@ -85,9 +85,9 @@ impl ReplicatedLog {
 
         let view = store.view();
         if let Some(clock) = &view.system().age_clock {
-            // Measure the saved lock delays against the cluster's running time, which the state
-            // records, instead of the wall clock. This machine may have started with a wrong date,
-            // which must not expire any lock delay.
+            // Work out how much remains of each lock delay from the cluster's own clock, which
+            // advances with log entries. Do not use this machine's wall clock: if it started with a
+            // wrong date, lock delays would expire early.
             lock_delays = LockDelays::saved(&view, running_ms_at_end_of_log(clock, &unapplied));
         }
 
@@ -189,8 +189,8 @@ impl ReplicatedLog {
 
 /// Returns the Raft members of a server that has no snapshot to take them from.
 fn initial_members(config: &ReplicaConfig, stored_vote: u64) -> Members {
-    // A server that knows no Raft members votes only when it starts a cluster, and then for itself.
-    // So a stored vote for itself shows that this server was the first member.
+    // Check whether this server founded the cluster. A server without configured voters votes for
+    // itself when it founds one, so a saved vote for its own id shows that it was the first member.
     let starts_cluster = config.voters.is_empty() && stored_vote == config.id;
     if starts_cluster {
         Members::of_voters(&[config.id])
@@ -199,12 +199,12 @@ fn initial_members(config: &ReplicaConfig, stored_vote: u64) -> Members {
     }
 }
 
-/// Returns how long the cluster had been running when the last of the unapplied `entries` was
-/// written, as `clock` counts it. The entries may not be known to be committed, but their
-/// timestamps still show that the time has passed.
+/// Returns the time that `clock` would show after `entries` were applied. `clock` measures how long
+/// the cluster has been running. Even uncommitted entries count, because their timestamps prove
+/// that the time has passed.
 ///
-/// Counting stops at the first entry without a command, because `clock` does not count the time
-/// across those entries.
+/// Counting stops at the first entry that is not a command, such as a new leader's empty entry,
+/// because `clock` pauses there.
 fn running_ms_at_end_of_log(clock: &AgeClock, entries: &[LogEntry]) -> u64 {
     let last = entries
         .iter()

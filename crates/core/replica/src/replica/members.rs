@@ -53,9 +53,9 @@ pub(super) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
         // Always let through a `Hello` that describes its own sender. It is needed to decide
         // whether to accept that sender's other messages.
         MessageBody::Hello(hello) if hello.server.raft_id == message.from => true,
-        // The sender is ignoring this server, and has sent back this server's old `Hello` to ask
-        // for a fresh one. Answer even if the sender seems to belong to another cluster, because
-        // both servers may have outdated information.
+        // The sender has echoed this server's own `Hello`, which is a request for a fresh one. It
+        // does so when it believes that this server is in a different cluster. Always reply,
+        // because either side's information may be outdated.
         MessageBody::Hello(hello) if hello.server.raft_id == config.id => {
             if let Some(own_hello) = membership.hello() {
                 outbox.send(
@@ -120,9 +120,9 @@ pub(super) fn receive(
             refuse(replica, &hello, refusal, effects);
             return Ok(());
         }
-        // The other server's cluster was recovered without this server, but the original cluster
-        // still has a leader too. Clients may be using either cluster, so this server keeps
-        // running.
+        // An operator has rebuilt the cluster without this server, which would normally make this
+        // server stop. But the old cluster still has a leader, and clients may be using it. So keep
+        // running, and refuse the server from the rebuilt cluster.
         Comparison::Outdated(_) if has_leader => {
             refuse(replica, &hello, Refusal::Divided, effects);
             return Ok(());
@@ -150,7 +150,8 @@ pub(super) fn receive(
         return Ok(());
     }
     replica.membership.accept(hello.clone(), now);
-    // Only the leader can add or update a member, so a follower passes the message on.
+    // Only the leader can add or update a member, so a follower forwards the other server's `Hello`
+    // to the leader.
     if !is_recorded_member && replica.log.follows() && id != leader {
         replica
             .outbox
@@ -174,11 +175,12 @@ fn refuse(replica: &mut ReplicaState, hello: &Hello, refusal: Refusal, effects: 
     }
 }
 
-/// Processes a message in which another server refuses to accept this one. The message is ignored
-/// if `process` shows that it was meant for a different run of this server.
+/// Handles a message in which another server refuses to let this one into the cluster. `process` is
+/// the random id of the process that was refused. If it is not this process's id, for example after
+/// a restart, the message is ignored.
 ///
 /// # Errors
-/// Fails if this server was refused because of outdated data, and so must stop.
+/// Fails if this server runs on an outdated copy of its data directory, and so must stop.
 pub(super) fn refused(
     replica: &mut ReplicaState,
     process: u64,
@@ -204,9 +206,11 @@ pub(super) fn refused(
     Ok(())
 }
 
-/// Handles each second process that claims a known Raft id: accepts it if the server has moved, and
-/// refuses it if it runs on a copied data directory. Also resends all recent `Refuse` messages,
-/// which may have been lost.
+/// Resolves the cases in which a known Raft id is being used from a second address. If the server
+/// has simply moved there, the new address is accepted. If a second server runs on a copy of the
+/// data directory, it is refused.
+///
+/// Also resends all recent `Refuse` messages, in case they were lost.
 fn resolve_duplicate_processes(
     replica: &mut ReplicaState,
     now: Duration,
@@ -214,9 +218,9 @@ fn resolve_duplicate_processes(
 ) {
     for duplicate in replica.membership.processes.decide(now) {
         match duplicate {
-            // The server has a new address, which the leader will write to the state. Until then,
-            // or if it is the leader's own address that has changed, only the `Hello` message
-            // contains the address, so keep the message.
+            // The server has moved. Keep its `Hello` message, because that is the only source of
+            // the new address until the leader writes it to the replicated state. If the leader
+            // itself has moved, this server needs the address just to reach it.
             DuplicateVerdict::Moved(hello) => {
                 let is_direct = true;
                 replica
@@ -298,9 +302,9 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     Ok(())
 }
 
-/// Sends this server's `Hello` message to the servers that it knows, for as long as it is not a
-/// member or has no leader. A member without a leader does this so that servers without data do not
-/// forget it, and keep asking it to let them join.
+/// Regularly sends this server's `Hello` message to the servers that it knows, for as long as it is
+/// not a member or has no leader. For a member without a leader, this reminds empty servers that
+/// the cluster exists, so that they keep trying to join it.
 fn introduce_to_known_servers(
     replica: &mut ReplicaState,
     members: &Members,
@@ -351,7 +355,8 @@ fn member_status(replica: &ReplicaState, id: u64) -> Option<MemberStatus> {
     let is_own = id == replica.config.id;
     let server = match view.server(id) {
         Some(row) => row,
-        // The state of a new cluster does not contain this server yet.
+        // In a new cluster, this server's row has not been written to the replicated state yet. Use
+        // the description from its own `Hello` message instead.
         None if is_own => &replica.membership.hello()?.server,
         None => return None,
     };
@@ -473,8 +478,9 @@ fn propose_member_changes(
     }
     autopilot::raise_level(replica, members, &added);
 
-    // A new server's row replaces the row of the server that it succeeds, so it must not be written
-    // before the membership change.
+    // Return the new servers' rows for writing only if Raft has accepted the membership change.
+    // Writing a row deletes any old server's row with the same name, address or node id, which must
+    // not happen before Raft removes that old server.
     let is_proposed = !changes.is_empty() && replica.log.consensus.propose_members(&changes);
     if is_proposed { added } else { Vec::new() }
 }
@@ -530,7 +536,9 @@ fn judge_newcomer<'a>(
     {
         JoinVerdict::Refuse(Refusal::in_use(running, newcomer))
     } else {
-        // The newcomer may be that same member, just restarted without its data.
+        // The joining server has the name, address or node id of a member that still seems to be
+        // running. It may be that member, just restarted without its data, so wait instead of
+        // refusing it.
         JoinVerdict::Ignore
     }
 }
@@ -569,7 +577,8 @@ fn report_failures(
         replica.leadership.health.bad_disks.clear();
         return;
     }
-    // A new leader reports no failure until the other members have had time to respond to it.
+    // Right after an election, do not warn the operator about unresponsive servers. They have not
+    // had time to respond to the new leader yet.
     let may_report = replica.requests.forwarding.leader_age(now) >= GONE_AFTER;
     let others = view
         .servers()
@@ -621,8 +630,8 @@ fn has_left(replica: &ReplicaState, id: u64, now: Duration) -> bool {
     !is_back
 }
 
-/// True if the server that sent `hello` may join: either it has never left the cluster, or the way
-/// in which it left allows it to return.
+/// True if the server that sent `hello` may join the cluster. A server that an operator has removed
+/// may not. One that left by shutting down may rejoin only after it has restarted.
 fn may_join(view: &View, hello: &Hello) -> bool {
     let departure = view.left_server(hello.server.raft_id);
     departure.is_none_or(|departure| departure.may_return(hello.process))

@@ -11,11 +11,14 @@ use tribune_state::connect::{BAD_CALLS_MIN, Failing, FailureCause};
 use super::ClockReading;
 use super::series::Counts;
 
-/// The share of recent calls that must fail for an outage, if enough recent calls have failed.
+/// The calls from one service to another count as failing if at least this percentage of the recent
+/// ones failed. There must also be at least `BAD_CALLS_MIN` recent errors.
 const ERRORS_PERCENT_MIN: u64 = 5;
-/// The share of recent calls that must fail for an outage, if enough calls have failed in a row.
+/// A service may make so few calls that it never has `BAD_CALLS_MIN` recent errors. Its calls still
+/// count as failing if that many failed in a row, and at least this percentage of the recent ones
+/// failed.
 const STREAK_ERRORS_PERCENT_MIN: u64 = 50;
-/// Errors that are further apart than this are treated as unrelated.
+/// After this long without a failed call, the count of consecutive errors starts again from zero.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The latest errors in the calls from one service to another.
@@ -48,9 +51,12 @@ pub(super) struct Observation {
 }
 
 impl Failures {
-    /// Updates the outage between two services with a proxy's report. Errors can start or extend an
-    /// outage, and successful calls can end it sooner. `recent` is the sum of what all proxies have
-    /// reported in the last seconds, including this report.
+    /// Uses a proxy's report to update whether the calls from one service to another count as
+    /// failing. Errors can start or extend an outage. An outage expires on its own, but successful
+    /// calls can bring its end forward.
+    ///
+    /// `recent` is the sum of what all proxies have reported in the last seconds, including this
+    /// report.
     pub fn observe(&mut self, at: ClockReading, observation: &Observation, recent: Counts) {
         if self.is_over(at.now) {
             self.streak = Counts::default();
@@ -71,8 +77,8 @@ impl Failures {
             return;
         }
 
-        // If the calling service makes only rare calls, keep the outage open for twice the time
-        // between its errors. Otherwise it would seem to recover between two failed calls.
+        // If the caller makes calls only rarely, let the outage last for twice the time between its
+        // errors. Otherwise the called service would seem to recover between two failed calls.
         let streak_errors = self.streak.errors();
         let calls_are_rare = errors < BAD_CALLS_MIN && streak_errors > errors;
         let keep_open_for = if calls_are_rare {
@@ -81,8 +87,9 @@ impl Failures {
             Duration::ZERO
         };
         let mut until = at.now + keep_open_for.max(observation.repeats_within);
-        // The proxies of the caller and of the called service may both report the same failed call.
-        // The second report adds no new error, and must not make the outage end sooner.
+        // The proxies at both ends may report the same failed call. The second report looks like an
+        // error that closely follows the first, and so yields an earlier `until`. Keep the later
+        // time in that case.
         let is_repeated_report = streak_errors == streak_errors_before;
         if is_repeated_report && let Some(outage) = &self.outage {
             until = until.max(outage.until);
@@ -103,9 +110,9 @@ impl Failures {
     /// counts show a successful call, which ends the run.
     fn extend_streak(&mut self, reported: Counts) -> bool {
         let has_success = |counts: Counts| counts.requests() > counts.errors();
-        // If the caller gives up on a call, the called service's proxy may still count it as a
-        // success. So while calls go unanswered, only a success that the caller's own proxy reports
-        // ends the run of errors.
+        // A call that timed out for the caller may still look successful to the called service's
+        // proxy. So while the caller reports unanswered calls, do not let that proxy's successes
+        // reset the count of consecutive errors.
         let is_inconclusive =
             reported.sent == 0 && reported.errors() == 0 && self.streak.unanswered > 0;
         if has_success(reported) && !is_inconclusive {
@@ -113,7 +120,8 @@ impl Failures {
             return true;
         }
         self.streak.add(reported);
-        // If the sum contains a success, the errors were not consecutive, so the run starts anew.
+        // `streak` must count only consecutive errors. If its totals include a successful call
+        // after adding this report, restart it from this report alone.
         if reported.errors() > 0 && has_success(self.streak) {
             self.streak = reported;
         }

@@ -38,8 +38,9 @@ const PAIRS_BY_MINUTE_MAX: u64 = 250;
 /// The time within which a proxy is expected to report again while calls keep failing. It reports
 /// every two seconds, so this leaves a margin for delays.
 const ERRORS_REPEAT_WITHIN: Duration = Duration::from_secs(5);
-/// Like `ERRORS_REPEAT_WITHIN`, but for proxies of older Tribune versions, which report failed
-/// calls only every ten seconds.
+/// The time within which a proxy of an older Tribune version is expected to report again while
+/// calls keep failing. It reports only every ten seconds, so this is longer than
+/// `ERRORS_REPEAT_WITHIN`.
 const EARLIER_ERRORS_REPEAT_WITHIN: Duration = Duration::from_secs(12);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
 const NO_LATENCIES: Option<&Latencies> = None;
@@ -48,7 +49,7 @@ const NO_LATENCIES: Option<&Latencies> = None;
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     pairs: Pairs,
-    /// The failures of each pair whose calls have failed recently.
+    /// The recent call failures, for each pair of a calling and a called service that has had any.
     failures: SortedMap<Arc<Pair>, Failures>,
     /// The call counts of the last eleven seconds. That is long enough to include a report from
     /// every proxy that has traffic.
@@ -60,8 +61,8 @@ pub(crate) struct Traffic {
     hour: Series<60, 60>,
     /// The time at which this server became the leader.
     leader_since: Duration,
-    /// The wall time up to which old call counts were dropped from `hour` to stay within the memory
-    /// limit.
+    /// The one-hour call history (`hour`) loses its oldest minutes if it exceeds its memory limit.
+    /// This is the wall time, in seconds, up to which data was lost that way.
     dropped_until_s: u64,
     next_cleanup: Duration,
 }
@@ -160,7 +161,8 @@ impl Traffic {
         }
     }
 
-    /// Adds a pair's calls to the three windows, and updates the record of its failures.
+    /// Adds the calls from one service to another to the statistics for the last seconds, the last
+    /// minute and the last hour. Also updates whether those calls count as failing.
     fn count(
         &mut self,
         at: ClockReading,
@@ -187,8 +189,9 @@ impl Traffic {
             return;
         }
         let recent = self.recent.total(&pair).counts;
-        // Skip a report from the caller's proxy if its only errors are error responses, and the
-        // called service's proxy has reported those too. That proxy knows their cause better.
+        // Both the caller's proxy and the called service's proxy report error responses, but the
+        // latter knows more about their cause. So ignore the caller's report if it only repeats
+        // errors of that kind.
         let is_echo = counts.returned_errors == counts.errors()
             && counts.returned_errors > 0
             && recent.error_responses > 0;
@@ -200,7 +203,8 @@ impl Traffic {
         }
     }
 
-    /// Moves the windows to the present, and periodically forgets silent pairs and past failures.
+    /// Drops the call counts that have become too old. Periodically also forgets old failures, and
+    /// pairs of services that no proxy has reported for a long time.
     fn advance(&mut self, at: ClockReading) {
         self.recent.advance(at.now.as_secs());
         self.minute.advance(at.now.as_secs());
@@ -213,8 +217,8 @@ impl Traffic {
         }
     }
 
-    /// Returns the statistics of the selected pairs. The history of the last hour is included only
-    /// if one service is selected.
+    /// Returns the call statistics for each pair of a calling and a called service that matches
+    /// `selection`. The history of the last hour is included only if `selection` names one service.
     pub fn list(&mut self, at: ClockReading, selection: &PairSelection) -> PairList {
         self.advance(at);
         let failing = |pair: &Pair| self.failures.get(pair)?.current(at.now);
@@ -248,11 +252,13 @@ impl Traffic {
         }
     }
 
-    /// Returns the wall time from which `hour` is complete.
+    /// Returns the wall time, in seconds, at which the recorded call history begins. That is about
+    /// an hour ago, or later if this server has led for less time or had to drop data to save
+    /// memory.
     fn history_start_s(&self, at: ClockReading) -> u64 {
         let now_s = at.wall_s();
         let led_for_s = at.now.saturating_sub(self.leader_since).as_secs();
-        // The history holds at most 59 whole minutes and the current one.
+        // Call counts are kept for at most 59 whole minutes, plus the current minute.
         let window_s = 59 * 60 + now_s % 60;
         let start_s = now_s.saturating_sub(led_for_s.min(window_s));
         start_s.max(self.dropped_until_s.min(now_s))

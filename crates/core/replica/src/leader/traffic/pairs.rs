@@ -22,15 +22,17 @@ pub(super) const CALLERS_MAX: usize = 2000;
 /// The maximum number of (caller, called service) pairs that are tracked although only the caller's
 /// proxy has reported them.
 const UNCONFIRMED_PAIRS_MAX: usize = 5000;
-/// The maximum number of called services that are tracked for one caller on the word of its own
-/// proxy alone. This keeps a single service from using up `UNCONFIRMED_PAIRS_MAX`.
+/// The maximum number of called services to track for one caller, counting only those whose own
+/// proxies have not confirmed the calls. This keeps a single caller from using up
+/// `UNCONFIRMED_PAIRS_MAX`.
 pub(super) const DESTINATIONS_MAX: usize = 1000;
 pub(super) const NAME_BYTES_MAX: usize = 256;
-/// A pair of services is forgotten if no proxy has reported it for this long.
+/// The leader forgets that one service calls another if the called service's proxy has not reported
+/// that for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 const UNCONFIRMED_SILENCE_MAX: Duration = Duration::from_secs(3600);
-/// A proxy repeats its list of callers each minute. After two missed reports, the proxy counts as
-/// having stopped reporting.
+/// Each minute, a proxy sends the leader the list of services that call it. After this long without
+/// a list, which means two missed reports, the proxy counts as having stopped reporting.
 const REMINDER_PAUSE_MAX: Duration = Duration::from_secs(130);
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,8 +56,8 @@ impl Pair {
         }
     }
 
-    /// True if `service`, a service of this datacenter, is the caller or the one being called. A
-    /// called service with the same name in another datacenter does not match.
+    /// True if the local service named `service` is this pair's source or destination. A
+    /// destination with the same name in another datacenter does not match.
     pub fn involves(&self, service: &str) -> bool {
         if self.source.eq_ignore_ascii_case(service) {
             return true;
@@ -81,8 +83,8 @@ impl Pair {
 pub(super) struct Pairs {
     /// The (caller, called service) pairs that the called service's proxy has reported.
     received: Sightings,
-    /// The (caller, called service) pairs that the caller's proxy reported while they were not in
-    /// `received`, grouped by the caller's name.
+    /// The (caller, called service) pairs that the caller's proxy reported without confirmation
+    /// from the called service's proxy. They are grouped by the caller's name.
     unconfirmed: SortedMap<String, Sightings>,
     /// The total number of entries in all inner maps of `unconfirmed`.
     unconfirmed_count: usize,
@@ -94,14 +96,16 @@ type Sightings = SortedMap<Arc<Pair>, Sighting>;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sighting {
     reported_at: Duration,
-    /// True if the called service's proxy has reported the pair.
+    /// True if the proxy of the called service, and not only that of the caller, has told the
+    /// leader about calls between the two services.
     is_received: bool,
     /// True if the called service's proxy has allowed at least one call.
     pub was_allowed: bool,
 }
 
 impl Sighting {
-    /// True if a proxy of the called service has recently listed this caller in a report.
+    /// True if the called service's proxy has recently confirmed to the leader that the calling
+    /// service is one of its callers.
     pub fn is_reported(self, now: Duration) -> bool {
         self.is_received && now < self.reported_at + REMINDER_PAUSE_MAX
     }
@@ -112,7 +116,8 @@ impl Pairs {
     /// `destination` are added. This enforces both the overall limit and the limit on the callers
     /// of one service.
     pub fn room_for(&self, destination: &str) -> usize {
-        // Pairs are sorted by destination first, and no caller sorts before the empty name.
+        // Count the known callers of `destination`. The map is sorted by destination and then by
+        // caller, so an empty caller name marks the start of their range.
         let first = Pair::local(destination, "");
         let from_first = self.received.iter_from::<Pair>(Included(&first));
         let caller_count = from_first
@@ -136,7 +141,9 @@ impl Pairs {
     ) -> Arc<Pair> {
         if !self.can_receive(&pair, pairs_max) {
             pair.source = WILDCARD.to_owned();
-            // Pairs with `*` as the caller have some room beyond the ordinary limit.
+            // This caller cannot be tracked by name, so its calls are counted under `*`. Entries
+            // for `*` may exceed `PAIRS_MAX` by a margin. If that is used up too, the called
+            // service also becomes `*`.
             if !self.can_receive(&pair, PAIRS_MAX + CALLERS_MAX) {
                 pair = Pair::of_wildcards();
             }
@@ -194,8 +201,9 @@ impl Pairs {
     /// when a proxy last reported it.
     pub fn select(&self, is_wanted: impl Fn(&Pair) -> bool) -> SortedMap<&Pair, Sighting> {
         let mut found = SortedMap::new();
-        // `received` comes last, so that a report from the called service's proxy overrides one
-        // from the caller's proxy.
+        // Both the caller's proxy and the called service's proxy may have reported the same pair of
+        // services. The called service's version is in `received`, which is inserted last so that
+        // it wins.
         for (pair, sighting) in self.unconfirmed.values().flatten().chain(&self.received) {
             if is_wanted(pair) {
                 found.insert(&**pair, *sighting);

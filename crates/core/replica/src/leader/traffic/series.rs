@@ -12,7 +12,7 @@ use super::pairs::Pair;
 /// step is still being filled.
 #[derive(Debug, Default)]
 pub(super) struct Series<const STEP_S: u64, const STEPS: u64> {
-    /// Oldest first. An interval in which nothing was counted has no step.
+    /// The call counts of each time interval, oldest first. Intervals without calls are left out.
     steps: VecDeque<Step>,
 }
 
@@ -132,14 +132,15 @@ pub(super) struct Counts {
     pub received: u64,
     /// The calls that the called service's proxy counted as errors.
     pub error_responses: u64,
-    /// The part of `error_responses` that the caller's proxy also counts in `unanswered`, because
-    /// it had already given up on the call or saw the response break off.
+    /// The number of failed calls that appear in both `error_responses` and `unanswered`. This
+    /// happens if the caller had already given up when the error was sent, or saw the response
+    /// break off.
     pub late_errors: u64,
     /// The calls that the destination denied.
     pub denied: u64,
     /// The calls that the source made, including those that failed.
     pub sent: u64,
-    /// The error responses that the source received.
+    /// The error responses that the calling service's proxy received.
     pub returned_errors: u64,
     /// The calls that the caller attempted, but that never arrived at the called service.
     pub unreached: u64,
@@ -173,11 +174,12 @@ impl Counts {
         }
     }
 
-    /// Returns the number of failed calls. A call counts once even if both the caller and the
-    /// called service saw it fail.
+    /// Returns the number of failed calls. A call counts once even if the proxies at both ends saw
+    /// it fail.
     ///
-    /// Proxies of older Tribune versions do not report that overlap in `late_errors`. To limit
-    /// double counting, the errors of calls that arrived are capped at the number of those calls.
+    /// Proxies of older Tribune versions do not say which failures both ends saw, so some may be
+    /// counted twice. To limit that, the called service is never charged with more errors than the
+    /// number of calls that reached it.
     pub fn errors(self) -> u64 {
         let arrived = self.received.max(self.unanswered).max(self.error_responses);
         let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
