@@ -91,7 +91,8 @@ fn log_warnings(entries: &[Entry]) {
 }
 
 /// Returns the configuration entries that a new cluster gets automatically, without any user
-/// writing them.
+/// writing them. This only lists them, so that they are not mistaken for user data. `run` writes
+/// them.
 pub fn automatic(config: &RuntimeConfig) -> AutomaticEntries {
     let mut bootstrap = EntryTables::default();
     // If two entries have the same kind and name, only the first is written. Iterating in
@@ -101,6 +102,7 @@ pub fn automatic(config: &RuntimeConfig) -> AutomaticEntries {
             bootstrap.put(entry.to_row());
         }
     }
+    // A secondary datacenter gets its entries by replication from the primary.
     let are_copies = config.node.primary_datacenter != config.node.datacenter;
     AutomaticEntries {
         bootstrap,

@@ -35,7 +35,8 @@ pub struct Data {
 
 impl Data {
     /// Opens the configured data directory, if there is one. If the directory belongs to a Consul
-    /// client agent, this takes it over and adapts the configuration.
+    /// client agent, this takes it over and adapts the configuration. `accepted` lists the files
+    /// that the operator has allowed to be missing.
     ///
     /// # Errors
     /// If the directory is in use, or lacks a file that is not listed in `accepted`.

@@ -49,12 +49,14 @@ impl FileWatch {
     }
 
     /// Starts watching the files that a reloaded configuration names. If they include a certificate
-    /// file that was not watched before, `changed` reports that file as changed.
+    /// file that was not watched before, `changed` reports that file as changed. Call this after a
+    /// successful reload, which has called `start` before reading the files.
     pub fn follow(&mut self, args: &AgentArgs, config: &RuntimeConfig) {
         self.files = ConfigFiles::new(args, config);
     }
 
-    /// Waits for a change, and returns one of the changed files.
+    /// Waits for a change, and returns one of the changed files. The same change is reported again
+    /// until a reload replaces this value by calling `start`.
     pub async fn changed(&mut self) -> PathBuf {
         loop {
             sleep(SCAN_INTERVAL).await;

@@ -152,9 +152,13 @@ impl Listeners {
         if config.network.grpc_tls.is_empty() {
             return None;
         }
+        if has_certificate && prepared.is_ok() {
+            return prepared.ok();
+        }
+        if !config.grpc.is_tls_requested {
+            return None;
+        }
         match prepared {
-            Ok(tls) if has_certificate => return Some(tls),
-            _ if !config.grpc.is_tls_requested => {}
             Ok(_) => tracing::warn!(
                 "ports.grpc_tls stays closed: set tls.grpc.cert_file and key_file, or \
                  tls.grpc.use_auto_cert, then restart"
@@ -219,7 +223,8 @@ impl Listeners {
         }
     }
 
-    /// Reads the HTTPS certificate again for a reload. Returns `None` if HTTPS is off.
+    /// Reads the HTTPS certificate again for a reload. Returns `None` if HTTPS is off. `replace`
+    /// reads the gRPC certificate, because a mistake there must not fail the reload.
     ///
     /// # Errors
     /// If the files are unusable. The listeners then keep the old certificate.

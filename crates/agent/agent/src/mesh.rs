@@ -95,6 +95,7 @@ pub async fn run_sidecars(api: Arc<Api>, local: Local) {
     let mut running = HashMap::<String, Sidecar>::new();
     let mut proxies = JoinSet::new();
     while !api.lifecycle.ending.is_cancelled() {
+        // A sidecar's update task ends when its service is deregistered, or its proxy stops.
         running.retain(|_, sidecar| !sidecar.update_task.is_finished());
         for registration in local.registrations().await {
             let Some(row) = registration
@@ -182,7 +183,7 @@ async fn pass_updates(
     sender: &mpsc::Sender<Update>,
 ) {
     let mut last_error = None;
-    let mut is_running = false;
+    let mut is_resubscribing = false;
     let initial_bytes = 0;
     let Ok(reservation) = memory::reserve(Holder::Proxy, initial_bytes) else {
         return;
@@ -196,16 +197,16 @@ async fn pass_updates(
         let request = ProxyRequest {
             caller: token(),
             next_caller: Some(token.clone()),
-            is_running,
+            is_running: is_resubscribing,
             confirms_plans: true,
         };
         match updater::of_registered(api.mesh(), id.clone(), request).await {
             Ok(mut updates) => {
-                is_running = true;
+                is_resubscribing = true;
                 // A proxy that is short of memory gets only part of its configuration. Once all of
                 // it fits again, leave this loop and subscribe anew, because a new subscription
                 // resends everything that the proxy has missed.
-                while !memory.recover() {
+                while !memory.recovers_now() {
                     let mut update = match timeout(POLL_INTERVAL, updates.recv()).await {
                         Ok(Some(update)) => update,
                         // The subscription has ended.
@@ -213,6 +214,7 @@ async fn pass_updates(
                         Err(_timed_out) => continue,
                     };
                     if let Update::Plan(plan) = &mut update {
+                        // Callers in the mesh must not reach the agent's own API through the proxy.
                         plan.close_routes_to(&api_ports(&api.config));
                         if let Err(error) = memory.fit(plan) {
                             let problem = format!("it gets only intentions, because {error}");
@@ -244,7 +246,7 @@ struct SidecarMemory {
     /// only intentions leaves these in place, so their memory must stay reserved.
     route_bytes: usize,
     /// The memory that the proxy's newest complete configuration needs. It is set when a
-    /// configuration exceeds the mesh's memory budget, and is cleared when `recover` succeeds.
+    /// configuration exceeds the mesh's memory budget, and is cleared once that memory is reserved.
     wanted_bytes: Option<usize>,
 }
 
@@ -261,6 +263,8 @@ impl SidecarMemory {
             let route_bytes = route_regex_bytes(plan) + thread_bytes;
             let plan_bytes = route_bytes + intention_bytes;
             result = self.reservation.resize(plan_bytes);
+            // A proxy that has missed a configuration must subscribe anew even if this one fits.
+            // `wanted_bytes` therefore stays set, with the newest size.
             let awaits_recovery = self.wanted_bytes.is_some();
             if result.is_err() || awaits_recovery {
                 self.wanted_bytes = Some(plan_bytes);
@@ -275,6 +279,8 @@ impl SidecarMemory {
             // configuration.
             plan.version = 0;
         }
+        // Intentions protect the service, so they may exceed the budget by a quarter. Beyond that,
+        // the plan is changed to deny, which is not reported as an error here.
         let intentions_fit = self
             .reservation
             .overdraw(self.route_bytes + intention_bytes);
@@ -288,7 +294,7 @@ impl SidecarMemory {
     /// Tries again to reserve the memory for a proxy configuration that exceeded the memory budget.
     /// Returns true if this call has reserved it, and false if it failed or there was nothing to
     /// retry.
-    fn recover(&mut self) -> bool {
+    fn recovers_now(&mut self) -> bool {
         let Some(bytes) = self.wanted_bytes else {
             return false;
         };

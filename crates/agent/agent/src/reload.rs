@@ -79,6 +79,8 @@ impl Reloader {
     async fn apply(&mut self) -> Result<(), Failure> {
         let args = self.args.clone();
         let running = self.loaded.clone();
+        // Restart the watch before reading, so that a change during the reload is noticed, and a
+        // failed reload is not repeated for the same change.
         self.files = FileWatch::start(&self.args, &self.loaded.config).await;
         let read_files = move || tribune_config::reload(&args, &Machine, &running);
         let Reloaded {
@@ -145,6 +147,7 @@ impl Reloader {
         self.watches.replace(new_watches).await;
         self.syncs.replace(&loaded.config.syncs).await;
         self.loaded = loaded;
+        // The new configuration may name other certificate files.
         self.files.follow(&self.args, &self.loaded.config);
         Ok(())
     }

@@ -2,7 +2,11 @@
 //!
 //! `start` loads the configuration and creates the threads. `serve` joins the gossip pools, starts
 //! the *participant* (the server or the client agent), and waits for a reason to stop.
-//! `Agent::open` starts the listeners and the background tasks, and `Agent::end` stops them.
+//! `Agent::open` starts the listeners and the background tasks, and `Agent::end` stops them. In
+//! between, a `Reloader` owns the running parts that a reload can change.
+//!
+//! `spawn_until` drops its task at shutdown. A task that is spawned directly must end by itself,
+//! because `Agent::end` waits for it.
 
 use std::future::pending;
 use std::path::Path;
@@ -128,6 +132,7 @@ fn start(args: &[String], greeting: Greeting) -> Result<(), Failure> {
     match ended {
         // A `Successor` error means that this server restarts, to join an established cluster.
         Err(error) => match error.downcast_ref::<Successor>() {
+            // `start_again` replaces this process, and returns only if that fails.
             Some(successor) => Err(own_cluster::start_again(&data_dir, successor)),
             None => Err(error),
         },
@@ -193,7 +198,7 @@ async fn serve(
         lifecycle,
         long_work,
     };
-    let has_left = parts.lifecycle.leave.clone();
+    let left_on_request = parts.lifecycle.leave.clone();
     let shutdown = parts.lifecycle.ending.clone();
     let files = FileWatch::start(&args, &config).await;
     let mut agent = Agent {
@@ -235,6 +240,7 @@ async fn serve(
     let starting = participant.starting();
     let local = reloader.local.clone();
     let start_failure = complete_start(&starting, &local, &config, &pool, &mut data.dir, greeting);
+    // Only a signal can ask the agent to leave its cluster as part of the shutdown.
     let mut must_leave = false;
     let ended = tokio::select! {
         error = start_failure => Err(error),
@@ -245,7 +251,7 @@ async fn serve(
             Ok(())
         }
         // After a request to leave, the agent has already left its cluster.
-        () = has_left.cancelled() => Ok(()),
+        () = left_on_request.cancelled() => Ok(()),
     };
 
     report_end(&ended, &pool).await;
@@ -449,9 +455,10 @@ impl Agent {
             executor,
         )
         .await?;
+        // A client agent that has lost its servers syncs its services again when one returns.
         participant.sync_after_loss(local.clone());
 
-        // Start the watches and the load balancers, and open the gRPC ports last.
+        // Start the watches and the load balancers.
         let mut watches = Watches::new(handle.clone(), Arc::new(ReloadableProber::for_webhooks()));
         watches.replace(watches::of(&config)?).await;
         let mut load_balancers = LoadBalancers::of_agent(handle.clone());
@@ -459,6 +466,8 @@ impl Agent {
             .prepare(Owner::Agent(&config), ENDING_TIME_MAX)
             .await?;
         load_balancers.replace(prepared)?;
+        // Open gRPC last, so that its default port cannot take a port configured for something
+        // else.
         listeners.open_grpc(&handle, &mut self.tasks).await;
         Ok(Reloader {
             args,

@@ -67,6 +67,7 @@ async fn sample_cluster(server: &Server, registry: &Registry, data_dir: Option<P
             has_leader: status.leader.is_some(),
             disk_used_percent: disk.map(|disk| rounded(disk.used_percent)),
         });
+        // Before a leader is known, the server may still be catching up, so no baseline is taken.
         if has_baseline || status.leader.is_some() {
             previous_term = status.term;
             previous_applied = status.applied;

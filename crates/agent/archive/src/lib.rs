@@ -90,6 +90,7 @@ pub fn read(
             read_rows(state, &mut contents, visit)
         }
     })?;
+    // Tribune's format has a version number that Consul does not use.
     let has_tribune_version = meta.version == VERSION;
     let has_tribune_rows = !contents.report.is_from_consul;
     if has_tribune_version != has_tribune_rows {

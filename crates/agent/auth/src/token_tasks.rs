@@ -50,7 +50,7 @@ pub async fn run(
 
         // The report to the leader says when this agent began to count the uses of permissions.
         // Update that time whenever the counts have been reset.
-        let (resets, permissions_used) = access.resolver.usage.version();
+        let (resets, used_permission_count) = access.resolver.usage.version();
         if resets != known_resets {
             known_resets = resets;
             counting_since_ms = wall_ms();
@@ -72,7 +72,7 @@ pub async fn run(
         let term = cluster.status().term;
         let current = (
             resets,
-            permissions_used,
+            used_permission_count,
             term,
             tokens,
             missing_tokens.clone(),

@@ -87,6 +87,7 @@ pub(super) async fn request(
             .await
         {
             Ok(CallOutcome::Saved(node, path)) => return Ok(Some(SavedBackup { node, path })),
+            // The server answers `Pending` if the backup is not finished after a short wait.
             Ok(CallOutcome::Pending) | Err(ClusterError::RateLimited) => sleep(POLL_INTERVAL).await,
             Ok(CallOutcome::Failed(reason)) => break reason,
             Ok(_) | Err(ClusterError::UnknownRequest) => return Ok(None),

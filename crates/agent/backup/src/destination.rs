@@ -147,11 +147,12 @@ async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()>
         write_end = None;
         io::Result::Ok(())
     };
+    let no_other_input = &[];
     let no_time_limit = Duration::MAX;
     let run = tribune_subprocess::run_with_stdin(
         command,
         read_end.into(),
-        &[],
+        no_other_input,
         no_time_limit,
         keep_output,
     );
@@ -161,6 +162,7 @@ async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()>
         Err(error) = send => return Err(error),
         status = run => status?,
     };
+    // `status` is `None` only after a timeout, and there is no time limit here.
     if let Some(status) = status.filter(|status| !status.success()) {
         let output = String::from_utf8_lossy(&output);
         // The command's output may contain secrets. Log it, but keep it out of the returned error,

@@ -6,7 +6,7 @@
 //! by its fingerprint, which is a hash of its secret.
 //!
 //! Invariant: if a restore removes a token that an agent without a fresh report may be using, the
-//! restore's report lists that agent.
+//! restore's result lists that agent.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,7 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) const BLIND_WAIT: Duration = Duration::from_millis(2500);
 
 /// Adds the tokens that must survive the restore to `restored`, the ACL rows of a backup. Returns
-/// `None` if the backup contains no tokens, or access control is disabled.
+/// `None` if the backup contains no tokens, or access control is disabled. `saved_at` is the Raft
+/// index of the backup, and the added tokens get higher indexes.
 pub(crate) async fn keep(
     cluster: &dyn Cluster,
     access: &AgentAccess,
@@ -56,32 +57,41 @@ pub(crate) async fn keep(
     } else {
         None
     };
-    let replicated_tokens = |tables: &AclTables| match &primary {
-        Some(primary) => primary.shared_tokens(tables),
+    let copied_ids = |tables: &AclTables| match &primary {
+        Some(primary) => primary.copied_token_ids(tables),
         None => BTreeSet::new(),
     };
+    // `copied` holds accessor ids. The other fields hold fingerprints of secrets.
     let mut usage = TokenUse {
         of_caller: fingerprint(caller.expose()),
-        copied: replicated_tokens(&current),
+        copied: copied_ids(&current),
         ..TokenUse::default()
     };
 
-    let kept_if_used = at_risk(&current, restored, &usage);
+    // These tokens survive the restore only if an agent reports that it uses them.
+    let tokens_at_risk = at_risk(&current, restored, &usage);
     let mut unreported = Unreported::Agents(Vec::new());
-    if !kept_if_used.is_empty() {
-        unreported =
-            await_reports(cluster, access, caller, &kept_if_used, &mut usage.of_agents).await?;
+    if !tokens_at_risk.is_empty() {
+        unreported = await_reports(
+            cluster,
+            access,
+            caller,
+            &tokens_at_risk,
+            &mut usage.of_agents,
+        )
+        .await?;
         // Also fetch the leader's full list of tokens in use. It includes the tokens with which
         // other datacenters replicate from this one.
         match cluster.signal(Signal::Tokens, caller.clone()).await {
             Ok(SignalOutcome::Tokens(tokens)) => usage.of_agents.extend(tokens),
+            // An older server does not know this request.
             Ok(_) | Err(ClusterError::UnknownRequest) => {}
             Err(error) => return Err(error),
         }
         // The restore must keep every token that an agent uses. A new token may have been created
         // and put to use while we waited for the agents' replies, so read the ACL tables again.
         current = read_tables(cluster, caller).await?;
-        usage.copied = replicated_tokens(&current);
+        usage.copied = copied_ids(&current);
     }
 
     let may_lose_used_tokens = endangers_tokens(&current, restored, &usage);
@@ -104,18 +114,19 @@ pub(crate) async fn keep(
 /// Tokens that are replicated from the primary datacenter do not count, because replication brings
 /// them back.
 fn endangers_tokens(current: &AclTables, restored: &AclTables, usage: &TokenUse) -> bool {
-    let mut endangered = at_risk(current, restored, usage);
-    let replicated = usage
+    // `at_risk` omits the tokens that agents have reported, but not those in `usage.copied`.
+    let mut tokens_still_at_risk = at_risk(current, restored, usage);
+    let copied = usage
         .copied
         .iter()
         .filter_map(|id| current.get(AclKind::Token, id)?.token());
-    for token in replicated {
-        endangered.remove(&fingerprint(token.secret.expose()));
+    for token in copied {
+        tokens_still_at_risk.remove(&fingerprint(token.secret.expose()));
     }
-    !endangered.is_empty()
+    !tokens_still_at_risk.is_empty()
 }
 
-/// Logs the token problems of a restore. A client that did not ask for the restore's report can
+/// Logs the token problems of a restore. A client that did not ask for the restore's result can
 /// learn of them only from the log.
 pub(crate) fn log_warnings(changes: &TokenChanges) {
     const NAMED_MAX: usize = 20;
@@ -229,7 +240,7 @@ struct Primary {
 impl Primary {
     /// Returns the accessor ids of those global tokens in `current` that also exist in the primary
     /// datacenter.
-    fn shared_tokens(&self, current: &AclTables) -> BTreeSet<String> {
+    fn copied_token_ids(&self, current: &AclTables) -> BTreeSet<String> {
         let global = current.list(AclKind::Token).filter(|row| row.is_global());
         global
             .map(|row| row.id.clone())
@@ -259,6 +270,7 @@ async fn find_primary(cluster: &dyn Cluster, caller: &Caller) -> Option<Primary>
     if !is_complete {
         return None;
     }
+    // A row without `source_content` does not exist in the primary datacenter.
     let only_in_secondary = differences
         .rows
         .into_iter()

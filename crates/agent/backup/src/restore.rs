@@ -445,6 +445,7 @@ async fn write(
     loop {
         // Each arm either returns, or yields the reason for another attempt.
         let retry_reason = match cluster.propose(command.clone(), options.clone()).await {
+            // A server may be too old for this command. Retry for a while, and then give up.
             Ok(Outcome::Refused(refusal @ Refusal::Level { .. }))
                 if began.elapsed() < LEVEL_TIME_MAX =>
             {

@@ -27,7 +27,8 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How often the log says that backups are late.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Makes scheduled backups, reports their metrics, and warns when they are late. Never returns.
+/// Makes scheduled backups, reports their metrics, and warns when they are late or none has ever
+/// been recorded. Never returns.
 pub async fn run(server: Server, configs: Configs, registry: Registry, long_work: Handle) {
     let server_for_gauges = server.clone();
     registry.compute(move |gauges| add_gauges(&server_for_gauges, gauges));
@@ -84,8 +85,8 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
         let stored = server.view().backup_schedule();
         let interval_ms = whole_ms(config.interval);
         // The backup schedule is stored in the replicated state, and only an explicit interval of
-        // "0s" deletes it. If the leader's configuration has no `backup` block at all, the leader
-        // keeps the schedule and warns that the backup is late.
+        // "0s" deletes it. Without a `backup` block, the interval has its default of one hour,
+        // so the leader keeps the schedule and warns that the backup is late.
         let must_delete_schedule = interval_ms == 0 && is_leader_with_schedule(server);
         if !needs_timer(config, must_delete_schedule) {
             await_change(configs, config, &mut leader_changes).await;
@@ -97,10 +98,12 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
             .is_none_or(|schedule| schedule.is_due(wall_ms(), interval_ms));
         // The schedule that the cluster should store from now on. `None` deletes it.
         let updated = if !server.status().is_leader {
+            // Only the leader changes the schedule.
             stored.clone()
         } else if interval_ms == 0 {
             None
         } else if Instant::now() < not_before {
+            // The pause after this server's last attempt is not over yet.
             stored.clone()
         } else if is_due {
             let began = Instant::now();
@@ -184,11 +187,10 @@ fn is_leader_with_schedule(server: &Server) -> bool {
     server.status().is_leader && server.view().backup_schedule().is_some()
 }
 
-/// Returns true if the backup task has periodic work to do. That is so if backups are enabled, or
-/// if this server is the leader and the replicated state still holds a schedule from an earlier
-/// configuration.
-fn needs_timer(config: &BackupConfig, has_earlier_schedule: bool) -> bool {
-    is_on(config) || has_earlier_schedule
+/// Returns true if a task has periodic work to do. Even with backups disabled, the leader may have
+/// to handle the schedule of an earlier configuration, by deleting it or warning that it is late.
+fn needs_timer(config: &BackupConfig, must_handle_schedule: bool) -> bool {
+    is_on(config) || must_handle_schedule
 }
 
 /// Warns if this server has backups enabled, but the cluster has never recorded one. This happens,
@@ -222,6 +224,7 @@ async fn attempt(
 ) -> Schedule {
     let config = &runtime_config.backup;
     let interval_ms = whole_ms(config.interval);
+    // The stored schedule takes this time after a success, or after the very first attempt.
     let since_ms = wall_ms();
     let fresh = Schedule {
         interval_ms,

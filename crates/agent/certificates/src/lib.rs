@@ -52,14 +52,14 @@ impl AgentTls {
     /// reject.
     pub fn prepare(&self, config: &RuntimeConfig) -> Result<PreparedTls, Failure> {
         let is_required = config.rpc_tls.is_required(config.role.server);
-        let port = match self.load_port_tls(config) {
+        let new_tls = match self.load_port_tls(config) {
             Err(error) if !is_required && !self.port.borrow().has_files() => {
                 tracing::warn!(%error, "connections between agents do not use TLS");
                 PortTls::default()
             }
             result => result?,
         };
-        if let Some(fault) = port.own_fault()
+        if let Some(fault) = new_tls.own_fault()
             && config.role.server
             && is_required
         {
@@ -71,7 +71,7 @@ impl AgentTls {
             tracing::warn!("other servers will refuse this one: {fault}");
         }
         Ok(PreparedTls {
-            port,
+            port: new_tls,
             certificates: expiry::of_files(config),
         })
     }
@@ -122,6 +122,7 @@ impl AgentTls {
         let provider = tls_provider(&rpc.files, "internal_rpc")?;
         let files = TlsFiles::from(&rpc.files);
         let uses_auto_encrypt = tribune_auth::agent_tokens::has_auto_encrypt(config);
+        // A client with `auto_encrypt` presents the certificate that the servers sign for it.
         let own = match identity(&files)? {
             Some(identity) if !uses_auto_encrypt => {
                 let key = certified(&identity)?;
@@ -145,6 +146,8 @@ impl AgentTls {
             verifies_incoming: rpc.files.verify_incoming,
             verifies_outgoing: rpc.verify_outgoing,
             verifies_server_name: rpc.verify_server_hostname,
+            // Both sides take part in `auto_encrypt`: the client that asks, and the server that
+            // signs.
             has_auto_encrypt: uses_auto_encrypt || signs_certificates,
         })?)
     }
@@ -170,8 +173,8 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
     }
 
     if !rpc.is_required(is_server) {
-        // TLS between agents is optional here, so certificates that do not work for it only cause a
-        // warning. They may be meant for HTTPS alone.
+        // TLS between agents is optional here, and the certificates may be meant for HTTPS alone.
+        // Files that do not load are ignored, and a failed handshake between servers is a warning.
         let fault = match tls.load_port_tls(config) {
             Ok(port) if is_server => trial(&port, is_server),
             _ => None,
@@ -185,11 +188,13 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
     }
 
     let is_only_server = config.role.bootstrap || config.role.bootstrap_expect == 1;
+    // A single entry of `retry_join` may be this server's own address, so only two prove a peer.
     let has_peers = !is_only_server || config.join.agents.len() > 1;
     let port = tls.load_port_tls(config)?;
     // `trial` simulates a handshake with an agent that has the same settings.
     let mut fault = trial(&port, is_server);
     if fault.is_none() && is_server {
+        // Also test whether other servers would accept this certificate as that of a server.
         fault = port.own_fault();
     }
     // A certificate that would not work between agents is an error only on a server that has peers.

@@ -192,6 +192,7 @@ async fn exchange(
     limits: BodyLimits,
 ) -> Result<Answer, RequestError> {
     let is_h2 = false;
+    // The webhooks of watches share this code, but use a client that supports proxies.
     if prober.is_for_webhooks {
         *request.uri_mut() =
             format!("{}://{}{}", target.scheme(), target.authority, target.path).parse()?;

@@ -120,6 +120,7 @@ impl SocketProber {
                 )
             }
             ProbeSpec::Udp(address) => {
+                // The name lookup must fail before the whole probe times out, which would pass.
                 let lookup_time_max = request.timeout / 2;
                 // A UDP service need not reply, so a timeout counts as a success.
                 let on_timeout = udp::success(address);
@@ -146,6 +147,7 @@ impl SocketProber {
                     Box::pin(h2::ping(probe, self)),
                 )
             }
+            // A script has no address, and so no password to hide.
             ProbeSpec::Script(args) => ("", timed_out(), Box::pin(script::probe(args, bytes_max))),
             ProbeSpec::Docker(probe) => {
                 let probing = docker::probe(probe, self, bytes_max);

@@ -157,7 +157,7 @@ pub(super) fn is_within(host: &str, domain: &str) -> bool {
         return true;
     }
 
-    // IP addresses have no subdomains.
+    // IP addresses have no subdomains. `:` and `%` mark an IPv6 address, perhaps with a zone.
     let is_address = host.parse::<IpAddr>().is_ok() || domain.parse::<IpAddr>().is_ok();
     if is_address || host.contains([':', '%']) {
         return false;

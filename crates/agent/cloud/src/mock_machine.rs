@@ -113,6 +113,7 @@ impl Attempt {
             "{}",
             self.warnings
         );
+        // The tests use "hush" as the value of secrets, which no warning may show.
         assert!(!self.warnings.contains("hush"), "{}", self.warnings);
     }
 

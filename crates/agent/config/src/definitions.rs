@@ -37,7 +37,9 @@ pub fn check(path: &str, value: &Value, complaints: &mut ErrorCollector) -> Json
 
 // The names of the API's types in a `Schema`.
 const SERVICE: &str = "ServiceDefinition";
+/// The name of the API type for a check that is defined by itself.
 const CHECK: &str = "CheckRegistration";
+/// The name of the API type for a check inside the definition of a service.
 const CHECK_OF_SERVICE: &str = "CheckDefinition";
 
 /// The API's field for a service's check. It holds only one check, but a configuration file may

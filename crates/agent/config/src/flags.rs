@@ -121,6 +121,7 @@ fn apply_table_flag(parsed: &mut AgentArgs, flag: String, value: String) -> Resu
     };
     let key = row.key;
     let origin = format!("-{flag}");
+    // A secret or a list of networks in a security setting decides who gets in.
     let restricts_access =
         row.guard == Guard::Obeyed && matches!(row.kind, KeyType::Secret | KeyType::Cidrs);
     // `Ok(None)` means that the value is empty.

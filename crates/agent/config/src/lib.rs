@@ -163,6 +163,7 @@ pub fn reload(
         running: Some(&running.config.network),
     };
     let mut loaded = load_for(args, host)?;
+    // Put back the running values of the settings that need a restart, and build again with them.
     let need_restart = loaded.settings.keep_what_needs_a_restart(&running.settings);
     let mut findings = Findings::default();
     loaded.config = build::build(&loaded.settings, host, &mut findings);
@@ -189,6 +190,7 @@ fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
     }
 
     findings.warnings.extend(settings.resolve_aliases());
+    // Set the values that `hardened` implies, and report the settings that contradict them.
     rules::hardened::require(&mut settings, &mut findings);
     network::expand_joins(&mut settings, host, &mut findings);
     let config = build::build(&settings, host, &mut findings);

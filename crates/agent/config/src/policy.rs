@@ -95,6 +95,7 @@ fn add_named_rules<'a>(
     for block in members(blocks)? {
         let name = block.key.as_str();
         for body in items(&block.value) {
+            // The read access is a placeholder, which `rules_of` replaces by that of the block.
             let base_rule = Rule {
                 is_prefix: key.ends_with(PREFIX_SUFFIX),
                 ..resource.read(name).rule()

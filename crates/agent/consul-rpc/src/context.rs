@@ -97,6 +97,7 @@ impl Context {
         rows: &Rows<T>,
         encode: fn(&T) -> Result<Bytes, CodecError>,
     ) -> Result<Reply, RpcError> {
+        // `share` makes an owned handle to the rows, and `shared` borrows the answer behind them.
         let shared_rows = rows.share();
         let work: Encode = Box::new(move || Ok(encode(&shared_rows)?));
         let fields = self

@@ -95,12 +95,13 @@ impl Request {
         } = self;
 
         let mut context = context(home, peer.clone(), method.name, options).await?;
+        // Arguments above this size count as expensive, both for memory and for decoding.
         let has_large_arguments = arguments.len() > BODY_BYTES_FREE;
         if has_large_arguments {
             Box::pin(check_token(&context)).await?;
         }
         let arguments = if is_blocking {
-            charge_to_waiting_budget(&context, arguments)?
+            move_to_url_budget(&context, arguments)?
         } else {
             arguments
         };
@@ -145,7 +146,7 @@ async fn check_token(context: &Context) -> Result<(), RpcError> {
 /// They arrive under the budget for request bodies, which writes also need. A blocking call could
 /// occupy that budget for minutes, so its arguments move to the budget for the URLs of HTTP
 /// requests.
-fn charge_to_waiting_budget(context: &Context, arguments: Bytes) -> Result<Bytes, RpcError> {
+fn move_to_url_budget(context: &Context, arguments: Bytes) -> Result<Bytes, RpcError> {
     if arguments.len() <= WAITING_BYTES_FREE {
         return Ok(arguments);
     }
@@ -187,8 +188,8 @@ async fn decode_and_run(
     } else {
         (&context.home.budgets.bodies, BODY_BYTES_FREE)
     };
-    // If the decoded arguments are large, reserve their memory in the budget until the reply is
-    // ready.
+    // The encoded arguments are already in a budget, but their decoded lists and maps take further
+    // memory. If that is much, reserve it until the reply is ready.
     let _reservation = if items_bytes > bytes_free {
         Some(count_arguments(budget, context.peer.address, items_bytes)?)
     } else {
@@ -229,8 +230,8 @@ async fn run_blocking(
     tokio::select! {
         biased;
         result = run(method, context, arguments) => match result {
-            // During a migration, Consul's servers may have taken over from this cluster. Do not
-            // return the error then, but fall through to the stale read below.
+            // This cluster is superseded if Consul's servers may have taken over from it during a
+            // migration. Do not return the error then, but fall through to the stale read below.
             Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
             result => return result,
         },

@@ -71,6 +71,7 @@ impl<'a> RouteRequest<'a> {
             query,
             body,
         };
+        // `send` always calls this server's own API, which forwards a request that has `dc`.
         if context.api.membership.is_remote {
             request.param("dc", &context.options.datacenter)
         } else {

@@ -138,6 +138,8 @@ impl<'a> Verdicts<'a> {
 
         let mut rules = Vec::with_capacity(prefixes.len());
         for prefix in prefixes {
+            // A rule for a single name counts only for exactly that name. The prefixes that are one
+            // byte longer restore the access that the prefix rules alone give.
             let authorizer = if exact_names.contains(prefix.as_slice()) {
                 &self.by_all_rules
             } else {

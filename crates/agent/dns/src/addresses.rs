@@ -1,7 +1,8 @@
 //! Converts the addresses of nodes and service instances to the data of DNS records.
 //!
 //! Besides its main address, a node or an instance can have *tagged addresses*, such as `lan_ipv6`
-//! or `wan_ipv4`. They answer questions for the address family that the main address lacks.
+//! or `wan_ipv4`; a *tag* here is such a key. They answer questions for the address family that the
+//! main address lacks. Those of an instance also override an address inherited from its node.
 
 use std::net::IpAddr;
 
@@ -51,8 +52,13 @@ impl<'a> Host<'a> {
         }
     }
 
-    /// Returns the host's address, or a tagged address of the family that the question asks for.
-    /// If `is_wan` returns true, the `wan_` tags, which are for other datacenters, are preferred.
+    /// Returns the first of these that has the family that the question asks for:
+    /// 1. the instance's own address,
+    /// 2. a tagged address of the instance,
+    /// 3. if the instance has no address, the node's address, and then its tagged addresses.
+    ///
+    /// A host name, or the address for a type other than A and AAAA, is returned as it is. If
+    /// `is_wan` returns true, the `wan_` tags, which are for other datacenters, are preferred.
     pub fn data(self, qtype: u16, is_wan: impl FnOnce() -> bool) -> Option<Data> {
         let own_address = self
             .service
@@ -77,8 +83,8 @@ impl<'a> Host<'a> {
         let tags: &[&str] = if !is_wan() {
             &[lan_tag]
         } else if has_right_family {
-            // The answer should use a WAN address, and `main_ip` may already be one. So only a
-            // tagged WAN address may replace it, and not `lan_ipv4` or `lan_ipv6`.
+            // Rows from another datacenter are translated when they are fetched, so `main_ip` may
+            // already be a WAN address. A `lan_` tag must not replace it.
             &[wan_tag]
         } else {
             &[wan_tag, lan_tag]

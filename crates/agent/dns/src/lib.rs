@@ -108,6 +108,7 @@ fn respond(
     let request = match request::parse(packet) {
         Ok(request) => request,
         Err(Some(refusal)) => return (None, Response::Answer(refusal)),
+        // The packet does not deserve even a refusal.
         Err(None) => return (None, Response::Silence),
     };
     let qtype = request.qtype;

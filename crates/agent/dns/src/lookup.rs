@@ -52,7 +52,8 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Look
     if is_zone_transfer {
         return LookupResult::Reply(Reply::empty(Code::NotImp));
     }
-    // A lookup in another datacenter does not use the agent's own data, which may be outdated.
+    // A lookup in another datacenter does not use the agent's own data, which may be outdated. SOA
+    // and NS questions are always answered from this datacenter, whatever their name.
     let is_remote = matches!(local.lookup, Lookup::Elsewhere(..))
         && ![TYPE_SOA, TYPE_NS].contains(&request.qtype);
     if !is_remote && let Some(outdated) = source.outdated {

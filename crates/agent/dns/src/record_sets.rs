@@ -121,6 +121,7 @@ impl RecordSets {
         let mut hosts: Vec<Vec<Vec<u8>>> = Vec::new();
         let mut host_positions = BTreeMap::new();
         for (record, additional) in &reply.answers {
+            // Only SRV records have additional records here, so all others share one empty entry.
             let target = match &record.data {
                 Data::Srv { target, .. } => Some(target),
                 _ => None,

@@ -91,7 +91,8 @@ pub fn parse(bytes: &[u8]) -> Result<Request, Option<Vec<u8>>> {
     read_request(id, flags, bytes).ok_or_else(|| refusal(id, flags, Code::FormErr))
 }
 
-/// Encodes a response that has the error `code`, and consists of only a header.
+/// Encodes a response that has the error `code`, and consists of only a header. The result is
+/// always `Some`, because an error of `None` in `parse` means no response.
 fn refusal(id: u16, flags: u16, code: Code) -> Option<Vec<u8>> {
     let copied_flags = flags & (OPCODE_MASK | FLAG_RECURSION_DESIRED);
     let response_flags = FLAG_RESPONSE | copied_flags | code as u16;

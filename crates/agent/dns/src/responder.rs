@@ -103,6 +103,8 @@ impl Responder {
         let age = Duration::from_millis(contact.last_contact_ms);
         let allows_age = config.dns.allow_stale && age <= config.dns.stale_max;
         let is_too_old = is_stale && !allows_age;
+        // Outdated data must not be used. A cluster is superseded if Consul's servers may be in
+        // charge instead of it, during a migration.
         let outdated = if self.cluster.is_superseded() {
             Some(Outdated::Superseded)
         } else {
@@ -143,6 +145,8 @@ impl Responder {
                 &self.domain_query_times
             };
             times.record_time(began.elapsed());
+            // `is_stale` is about this datacenter's leader, so names with a datacenter label that
+            // had to be resolved are not counted.
             if source.is_stale && source.fetched.datacenters.is_empty() {
                 self.stale_answers.incr();
             }
@@ -166,7 +170,8 @@ impl Responder {
     }
 
     /// Fetches the data that a DNS request needs from the servers, and repeats the lookup. This can
-    /// take several rounds, because new data, such as a CNAME, may show that more is missing.
+    /// take several rounds, because new data, such as a CNAME, may show that more is missing. The
+    /// rounds end because a failed fetch is recorded too, and is never requested again.
     async fn ask_servers(&self, request: UnansweredRequest) -> Option<Response> {
         let UnansweredRequest {
             bytes,
@@ -192,6 +197,7 @@ impl Responder {
                 &self.local_waiters
             };
             let slot = slots.take(client, CancellationToken::new());
+            // Optional data only adds the addresses of SRV targets, so it gets a shorter wait.
             let wait_max = if is_optional {
                 ALL_WAIT_MAX
             } else {
@@ -250,8 +256,10 @@ impl Responder {
     /// Resolves the datacenter label of a name. Returns `None` if there is no such datacenter.
     async fn resolve_label(&self, label: &str) -> Option<Scope> {
         match self.federation.as_ref()?.cluster(label).await {
+            // The label `all` means every datacenter, unless a real one has that name.
             Err(_) if label == all_datacenters::LABEL => Some(Scope::All),
             Err(ClusterError::NoPathToDatacenter) => None,
+            // After any other error the datacenter may exist, so its name must not get NXDOMAIN.
             _ => Some(Scope::Remote(label.to_owned())),
         }
     }
@@ -333,6 +341,7 @@ impl Responder {
             _ => or_anonymous(&caller, ask).await,
         };
         match outcome {
+            // `ExecuteForDns` has this reply, which also shows the datacenters that did not answer.
             Ok(CallOutcome::ExecutedForWatch(Ok((found, dependencies)))) => {
                 let has_unanswered_target = dependencies
                     .targets
@@ -345,7 +354,8 @@ impl Responder {
                 }
             }
             Ok(CallOutcome::Executed(Ok(found))) => Some(found),
-            // An unknown query has no instances. `UnknownRequest` comes from a server that is too
+            // A query that the server reports as unknown or invalid has no instances.
+            // `UnknownRequest` comes from a server that is too
             // old to support prepared queries at all.
             Ok(_) | Err(ClusterError::UnknownRequest) => Some(Execution::default()),
             Err(_) => None,

@@ -187,8 +187,9 @@ async fn serve_tcp(listener: &TcpListener, responder: &Responder, seed: u64) {
                 Ok((stream, client)) => {
                     let client = client.ip();
                     let shuffler = Shuffler::new(seeds.next());
-                    // The number of TCP connections is limited. `slot.ended` is cancelled if this
-                    // connection must be closed to stay within the limit, either now or later.
+                    // At the limit of TCP connections, this evicts the oldest one of the client
+                    // that has the most. `slot.ended` is cancelled when this connection is the one
+                    // evicted.
                     let slot = responder.connections.take(client, CancellationToken::new());
                     let serving = serve_connection(stream, client, responder.clone(), shuffler);
                     connections.spawn(boxed(async move {
@@ -237,6 +238,7 @@ async fn serve_connection(
                 &mut shuffler,
                 record_cache,
             );
+            // Do not hold on to the captured data and configuration during the waits below.
             drop(source);
             match response {
                 Response::Silence => break,

@@ -49,9 +49,9 @@ impl CallerZones {
         let is_current = cached
             .as_ref()
             .is_some_and(|entry| source.unix_s.abs_diff(entry.read_at_s) < AGE_S_MAX);
-        let cached_zone = cached.and_then(|entry| entry.locality);
+        let cached_locality = cached.and_then(|entry| entry.locality);
         if is_current {
-            return Ok(cached_zone);
+            return Ok(cached_locality);
         }
 
         let typed = query::node_at(address);
@@ -67,7 +67,7 @@ impl CallerZones {
             Some(Some((node, _services))) => node.locality.as_deref().cloned(),
             // No node in the catalog has the DNS client's address, so the client's zone is unknown.
             Some(None) => None,
-            None => cached_zone,
+            None => cached_locality,
         };
         let entry = CachedZone {
             locality: zone.clone(),

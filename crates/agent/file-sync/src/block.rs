@@ -146,6 +146,8 @@ impl Block {
     /// `None` instead.
     async fn desired_files(&mut self) -> Result<DesiredFiles, (Option<KeysVersion>, UpdateError)> {
         loop {
+            // Look only for errors of the KV read here. Which services matter is known only after
+            // the template has run.
             let no_services = BTreeSet::new();
             if let Some(error) = self.inputs.error(&no_services) {
                 return Err((error.version(), error.text.clone().into()));
@@ -195,6 +197,8 @@ impl Block {
                 };
                 (Some(keys.version.clone()), error)
             };
+            // `output` is itself a `Result`. Its error is checked last, because the template may
+            // have failed only for lack of a service that is not watched yet.
             let (output, used_services) = render_process::render(&job).await.map_err(failed)?;
 
             let followed = self.inputs.followed_services();
@@ -208,6 +212,7 @@ impl Block {
             }
             self.inputs.follow_services(&used_services);
             if let Some(error) = self.inputs.error(&used_services) {
+                // A refused read is permanent, and any other failure is temporary.
                 let failed_version = error.is_refusal.then_some(keys.version);
                 return Err((failed_version, error.text.clone().into()));
             }
@@ -252,6 +257,7 @@ impl Block {
             let outcome = result.as_ref().copied().map_err(ToString::to_string);
             next_step = self.updater.next(step, outcome);
             match result {
+                // `next` has blamed this version of the keys. `fail(None, ..)` withdraws that.
                 Err(error) if error.is_transient => self.fail(None, error),
                 Err(error) => self.last_error = error,
                 Ok(_) => self.last_error = UpdateError::default(),
@@ -293,7 +299,7 @@ impl Staged {
         let folder = &mut self.folder;
         let (path, name) = split_destination(settings);
         let ledger = Ledger::read(folder, settings.prefix_text())?;
-        let keys = ledger
+        let keys_to_record = ledger
             .keys
             .replaced_by(wanted.keys.clone())
             .map_err(|lost| lost_key_error(&lost, path, folder))?;
@@ -308,12 +314,13 @@ impl Staged {
         };
         let mut changes = folder.compare(&wanted.files, synced_before)?;
         let changes_synced_files = !changes.is_empty();
-        ledger.update(folder, keys, &mut changes);
+        ledger.update(folder, keys_to_record, &mut changes);
         if changes.is_empty() {
             return Ok(());
         }
 
         // Until the directory is locked, another process may change the files, so compare again.
+        // The second call already holds the lock, so it does not recurse.
         let is_newly_locked = folder.lock()?;
         if is_newly_locked {
             return self.prepare(settings, wanted);

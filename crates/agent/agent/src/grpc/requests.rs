@@ -93,7 +93,8 @@ impl Requests {
         }
     }
 
-    /// Accounts for the memory of service names that the stream keeps until it ends.
+    /// Accounts for the memory of service names that the stream keeps until it ends. The
+    /// reservation grows only at the next call of `count_session`, or when bytes arrive.
     pub fn count_names(&mut self, names: &[String]) {
         self.client_bytes += names
             .iter()

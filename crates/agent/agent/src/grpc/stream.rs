@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 use tribune_base::task::{Task, boxed};
 use tribune_http_api::api::xds::Presence;
 use tribune_http_api::{ApiHandle, access};
-use tribune_http_endpoints::mesh::proxy::default_token;
+use tribune_http_endpoints::mesh::proxy;
 use tribune_http_server::params::Params;
 use tribune_mesh_control::updater::ProxyRequest;
 use tribune_mesh_model::stream::XdsClient;
@@ -169,8 +169,11 @@ impl Streams {
         let program = node.program.clone();
         let request = ProxyRequest {
             caller: caller.clone(),
-            next_caller: uses_default.then(|| default_token(&api)),
+            // This function yields the token that the client would get if it reconnected.
+            next_caller: uses_default.then(|| proxy::default_token(&api)),
+            // A client that resumes an earlier stream already runs with a configuration.
             is_running: first.resumes(),
+            // xDS clients acknowledge each configuration that they apply.
             confirms_plans: true,
         };
         let mut session = Session::new(requests.protocol);
@@ -183,7 +186,8 @@ impl Streams {
         requests.count_session(&session)?;
 
         let start = Subject::start(api.clone(), request, node, self.service_slots.clone());
-        // The audit log records a failure too, so the result is checked only afterwards.
+        // `during` buffers incoming requests while it waits, and `?` handles only its own error. An
+        // error in `started` is returned later, because the audit log must record it.
         let started = requests.during(start).await?;
         tribune_http_api::audit_xds(
             &api,
@@ -262,6 +266,7 @@ impl Stream<'_> {
                 self.presence.lock().updates += 1;
             }
             if self.session.has_accepted(self.subject.snapshot()) {
+                // Record in the agent's list of proxies that this one is up to date.
                 self.subject.confirm();
             }
             if unanswered != self.session.unanswered() {
@@ -274,6 +279,8 @@ impl Stream<'_> {
             tokio::select! {
                 request = self.requests.next() => self.receive(request?)?,
                 changed = self.subject.changed() => match changed {
+                    // The updates of a proxy end once the new default token has been found to have
+                    // the needed permission. The status tells the proxy to reconnect.
                     Err(_) if self.is_token_replaced => return Err(token_replaced()),
                     changed => changed?,
                 },
@@ -303,6 +310,7 @@ impl Stream<'_> {
                     self.subject.report_listening().await;
                 }
             }
+            // Subscribe to the services that the client wants now, and drop the others.
             self.subject.follow(&self.session)?;
         }
     }

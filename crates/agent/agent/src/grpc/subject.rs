@@ -59,7 +59,8 @@ pub(super) struct Subject {
     snapshot: Option<Snapshot>,
     /// The times in `Inputs` are counted from this moment.
     started: Instant,
-    /// The last logged reason why the configuration is incomplete, or an empty string.
+    /// The last logged reason why the configuration was incomplete, or an empty string. It stays
+    /// after the problem is solved, so that the same reason is not logged twice in a row.
     last_problem: String,
 }
 
@@ -67,6 +68,7 @@ pub(super) struct Subject {
 /// gRPC program or an Envoy outside the mesh.
 struct Direct {
     client: DirectClient,
+    /// True for an Envoy outside the mesh, which may subscribe to more services than others.
     is_envoy: bool,
     /// The services that the client receives, as Envoy clusters, when it sends a wildcard request
     /// for clusters. If the list is empty, it receives every service that its token may read.
@@ -82,7 +84,7 @@ struct Direct {
     readable: Readable,
     /// Waits until the xDS client's permissions or the list of services may have changed, and then
     /// reads them again. The result replaces the field `readable`.
-    next_readable: Task<Result<Readable, ControlError>>,
+    readable_refresh: Task<Result<Readable, ControlError>>,
     /// A semaphore that all xDS streams share. Each subscription to a service holds one permit,
     /// which limits the total to `SERVICES_MAX`.
     slots: Arc<Semaphore>,
@@ -138,7 +140,7 @@ impl Subject {
                 wildcard_services: node.services,
                 lists_services,
                 clusters: BTreeSet::new(),
-                next_readable: readable.take_next(),
+                readable_refresh: readable.take_next(),
                 readable,
                 slots,
             });
@@ -213,12 +215,14 @@ impl Subject {
             session.wants_all(ResourceType::Clusters) && direct.wildcard_services.is_empty();
         if needs_service_list && !direct.lists_services {
             direct.lists_services = true;
-            direct.next_readable =
+            direct.readable_refresh =
                 direct::readable(self.api.mesh(), self.caller.clone(), direct.lists_services);
             self.snapshot = None;
         }
 
         let clusters = direct.wanted_clusters(session, &self.sources);
+        // For a client without a sidecar, each resource is named after the service that it
+        // describes.
         let mut wanted = requested_names(session);
         wanted.extend(clusters.iter().cloned());
 
@@ -237,7 +241,8 @@ impl Subject {
         // Keep the subscriptions to services that the client still wants. Removing their names
         // from `wanted` leaves only the services that need a new subscription.
         self.sources.retain(|name, _| wanted.remove(name));
-        for name in wanted {
+        let newly_wanted = wanted;
+        for name in newly_wanted {
             let Ok(slot) = direct.slots.clone().try_acquire_owned() else {
                 let message =
                     format!("the agent's xDS clients already follow {SERVICES_MAX} services");
@@ -251,7 +256,7 @@ impl Subject {
     }
 
     /// Waits until the xDS resources for this stream's client may have changed. Dropping the future
-    /// loses no update.
+    /// loses no update. Call `snapshot` between two calls, or the second one returns at once.
     pub async fn changed(&mut self) -> Result<(), Status> {
         let deadline = self
             .sources
@@ -277,10 +282,10 @@ impl Subject {
     /// Applies the updates that have arrived, and arranges for `context` to be woken by the next.
     fn take_changes(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
         if let Some(direct) = &mut self.direct
-            && let Poll::Ready(readable) = direct.next_readable.as_mut().poll(context)
+            && let Poll::Ready(readable) = direct.readable_refresh.as_mut().poll(context)
         {
             direct.readable = readable.map_err(HttpError::from)?;
-            direct.next_readable = direct.readable.take_next();
+            direct.readable_refresh = direct.readable.take_next();
             self.snapshot = None;
         }
         let now = self.started.elapsed();

@@ -256,6 +256,7 @@ impl LoadBalancers {
         {
             let reused =
                 reused_position.and_then(|position| old_balancers.get_mut(position)?.take());
+            // `apply` changes the reused balancer, or else starts a new one and stores it here.
             let mut balancer = reused.map(|running| running.balancer);
             if let Some(settings) = settings
                 && let Err(error) = self.apply(settings, &mut balancer, &setup.sockets)

@@ -50,6 +50,7 @@ impl EntryRequest {
         let field_count = decoder.map()?;
         for _ in 0..field_count {
             match &*decoder.bytes()? {
+                // The entry is either a map, or an encoded map that is wrapped in a string.
                 b"Entry" => fields = decoder.embedded()?,
                 b"Op" => {
                     is_conditional = matches!(&*decoder.bytes()?, b"upsert-cas" | b"delete-cas");

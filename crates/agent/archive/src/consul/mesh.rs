@@ -36,7 +36,8 @@ use crate::error::invalid;
 const LEAF_TTL: GoDuration = GoDuration::from_secs(72 * 3600);
 /// The name of a CA setting that Consul keeps but ignores. An export adds the active root's key and
 /// certificate to the CA settings, and stores the root's id here, so that a later import does not
-/// mistake them for settings made by an operator.
+/// mistake them for settings made by an operator. Unlike the field `added_by_tribune`, this mark
+/// survives if Consul restores the archive and saves it again.
 const EXPORTED_ROOT: &str = "ExportedRootID";
 /// The CA settings that hold the active root's key and certificate.
 const ROOT_SETTINGS: [&str; 2] = ["PrivateKey", "RootCert"];
@@ -141,6 +142,7 @@ impl MeshRecords {
         if code == CONFIG_ENTRY {
             return read_entry(&decoder.bytes()?, contents);
         }
+        // Tell the decoder which fields hold timestamps.
         decoder.times = TIMES;
         let record = decoder.value()?;
         match code {
@@ -154,6 +156,7 @@ impl MeshRecords {
             }
             CA_ROOT => self.roots.push(decode_record(record)?),
             CA_KEY => self.keys.push(decode_record(record)?),
+            // The only remaining type of mesh record is `CA_CONFIG`.
             _ => self.config = decode_record(record)?,
         }
         Ok(Vec::new())
@@ -179,6 +182,7 @@ impl MeshRecords {
     fn ca_rows(&self) -> Option<Vec<Row>> {
         let active = self.roots.iter().find(|root| root.active)?;
         let key_in_settings = decode_record(self.config.config.clone().into()).ok();
+        // A key with an intermediate certificate belongs to that certificate, and not to the root.
         let belongs_to_active_root = |key: &&KeyRecord| {
             key.root_cert.trim() == active.root_cert.trim() && key.intermediate_cert.is_empty()
         };

@@ -168,6 +168,7 @@ fn write_intentions(
             ..intention.shown()
         };
         if record.id.is_empty() {
+            // This happens only for a Consul version that has no form other than the legacy one.
             record.id = derived_id(&record);
         }
         out.push(INTENTION);

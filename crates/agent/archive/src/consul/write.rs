@@ -77,7 +77,7 @@ pub fn convert(
 ) -> io::Result<Vec<String>> {
     input.rewind()?;
     if meta.version <= VERSION {
-        // The archive is already in Consul's format.
+        // `VERSION` is that of Consul's format, and Tribune's is higher. Nothing needs converting.
         io::copy(input, out)?;
         return Ok(Vec::new());
     }
@@ -269,10 +269,11 @@ fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
         Row::Acl(row) => return acl::write(out, row),
         Row::AclBootstrap(index) => (INDEX, json!({ "Key": acl::BOOTSTRAP, "Value": index })),
         Row::Key(row) => return put_key(out, row),
+        // `write_records` writes the first three kinds at the end. The others are not exported.
         Row::Entry(_)
         | Row::MeshCa(_)
-        | Row::FeatureGates(_)
         | Row::CaRoot(_)
+        | Row::FeatureGates(_)
         | Row::History(_)
         | Row::Lineage(_) => return Ok(()),
     };

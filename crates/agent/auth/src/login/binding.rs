@@ -5,6 +5,7 @@
 //! or identity that the login's token gets. An auth method *maps* the provider's claims to the
 //! names that rules use, such as `value.email` and `list.groups`.
 //!
+//! A mapped claim that was not sent is *unknown* if the user may have it, and otherwise *absent*.
 //! Invariant: a claim is only data. It is substituted once, and the result must be a plain name.
 
 use std::collections::BTreeMap;
@@ -58,7 +59,7 @@ impl Claims {
     pub fn mapped(
         method: &Method,
         jwt_claims: &Value,
-        is_complete: bool,
+        has_all_claims: bool,
     ) -> Result<Claims, LoginError> {
         let mut claims = Claims::default();
         let MethodConfig {
@@ -72,7 +73,7 @@ impl Claims {
                 if find_claim(jwt_claims, claim_name).is_some() {
                     continue;
                 }
-                if !is_complete || is_distributed_claim(jwt_claims, claim_name) {
+                if !has_all_claims || is_distributed_claim(jwt_claims, claim_name) {
                     claims.unknown.push([kind.to_owned(), mapped_name.clone()]);
                 }
             }
@@ -100,7 +101,7 @@ impl Claims {
     }
 
     /// Returns a copy in which every mapped claim that is absent has an empty value.
-    fn completed(&self, method: &Method) -> Claims {
+    fn with_absent_as_empty(&self, method: &Method) -> Claims {
         let mut filled = self.clone();
         for name in method.config.claim_mappings.values() {
             filled.value.entry(name.clone()).or_default();
@@ -124,11 +125,12 @@ impl Claims {
         if paths.iter().any(|path| self.covers_unknown_claim(path)) {
             return false;
         }
-        let completed = self.completed(method);
+        let filled = self.with_absent_as_empty(method);
+        // Before each comparison, the filter calls the closure to get the claims to examine.
         filter.matches_by_depth(
             |path_length| {
                 let tests_whole_map = path_length == 1;
-                if tests_whole_map { self } else { &completed }
+                if tests_whole_map { self } else { &filled }
             },
             &Budget::default(),
         )
@@ -183,7 +185,7 @@ impl Claims {
         template: &str,
         convert: fn(&str) -> String,
     ) -> Result<String, TemplateError> {
-        let values = self.completed(method).value;
+        let values = self.with_absent_as_empty(method).value;
         let is_kubernetes = method.details.kind == "kubernetes";
         let account = &self.serviceaccount;
 
@@ -336,16 +338,18 @@ fn grant(
     let identity_name = |template| bound_name(method, rule, claims, template, &is_identity_name);
     match rule.bind_type.as_str() {
         "templated-policy" => {
-            let is_template = |name: &str| Template::named(name).is_some();
-            let template = bound_name(method, rule, claims, &rule.bind_name, &is_template)?;
-            let needs_name = Template::named(&template).is_some_and(|found| found.needs_name);
+            // `bind_name` selects a templated policy, and `variable` gives the name to apply it to.
+            // Claims are substituted into both.
+            let is_known = |name: &str| Template::named(name).is_some();
+            let policy = bound_name(method, rule, claims, &rule.bind_name, &is_known)?;
+            let needs_name = Template::named(&policy).is_some_and(|found| found.needs_name);
             let name = if needs_name {
                 Some(identity_name(rule.variable.as_deref().unwrap_or_default())?)
             } else {
                 None
             };
             Ok(Grant::Template {
-                template,
+                template: policy,
                 name,
                 datacenters: Vec::new(),
             })

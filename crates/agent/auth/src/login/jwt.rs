@@ -41,7 +41,8 @@ pub(super) async fn verify(
     // A signature that is not valid base64 counts as empty, which no key accepts.
     let signature = decode(signature).unwrap_or_default();
     // The cached keys are tried first. If none matches, the provider may have rotated its keys,
-    // so the second round uses fresh ones.
+    // so the second round uses fresh ones. Keys younger than `FETCH_PAUSE`, the shortest time
+    // between two downloads, count as fresh.
     for keys_age_max in [RENEW_AFTER, FETCH_PAUSE] {
         let provider = providers.of(method, keys_age_max).await?;
         let is_last_round = keys_age_max == FETCH_PAUSE;

@@ -101,6 +101,8 @@ impl Authenticator for Logins {
             let identity = match (method.details.kind.as_str(), step) {
                 ("jwt", LoginStep::Bearer(token)) => {
                     let claims = jwt::verify(&self.providers, &method, &token).await;
+                    // The JWT is the only source of claims, so one that it lacks is absent, not
+                    // withheld.
                     let has_all_claims = true;
                     claims
                         .and_then(|claims| Claims::mapped(&method, &claims, has_all_claims))
@@ -177,6 +179,7 @@ async fn make_token(
     }
 
     let mut grants = Vec::new();
+    // This lists the rules of all auth methods, and `bind` skips those of the others.
     for row in read_acl(server, AclQuery::List(AclKind::BindingRule)).await? {
         let Details::BindingRule(rule) = row.details else {
             continue;

@@ -94,8 +94,8 @@ fn of_environment(environment: &Environment, log: &mut SearchLog) -> Option<Keys
     keys.complete()
 }
 
-/// The sources of credentials that may need a request to AWS's Security Token Service. Each method
-/// returns `None` if its source is not configured.
+/// The sources of credentials that may need a request to AWS's Security Token Service. A method
+/// returns `None` if its source yields no keys, and its caller then tries the next source.
 struct Sources<'a> {
     settings: &'a AwsSettings<'a>,
     region: &'a str,
@@ -135,7 +135,8 @@ impl Sources<'_> {
         } = self.settings;
         let mut profile = profile;
         // Only some tools read `AWS_DEFAULT_PROFILE`, so it may be meant for another program. If
-        // the profile that it selects is unusable, the profile `default` is tried next.
+        // the profile that it selects is unusable, the profile `default` is tried next. Without
+        // `AWS_PROFILE`, only that variable can have selected a profile other than `default`.
         let is_chosen_by_aws_default_profile =
             environment.value("AWS_PROFILE").is_none() && profile.name != "default";
         if is_chosen_by_aws_default_profile {
@@ -149,6 +150,8 @@ impl Sources<'_> {
             };
             profile = default;
         }
+        // This is the last profile to try. A mistake in its settings is only a warning, but an
+        // error that may be temporary ends the search.
         match self.of_profile(profile, log).await {
             Err(CloudError::Settings(cause)) if !stops_search(&cause) => {
                 warn_about_profile(log, profile, cause);
@@ -167,7 +170,8 @@ impl Sources<'_> {
     ) -> Result<Option<Keys>, CloudError> {
         let mut profile = first;
         let mut roles = Vec::new();
-        // The keys at the end of the chain, with which the last role in `roles` is assumed.
+        // The keys at the end of the chain, with which the last role in `roles` is assumed. If
+        // there are none, the keys of the metadata service are used, provided that there is a role.
         let source_keys = loop {
             // In a profile that is used as a source, static keys take precedence over `role_arn`.
             // This allows a profile to name itself as its `source_profile`.
@@ -200,6 +204,7 @@ impl Sources<'_> {
             };
             match self.settings.files.section(name) {
                 Some(source) => profile = source,
+                // The profile `default` need not be written down. It then has no keys of its own.
                 None if name == "default" => break None,
                 None => return Err(SettingsError::NoProfile(name.to_owned()).into()),
             }

@@ -182,6 +182,7 @@ impl InstanceSession {
 
     /// Builds a request for `path`, with the session token if there is one.
     fn call(&self, path: &str) -> Call {
+        // Without a token (IMDSv1), `with_header` leaves the empty header out.
         let token = self.token.as_deref().unwrap_or("").trim();
         let call = Call::metadata(self.action, format!("{}/latest/{path}", self.endpoint))
             .with_header("x-aws-ec2-metadata-token", token);

@@ -38,34 +38,40 @@ pub(crate) async fn discover(
     let settings = AwsSettings::read(environment, log);
     let region = Region::find(join, &settings).await?;
     log.set_location(region.to_string());
-    let (keys, first_result) = match credentials::find(join, &settings, &region.name, log).await {
-        Ok(keys) => {
-            let result = list(join, &settings, &region, keys.clone()).await;
-            (Some(keys), result)
-        }
-        // AWS's token service (STS) is regional, so another region may still yield credentials.
-        Err(error) if is_from_sts(&error) => (None, Err(error)),
-        Err(error) => return Err(error),
-    };
+    let (keys, configured_result) =
+        match credentials::find(join, &settings, &region.name, log).await {
+            Ok(keys) => {
+                let result = list(join, &settings, &region, keys.clone()).await;
+                (Some(keys), result)
+            }
+            // AWS's token service (STS) is regional, so another region may still yield credentials.
+            Err(error) if is_from_sts(&error) => (None, Err(error)),
+            Err(error) => return Err(error),
+        };
 
     // If the region in `AWS_REGION` has an outage, return the error instead of looking for agents
     // in this machine's own region. That variable is usually set for the agent on purpose, whereas
     // other region settings may be meant for other programs.
-    let has_outage = first_result.as_ref().is_err_and(CloudError::is_outage);
+    let has_outage = configured_result.as_ref().is_err_and(CloudError::is_outage);
     if has_outage && has_region_variable(environment) {
-        return first_result;
+        return configured_result;
     }
-    let has_found_agents = first_result.as_ref().is_ok_and(|found| !found.is_empty());
+    let has_found_agents = configured_result
+        .as_ref()
+        .is_ok_and(|found| !found.is_empty());
     if has_found_agents {
-        return first_result;
+        return configured_result;
     }
 
     // The configured region had no agents or returned an error, so look in this machine's own
     // region too. Even an error can mean that the region was wrong: an IAM policy often allows only
     // the regions in use, and a name such as `auto`, meant for an S3-compatible store, does not
     // exist in AWS.
+    //
+    // There is no fallback if the entry sets the region, or if the machine's region
+    // is unknown or the same.
     let Some(machine_region) = region.fallback(&settings).await else {
-        return first_result;
+        return configured_result;
     };
     log.warn(format!(
         "the search found no agents in {region}, so it also tries {machine_region}: set region in \
@@ -81,17 +87,19 @@ pub(crate) async fn discover(
             }
         },
     };
+    // The location in `log` must name the regions that the returned result comes from. So far, it
+    // names the configured region.
     match list(join, &settings, &machine_region, keys).await {
         // The machine's own region has no agents, and the search in the configured region failed.
         // Return that error, which tells the operator more than an empty list.
-        Ok(found) if found.is_empty() && first_result.is_err() => first_result,
+        Ok(found) if found.is_empty() && configured_result.is_err() => configured_result,
         Ok(found) if found.is_empty() => {
             log.set_location(format!("{region} and {machine_region}"));
             Ok(found)
         }
-        second_result => {
+        machine_result => {
             log.set_location(machine_region.to_string());
-            second_result
+            machine_result
         }
     }
 }

@@ -104,6 +104,7 @@ impl KeyFile {
         let source = self.login_credentials();
         let login = source.login(IMPERSONATION_SCOPE, now).await?;
         let source_token = oauth::access_token(&login).await?;
+        // `Call::list` supplies the bearer token, and the permission that a denial will name.
         let call = Call {
             action: "impersonate the service account",
             method: Method::POST,

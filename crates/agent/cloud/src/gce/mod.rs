@@ -50,8 +50,8 @@ pub(crate) async fn discover(
     }
 
     // Try the credentials that the `gcloud` tool has saved on this machine. The operator has not
-    // configured them for the agent, so if Google refuses them, move on to the next credentials
-    // instead of failing.
+    // configured them for the agent, so move on to the next credentials if the login fails for any
+    // reason but an outage, or if Google denies the search.
     for path in account::gcloud_files(environment) {
         let origin = format!("the login of gcloud in {path:?}");
         match Account::of_file(&path, &endpoint, log).await {

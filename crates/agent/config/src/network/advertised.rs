@@ -29,6 +29,7 @@ pub(super) fn by_family(
         );
         let main_lan = in_family(lan, is_ipv6);
         let main_wan = in_family(wan, is_ipv6);
+        // A main WAN address that only repeats the LAN address ranks below the LAN setting.
         let separate_wan = main_wan.filter(|wan| *wan != lan);
 
         if let Some(address) = lan_setting.or(main_lan) {

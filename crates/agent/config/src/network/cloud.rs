@@ -188,6 +188,7 @@ impl CloudJoin {
             Provider::Aws if !self.has_all(&["access_key_id", "secret_access_key"]) => {
                 &["access_key_id", "secret_access_key", "session_token"]
             }
+            // With a complete scale set, `check` has already refused a complete tag.
             Provider::Azure if self.has_all(&["resource_group", "vm_scale_set"]) => {
                 &["tag_name", "tag_value"]
             }
@@ -260,11 +261,13 @@ impl CloudJoin {
     }
 
     /// Describes the keys that the provider needs to select instances, if the entry lacks them.
+    /// Azure needs exactly one way of selecting, so an entry with both gets the same description.
     fn missing_keys(&self) -> Option<&'static str> {
         let (is_complete, needed) = match self.provider {
+            // A missing `tag_value` is only a warning: it selects tags with an empty value.
             Provider::Aws => (self.has("tag_key"), "tag_key and tag_value"),
             Provider::Gce => {
-                let has_label = self.has_pair("label_key", "label_value");
+                let has_label = self.has_name_and_any_value("label_key", "label_value");
                 let has_label_part = self.has("label_key") || self.has("label_value");
                 if has_label_part && !has_label {
                     return Some("both label_key and label_value, or neither");
@@ -278,7 +281,7 @@ impl CloudJoin {
                 let has_one_selector = if self.has_all(&["resource_group", "vm_scale_set"]) {
                     !self.has_all(&["tag_name", "tag_value"])
                 } else {
-                    self.has_pair("tag_name", "tag_value")
+                    self.has_name_and_any_value("tag_name", "tag_value")
                 };
                 (
                     has_one_selector,
@@ -292,7 +295,7 @@ impl CloudJoin {
 
     /// Whether the entry gives both the name and the value of a tag or label. The value may be
     /// empty.
-    fn has_pair(&self, name_key: &str, value_key: &str) -> bool {
+    fn has_name_and_any_value(&self, name_key: &str, value_key: &str) -> bool {
         self.has(name_key) && self.values.contains_key(value_key)
     }
 }
@@ -336,7 +339,7 @@ fn parse_pairs(entry: &str) -> Result<BTreeMap<String, String>, CloudJoinError> 
     while !rest.is_empty() {
         let position = pairs.len() + 1;
         let (key, after_key) = split_key(rest).ok_or(CloudJoinError::OpenQuote(position))?;
-        let has_space_before_equals = !after_key.starts_with('=');
+        let is_spaced_pair = !after_key.starts_with('=');
         if key.is_empty() {
             return Err(CloudJoinError::NotAPair(position));
         }
@@ -345,8 +348,9 @@ fn parse_pairs(entry: &str) -> Result<BTreeMap<String, String>, CloudJoinError> 
             .strip_prefix('=')
             .ok_or(CloudJoinError::NotAPair(position))?;
         // Skip the spaces after `=`, so that `a= b` gives `a` the value `b`. The exception is
-        // `a= b=c`, where another pair follows and the value of `a` is empty.
-        let value_start = if has_space_before_equals || !starts_with_key(after_equals) {
+        // `a= b=c`, where another pair follows and the value of `a` is empty. With a space before
+        // `=` too, as in `a = b=c`, the next word is always the value.
+        let value_start = if is_spaced_pair || !starts_with_key(after_equals) {
             after_equals.trim_start()
         } else {
             after_equals

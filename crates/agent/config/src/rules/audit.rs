@@ -66,7 +66,8 @@ pub fn read(settings: &Settings, findings: &mut Findings) -> AuditConfig {
                 findings.rule(format!("audit.sink {name:?}: another sink has its path"));
             }
             Ok(sink) => sinks.push(sink),
-            // The default path needs `data_dir`, which another file or a flag may still set.
+            // The default path needs `data_dir`, which another file or a flag may still set. If
+            // none does, the missing `data_dir` is reported as an error of its own.
             Err(SinkError::NoPath) if !settings.is_dev() => {}
             Err(error) => findings.rule(format!("audit.sink {name:?}: {error}")),
         }

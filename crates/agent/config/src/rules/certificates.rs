@@ -122,9 +122,10 @@ fn describe_missing_files(config: &RuntimeConfig, settings: &Settings) -> Option
             server_lacks_certificate,
         ),
     ];
+    // Only the first unmet requirement is reported, so the order above chooses the message.
     let (key, required, _) = requirements
         .iter()
-        .find(|(key, _, is_missing)| *is_missing && settings.get(key))?;
+        .find(|(key, _, is_missing)| *is_missing && settings.get::<bool>(key))?;
     Some(format!(
         "{} needs {required}, in tls.internal_rpc or in tls.defaults",
         settings.origin(key)

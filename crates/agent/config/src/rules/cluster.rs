@@ -61,6 +61,7 @@ pub fn role(role: &mut RoleConfig, settings: &Settings, host: Host, findings: &m
 fn bootstrap(role: &RoleConfig, settings: &Settings, findings: &mut Findings) {
     let expect = role.bootstrap_expect;
     let dev = settings.is_dev();
+    // A value of the wrong type has already been reported, and must not cause further errors.
     let is_client = !role.server && !settings.has_wrong_type("server");
     // `bootstrap_expect = 1` means the same as `bootstrap`, so both dev mode and `bootstrap` allow
     // it.
@@ -124,6 +125,8 @@ pub fn gossip(join: &JoinConfig, findings: &mut Findings) {
 pub fn check_allowed_networks(config: &RuntimeConfig, host: Host, findings: &mut Findings) {
     let join = &config.join;
     let network = &config.network;
+    // `tribune validate` may run on another machine, and then does not know the agent's address.
+    let is_agent_machine = host.is_local;
     let uses_lan = true;
     let uses_wan = config.role.server;
     for (key, networks, address, is_used) in [
@@ -142,7 +145,7 @@ pub fn check_allowed_networks(config: &RuntimeConfig, host: Host, findings: &mut
     ] {
         let is_excluded =
             !networks.is_empty() && !networks.iter().any(|allowed| allowed.contains(&address));
-        if is_used && host.is_local && is_excluded {
+        if is_used && is_agent_machine && is_excluded {
             findings.warn(format!(
                 "{key} lacks this agent's own address {address}: agents with the same list ignore \
                  this one. Add its network"
@@ -169,8 +172,8 @@ pub fn refuse_unsupported(
         certificates::between_agents(config, settings, needs_others, findings);
     }
     let expect = config.role.bootstrap_expect;
-    let has_others = is_client || expect > 1 || !config.join.agents.is_empty();
-    if has_others && config.network.serf_lan.is_none() {
+    let needs_gossip = is_client || expect > 1 || !config.join.agents.is_empty();
+    if needs_gossip && config.network.serf_lan.is_none() {
         findings.rule(
             "ports.serf_lan is disabled, but agents find each other by gossip: only a single \
              server works without it",
@@ -214,6 +217,7 @@ fn check_server(config: &RuntimeConfig, settings: &Settings, host: Host, finding
     // validate`, for which `is_local` is false, cannot draw that conclusion. It may not have seen
     // the flag or file that sets `bootstrap_expect`.
     let waits_for_others = host.is_local && !bootstraps_alone;
+    // Missing TLS files are an error if this server needs others, and otherwise only a warning.
     let needs_others = joins_other_server || expect > 1 || waits_for_others;
     certificates::between_agents(config, settings, needs_others, findings);
 }
@@ -351,6 +355,7 @@ pub fn gossip_address(target: &str, network: &NetworkConfig) -> String {
         return target.to_owned();
     }
     let (host, port) = split_port(target);
+    // The gossip port can be disabled only on a single server, which joins nobody.
     let default_port = network.serf_lan.map_or(0, |address| address.port());
     let port: u16 = port
         .and_then(|port| port.parse().ok())

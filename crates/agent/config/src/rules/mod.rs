@@ -2,8 +2,9 @@
 //! about listeners in `network`. All rules run, so that one run reports all mistakes. The messages
 //! match Consul's wherever we have a recording.
 //!
-//! Mistakes are collected in `Findings`: `value` and `rule` add an error, and `warn` a warning. The
-//! functions named `complete_*` also fill in defaults and normalise values.
+//! Mistakes are collected in `Findings`: `value` adds an error for a value that is invalid by
+//! itself, `rule` one for what a rule forbids, and `warn` a warning. The functions named
+//! `complete_*` also fill in defaults and normalise values.
 //! Source: transcripts/config/validate.txt, transcripts/cli/watch.txt.
 
 pub(crate) mod adjusted;

@@ -79,6 +79,7 @@ fn difference(unknown: &str, key: &str) -> usize {
     // unknown name adds twice as much to the difference as a missing word.
     let extra = unmatched_difference(&unknown_words, &key_words);
     let missing = unmatched_difference(&key_words, &unknown_words);
+    // Dividing by the equally weighted number of words gives an average per word.
     let weight = (2 * unknown_words.len() + key_words.len()).max(1);
     let by_words = (2 * extra + missing) / weight;
 

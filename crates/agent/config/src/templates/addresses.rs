@@ -163,6 +163,7 @@ fn join(
 /// Returns the addresses of the interface with the default route. An IPv4 default route through a
 /// gateway takes precedence over any other default route.
 fn default_interfaces(machine: Machine<'_>) -> Addresses {
+    // `has_default_route` is set only for an IPv4 default route through a gateway.
     let has_gateway = machine
         .iter()
         .any(|address| address.interface.has_default_route);

@@ -57,6 +57,8 @@ pub fn expand(text: &str, machine: &[InterfaceAddress]) -> Result<Expanded, Temp
         .into());
     }
     let printed = evaluate::evaluate(&parser::parse(text)?, machine)?;
+    // `evaluate` prints `NOTHING` for a `{{ .. }}` without output. A word that has only such
+    // placeholders is one that the template has failed to produce.
     let is_only_placeholders = |word: &str| word.chars().all(|symbol| symbol == NOTHING);
     let lacks_word = printed.split_whitespace().any(is_only_placeholders);
     Ok(Expanded {

@@ -43,6 +43,7 @@ pub fn select(
         "rfc" => values.split('|').map(rfc_test).collect::<Result<_, _>>()?,
         _ => return Err(AddressError::UnknownSelector(property.to_owned())),
     };
+    // Each test selects by itself. So excluding `a|b` keeps what is outside either network.
     let selected = tests
         .iter()
         .flat_map(|test| addresses.iter().filter(|entry| test(entry) == includes));

@@ -137,12 +137,12 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
     }
 
     async fn serve_next(&mut self) -> io::Result<()> {
-        let Connection {
-            port, peer, calls, ..
-        } = self.connection;
+        let Connection { port, peer, .. } = self.connection;
         // The call counts as unanswered until this guard is dropped.
-        let _unanswered = calls.token();
+        let _unanswered = self.connection.calls.token();
 
+        // `value` fails in two ways: the stream breaks (outer error), or the value is refused for
+        // its size (inner error). Without a header, neither can be answered.
         let header_bytes = self
             .reader
             .value(HEADER_BYTES_MAX)
@@ -203,7 +203,8 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
 }
 
 /// Logs a finished call. If its method was unknown, or its arguments were malformed or too large,
-/// this also logs a warning and counts an unreadable request in the metrics.
+/// this also logs a warning and counts an unreadable request in the metrics. A refusal to sign a
+/// certificate is logged too, and recorded in the list of refused agents.
 fn report(connection: &Connection, method: &str, error: Option<&RpcError>, started: Instant) {
     let Connection { port, peer, .. } = connection;
     let from = peer.address;
@@ -262,6 +263,7 @@ async fn send(
             (Reply::empty(), None)
         }
     };
+    // The encoded reply is `start` followed by `rest`. Several calls may share the bytes of `rest`.
     let Reply {
         start, mut rest, ..
     } = reply;
@@ -320,6 +322,7 @@ async fn write_with_credit(
             let Some(mut permits) = unused_permits.take() else {
                 return Poll::Ready(Ok(0));
             };
+            // If the stream's window is full, `ready!` returns early, which releases `permits`.
             let written = ready!(Pin::new(&mut *writer).poll_write(context, bytes))?;
             // Do not release the permits for the bytes just written, because those bytes are still
             // queued in yamux. `Socket` restores the permits when the bytes leave that queue.

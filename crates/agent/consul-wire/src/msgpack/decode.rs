@@ -313,6 +313,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         let fields = self.enter_struct(name, names, &visitor)?;
         // The visitor of a struct reads all fields, so none can be left over.
         let result = visitor.visit_map(fields);
+        // Leave the level that `enter_struct` has entered.
         self.depth -= 1;
         result
     }

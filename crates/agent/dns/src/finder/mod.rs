@@ -58,7 +58,8 @@ pub struct Finder<'a> {
     /// The domain as the question spells it, for SRV records and as the owner of NS records.
     domain: &'a str,
     shuffler: &'a mut Shuffler,
-    /// The datacenter of the rows that are being read.
+    /// The datacenter of the rows that are being read. A datacenter label or a prepared query
+    /// changes it. Each alias starts again at `Scope::Home`, and restores the value afterwards.
     scope: Scope,
     aliases_left: u8,
     /// True if the reply may depend on the caller's address.
@@ -103,7 +104,8 @@ impl Finder<'_> {
         finder.fail_if_inconclusive(!reply.answers.is_empty());
 
         // The reply can be cached only if it has nothing but the records of the instances, and no
-        // alias was followed.
+        // alias was followed. Each record of an instance has its position noted, so the highest
+        // position is the last answer only if no other record follows and none was cut off.
         let last_position = finder.record_positions.iter().max();
         let has_only_instances = last_position.is_some_and(|last| last + 1 == reply.answers.len());
         let has_followed_alias = finder.aliases_left != ALIASES_MAX;
@@ -238,6 +240,7 @@ impl Finder<'_> {
         let query = typed.query.into();
         let source = self.source;
         let body = match source.fetched.rows(&self.scope, &query) {
+            // The rows have been fetched. `body` is `None` if that has failed.
             Some(body) => body.clone(),
             // This datacenter's data is too old to use, so the query fails.
             None if self.scope == Scope::Home && source.outdated.is_some() => None,
@@ -354,6 +357,7 @@ impl Finder<'_> {
         let found = result
             .as_ref()
             .filter(|found| !found.instances.is_empty())?;
+        // A prepared query may sort its instances by their distance from the caller.
         self.is_for_subnet = true;
         self.scope = if self.is_home(&found.datacenter) {
             Scope::Home
@@ -458,6 +462,7 @@ impl Finder<'_> {
             let Some(target) = self.qualify_with_datacenter(node, name) else {
                 continue;
             };
+            // Forget the failure of the previous target. Nothing had failed before this loop.
             self.findings.has_failed = false;
             records = self.alias_records(owner, target, qtype, ttl_s, depth);
             // If the data for this CNAME target could not be fetched, try the next target. It may
@@ -668,6 +673,7 @@ impl Finder<'_> {
     /// address, or else the name of a service that has it.
     fn ptr_target(&mut self, address: IpAddr) -> Option<Name> {
         let (node, services) = self.ask(query::node_at(address))?;
+        // The query returns a service only if no node has the address.
         let Some(service) = services.first() else {
             return self.node_name(&node, &self.zone());
         };

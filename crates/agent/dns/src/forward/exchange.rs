@@ -63,7 +63,8 @@ pub async fn ask(
     }
     match timeout(time_max, by_tcp(server, &sent)).await {
         Ok(Ok(whole)) if whole.len() <= question.bytes_max => Ok(whole),
-        // Pass on the truncated answer, which makes the client ask again over TCP.
+        // TCP has failed, or its answer is too long for the client. Pass on the truncated answer,
+        // which makes the client ask again over TCP.
         Ok(_) | Err(_) => Ok(answer),
     }
 }

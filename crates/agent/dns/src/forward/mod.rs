@@ -154,6 +154,7 @@ impl Forwarder {
         // If no recursor answers, the client gets only the CNAME record, and can resolve its target
         // itself.
         let answer = self.ask(config, &question).await.unwrap_or_default();
+        // Each answer is paired with its additional records, and an address has none.
         let addresses = records::addresses(&answer)
             .into_iter()
             .map(|record| (record, Vec::new()));

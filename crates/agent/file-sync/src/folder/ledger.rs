@@ -41,7 +41,8 @@ impl Ledger {
     }
 
     /// Reads the ledger, the hidden file that records which KV keys were synced to this directory.
-    /// A missing file yields an empty ledger.
+    /// A missing file yields an empty ledger. This also gives `folder` the remembered modes and
+    /// owners.
     ///
     /// # Errors
     /// If the file cannot be read, or if it shows that the directory is synced from a KV prefix
@@ -52,6 +53,8 @@ impl Ledger {
         let text = folder.tree.text(&name)?.unwrap_or_default();
         let json_marker = if is_template { '#' } else { '/' };
         let json = text.lines().find_map(|line| line.strip_prefix(json_marker));
+        // A template may switch to another prefix, and then starts with an empty ledger. A
+        // directory may not, which is checked below.
         let stored = json
             .and_then(|json| serde_json::from_slice::<Ledger>(json.as_bytes()).ok())
             .filter(|ledger| ledger.prefix == prefix);
@@ -96,11 +99,12 @@ impl Ledger {
     /// them back if it is deleted and created again.
     fn remember_private_files(&mut self, folder: &Folder, keys: &HeldKeys, changes: &Changes) {
         let mut names: Vec<&String> = changes.deleted.iter().collect();
-        // The files that this update deletes are always recorded. If no mode is configured, also
-        // record the files that remain. If somebody else deletes one, it can then be recreated with
-        // its old mode and owner.
+        // Somebody else may delete a file that remains. Without a configured mode, only this record
+        // can give it back its old mode and owner, so the remaining files are recorded too.
         if folder.permissions.mode.is_none() {
             names.extend(changes.written.keys());
+            // In a directory, each key's name is also a file's name. A template's keys are not
+            // files.
             if !is_for_template(folder) {
                 names.extend(&keys.names);
             }
@@ -141,6 +145,7 @@ impl Ledger {
         if keys.names != self.keys.names {
             return false;
         }
+        // `origin` is the cluster that the keys came from. Without keys, there is none to lose.
         if keys.names.is_empty() {
             return true;
         }
@@ -148,7 +153,8 @@ impl Ledger {
     }
 }
 
-/// True if the `sync` block renders a template to one file, instead of filling the directory.
+/// True if the `sync` block renders a template to one file, instead of filling the directory. Only
+/// then do the hidden files have a suffix, `tag`, which holds that file's name.
 fn is_for_template(folder: &Folder) -> bool {
     !folder.tag.is_empty()
 }

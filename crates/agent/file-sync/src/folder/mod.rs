@@ -2,7 +2,8 @@
 //!
 //! An update locks a hidden staging directory (`Folder::lock`), compares the wanted files with
 //! those on disk (`compare`), makes the changes (`apply`), and removes the staging directory
-//! (`finish`). A staging directory that is left over shows that an update was interrupted.
+//! (`finish`). A staging directory that is left over shows that an update was interrupted. A caller
+//! may compare without the lock. Unless the result is empty, it must then lock and compare again.
 //!
 //! The module `moves` rolls back after a failure or crash, `tree` keeps names inside the directory,
 //! `spelling` handles names that a file system treats as equal (such as `DB` and `db`), and
@@ -107,7 +108,7 @@ pub struct Folder {
     tag: String,
     permissions: Permissions,
     /// The mode and owner of files that were not world-readable, to be reused if such a file is
-    /// deleted and later created again.
+    /// deleted and later created again. `Ledger::read` fills this map.
     private: BTreeMap<String, FileAccess>,
     /// The locked staging directory, once there is something to change.
     lock: Option<File>,
@@ -142,7 +143,8 @@ impl Changes {
 }
 
 impl Folder {
-    /// Opens or creates a directory, and rolls back an update that was interrupted.
+    /// Opens or creates a directory, and rolls back an update that was interrupted. `tag` is a
+    /// suffix for the hidden files if only one file is synced, and is empty otherwise.
     ///
     /// # Errors
     /// If the directory cannot be opened or created, or the rollback fails.
@@ -361,7 +363,8 @@ impl Folder {
             for parent in parents(name).rev() {
                 // Keep an empty directory if somebody has customised its permissions. If it were
                 // removed and later created again, those permissions would be lost.
-                if !self.tree.has_new_permissions(parent, self.permissions) {
+                let is_customised = !self.tree.has_new_permissions(parent, self.permissions);
+                if is_customised {
                     break;
                 }
                 let removed = self.tree.remove_empty(parent);
@@ -375,6 +378,7 @@ impl Folder {
 
     /// Removes the staging directory, unless a rollback has failed.
     pub fn finish(&self) {
+        // After a complete update, `recover` finds nothing to roll back, and only cleans up.
         if self.lock.is_some() && Moves::recover(self).is_ok() {
             let _ = self.tree.remove_all(&staging_name(&self.tag));
         }

@@ -142,6 +142,7 @@ impl<'a> Moves<'a> {
             moves.all = parse_list(&text).unwrap_or_default();
         }
 
+        // Also remove the copy of the new files that was made for the user's check command.
         folder.drop_copy();
         // The root's temporary directory comes first, and holds the list of renames. Remove it
         // last, so that an interrupted cleanup can still find the other temporary directories.
@@ -231,9 +232,11 @@ impl<'a> Moves<'a> {
         syncs_each: bool,
     ) -> io::Result<()> {
         let written = self.folder.write_new(staged, name, content)?;
+        // On some systems, the later sync of the whole file system covers only written-out files.
         if syncs_each || NEEDS_WRITE_OUT {
             let sync = if syncs_each { sync_all } else { write_out };
             sync(&written)?;
+            // Only the directories from `move_source` downwards are new. They are the longer paths.
             for parent in parents(staged).filter(|parent| parent.len() >= move_source.len()) {
                 sync(&self.folder.tree.directory(parent)?)?;
             }
@@ -245,7 +248,8 @@ impl<'a> Moves<'a> {
     fn keep_old(&self, name: &str, old: &str) -> io::Result<()> {
         let tree = &self.folder.tree;
         match tree.link(name, old) {
-            // Copy the file if it cannot be linked, unless it is on another file system.
+            // Copy the file if it cannot be linked. A file on another file system is a mount point,
+            // which no rename could replace, so that error is returned.
             Err(error) if error.kind() != io::ErrorKind::CrossesDevices => {
                 let mut file = tree.file(name)?;
                 let mut copy = tree.create(old, Permissions::default())?;
@@ -288,10 +292,13 @@ impl<'a> Moves<'a> {
             // The new content is still at its temporary path, so there is no rename to undo.
             return Ok(());
         }
+        // `new` is gone, so the rename took place, unless the whole hidden directory was lost (on a
+        // tmpfs, for example). Then there is no place to move an added file back to.
         let (hidden_directory, _) = split(new);
         if action == Action::Add && exists(name)? && exists(hidden_directory)? {
             return tree.rename(name, new);
         }
+        // Put back the file that was replaced or deleted.
         if exists(old)? {
             return tree.rename(old, name);
         }

@@ -113,7 +113,8 @@ impl Permissions {
             copy_access_list(old, file)?;
         }
         if let Some(FileAccess { mode, user, group }) = before {
-            // Ignore a failure, because only root may change the owner of a file.
+            // Ignore a failure, because only root may change the owner of a file. The group is set
+            // separately, because that can succeed without root.
             let _ = fchown(file, Some(user), None);
             let has_lost_group = fchown(file, None, Some(group)).is_err();
             let is_configured = self.mode.is_some() || self.owner.group.is_some();

@@ -90,7 +90,7 @@ pub(super) struct Removals {
 enum Found {
     /// The path does not resolve to a differently spelled entry: it either exists as requested, or
     /// is absent. The string is the path in the form in which the file system stores it.
-    SameSpelling(String),
+    OwnOrAbsent(String),
     /// The path resolves to an entry whose name differs in case or Unicode normalisation. Holds the
     /// path of that entry.
     OtherSpelling(String),
@@ -145,7 +145,7 @@ impl<'a, N: Names> Spellings<'a, N> {
         self.check_keys(wanted)?;
         let mut removals = Removals::default();
         for name in gone {
-            if let (_, Found::SameSpelling(listed)) = self.find(name)? {
+            if let (_, Found::OwnOrAbsent(listed)) = self.find(name)? {
                 removals.deleted.insert(listed);
             }
         }
@@ -155,16 +155,17 @@ impl<'a, N: Names> Spellings<'a, N> {
         let mut occupied = Vec::new();
         for key in wanted {
             match self.find(key)? {
-                (_, Found::SameSpelling(listed)) => {
+                // A deleted key and a wanted one may be stored as the same file, which must stay.
+                (_, Found::OwnOrAbsent(listed)) => {
                     removals.deleted.remove(&listed);
                 }
                 (path, Found::OtherSpelling(other)) => occupied.push((key, path, other)),
             }
         }
         for (key, path, other) in occupied {
-            if !removals.respelled.contains_key(path)
-                && !self.is_fully_deleted(&other, &removals.deleted)
-            {
+            // Several keys may lie below one directory `path`, which needs only one check.
+            let is_checked = removals.respelled.contains_key(path);
+            if !is_checked && !self.is_fully_deleted(&other, &removals.deleted) {
                 return Err(clash(key, path, Occupant::File(other)));
             }
             removals.respelled.insert(path.to_owned(), other);
@@ -249,18 +250,18 @@ impl<'a, N: Names> Spellings<'a, N> {
         let mut listed = String::new();
         for path in paths(name) {
             match self.find_last(&join(&listed, last_segment(path)))? {
-                Found::SameSpelling(stored) => listed = stored,
+                Found::OwnOrAbsent(stored) => listed = stored,
                 other @ Found::OtherSpelling(_) => return Ok((path, other)),
             }
         }
-        Ok((name, Found::SameSpelling(listed)))
+        Ok((name, Found::OwnOrAbsent(listed)))
     }
 
     /// Looks up the last segment of `path`. All earlier segments must already match the names on
     /// disk exactly, including their case and Unicode normalisation.
     fn find_last(&mut self, path: &str) -> io::Result<Found> {
         if !self.is_alias(path) {
-            return Ok(Found::SameSpelling(path.to_owned()));
+            return Ok(Found::OwnOrAbsent(path.to_owned()));
         }
         let names = self.names;
         let (directory, part) = split(path);
@@ -268,14 +269,15 @@ impl<'a, N: Names> Spellings<'a, N> {
         // Some file systems store another spelling than they were given: HFS+ decomposes accents.
         let stored = names.list(&alone)?;
         let Some(entries) = self.listing(directory) else {
-            return Ok(Found::SameSpelling(path.to_owned()));
+            return Ok(Found::OwnOrAbsent(path.to_owned()));
         };
         // A macOS companion file `._NAME` must not be taken for `NAME`, nor the other way round.
         let is_candidate = |entry: &&String| {
             entry.starts_with(COMPANION_PREFIX) == part.starts_with(COMPANION_PREFIX)
         };
+        // If the real directory lists the form that the test file got, that entry is `part` itself.
         if let Some(entry) = stored.intersection(entries).find(is_candidate) {
-            return Ok(Found::SameSpelling(join(directory, entry)));
+            return Ok(Found::OwnOrAbsent(join(directory, entry)));
         }
         // Try first the entries that differ only in case, because they are the most likely.
         let likely = entries
@@ -285,7 +287,7 @@ impl<'a, N: Names> Spellings<'a, N> {
         match candidates.find(|entry| names.exists(&join(&alone, entry))) {
             Some(other) => Ok(Found::OtherSpelling(join(directory, other))),
             // No listed entry matches, so the path was created after the directory was listed.
-            None => Ok(Found::SameSpelling(path.to_owned())),
+            None => Ok(Found::OwnOrAbsent(path.to_owned())),
         }
     }
 
@@ -293,6 +295,7 @@ impl<'a, N: Names> Spellings<'a, N> {
     /// companion file `._NAME` is ignored, since it disappears together with `NAME`.
     fn is_fully_deleted(&self, name: &str, deleted: &BTreeSet<String>) -> bool {
         let Ok(parts) = self.names.list(name) else {
+            // `name` cannot be listed, so it is treated as a file.
             return deleted.contains(name);
         };
         let is_companion = |part: &str| {

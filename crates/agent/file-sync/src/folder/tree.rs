@@ -221,7 +221,8 @@ impl Tree {
     }
 
     /// Opens the directory `name`, one path component at a time. If `create_with` is `Some`,
-    /// missing directories on the way are created with those permissions.
+    /// missing directories on the way are created with those permissions. `name` must not contain
+    /// `..`, which `check_names` and `parse_list` refuse.
     fn descend(&self, name: &str, create_with: Option<Permissions>) -> io::Result<File> {
         let mut current = self.root.try_clone()?;
         for segment in name.split('/').filter(|segment| !segment.is_empty()) {

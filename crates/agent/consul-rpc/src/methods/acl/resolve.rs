@@ -4,8 +4,8 @@
 //! Whatever its version, the agent must reach the same verdict as the servers. The token that it
 //! receives therefore has one policy, with all rules that apply in this datacenter, as the servers
 //! have parsed and merged them. Old agents do not know templated policies, and when 1.8.7 merges
-//! two policies for one token, it changes what the first policy allows for other tokens. Stored
-//! roles and policies are served for the tokens that an agent has cached from Consul's servers.
+//! two policies for one token, it changes what the first policy allows for other tokens. An agent
+//! may still hold tokens from Consul's servers, so the stored roles and policies are served too.
 //! Invariant: without `acl:read`, a token can see only its own roles and policies.
 
 use std::collections::BTreeSet;
@@ -261,7 +261,8 @@ fn policy_for_agent(mut row: AclRow) -> Result<Policy, RpcError> {
 }
 
 /// Reads the token that authorises a request for these roles or policies. The token is looked up
-/// only in this server's datacenter.
+/// only in this server's datacenter. That is `context.home`, whereas `context.api` is the
+/// datacenter that the call names.
 async fn caller_token(
     context: &Context,
     ids: &BTreeSet<String>,
@@ -271,6 +272,7 @@ async fn caller_token(
             "a token has more than {IDS_MAX} roles or policies"
         )));
     }
+    // A call without a token uses the stored anonymous token, whose secret is `anonymous`.
     let holder = context.caller.or(&"anonymous".into());
     Ok(by_secret(context, &context.home, holder)
         .await?
@@ -316,6 +318,7 @@ async fn stored_row(
     let consistency = context.options.consistency();
     let read = Read {
         consistency,
+        // This marks the read as an agent's own work, which an overloaded server serves first.
         source: Source::Agent,
         ..Read::of(&Caller::Server)
     };
@@ -342,7 +345,7 @@ fn merged_policy(id: String, permissions: &Permissions) -> AclRow {
         .unwrap_or_default();
     let mut merged = SortedMap::new();
     for rule in policies.iter().flat_map(|policy| policy.rules.iter()) {
-        // File an intention rule under the resource `Service`, so that in `merged` it sorts
+        // `to_hcl` writes an intention rule into the block of the preceding rule. So it must sort
         // directly after the `service` rule with the same name.
         let is_intention = rule.resource == Resource::Intention;
         let sort_resource = if is_intention {

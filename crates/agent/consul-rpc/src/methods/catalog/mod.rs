@@ -86,8 +86,10 @@ async fn deregister(context: Context, request: CatalogDeregistration) -> Result<
             source: Source::Agent,
             ..context.write()
         };
+        // An agent's own sync is not recorded in the audit log.
         (Audit::default(), options)
     } else {
+        // Ending a node's sessions may change keys, whose history records the agent's address.
         (Audit::begin(&context).await?, context.write_of_keys())
     };
     audit.notes.name("node", &request.node);

@@ -142,6 +142,7 @@ impl CatalogRequest {
         }
         let mut options = context.read_options();
         // An overloaded server gives priority to an agent that syncs its own node to the catalog.
+        // Such an agent is recognised by a stale read of the node from which the call comes.
         let is_agent_syncing =
             context.options.allow_stale && super::calling_member(context, &self.node).is_some();
         if is_agent_syncing {

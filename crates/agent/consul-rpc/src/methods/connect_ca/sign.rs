@@ -265,6 +265,7 @@ async fn finish_issuing(
         .into_iter()
         .next();
     let leaf = leaf.ok_or(ClusterError::UnknownRequest)?;
+    // The empty write comes after `signed_at`, so the log has reached at least this index.
     let issued_at = signed_at.0 + 1;
     let issued = IssuedCertificate {
         serial_number: leaf.serial,

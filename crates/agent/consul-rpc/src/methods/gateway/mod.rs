@@ -63,6 +63,7 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
     );
     if !uses_wildcard {
         let entries = context.read(all_entries()).await?;
+        // The read above may have blocked, so test the entries again.
         if !has_wildcard(&entries, &gateway) {
             let permissions = context.permissions().await?;
             let cache_key = format!("{gateway:?} {:?}", permissions.id());

@@ -44,6 +44,8 @@ async fn instances(context: Context, request: CatalogRequest) -> Result<Reply, R
     } else {
         query::instances(read)
     };
+    // The query has no such filter, so the rows are filtered while they are encoded. That encoding
+    // is cached under a key of its own, apart from the unfiltered one.
     if request.health_filter_type == HealthFilter::WithoutCritical {
         let Some(found) = request.read(&context, selection, &INSTANCE).await? else {
             // The request is for a cluster peer, and Tribune has none.

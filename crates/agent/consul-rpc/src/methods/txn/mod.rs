@@ -183,6 +183,7 @@ async fn run(
         return Reply::with_encoded(meta.into(), &encode(&outcome)?);
     }
 
+    // `answer_bytes` takes only the caller from `write`, so it suits a read too.
     let reply_bytes = answer_bytes(api, &write, &operations.ops).await?;
     if reply_bytes > ANSWER_BYTES_MAX {
         return Err(ClusterError::AnswerTooLong.into());
