@@ -82,7 +82,8 @@ pub struct FailoverTarget {
     pub peer: String,
     /// The datacenter to query. Empty means the query's own datacenter.
     pub datacenter: String,
-    /// The service to look up. Empty means the query's own service. Consul has no such field.
+    /// The service to look up when a prepared query fails over to this target. If empty, the query
+    /// looks up the same service as before the failover. Consul has no such field.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub service: String,
 }
@@ -133,7 +134,8 @@ pub struct QueryMeta {
     pub known_leader: bool,
     pub consistency_level: &'static str,
     pub not_modified: bool,
-    /// Consul's number for the mechanism that answered the read.
+    /// Consul uses this number to say whether a blocking query or its streaming backend served the
+    /// read. Tribune always sends 0.
     pub backend: u8,
     #[serde(rename = "ResultsFilteredByACLs")]
     pub results_filtered_by_acls: bool,

@@ -19,8 +19,8 @@ pub struct Why {
     pub known: bool,
     /// If the service is unknown, the known services with the most similar names.
     pub nearest: Vec<String>,
-    /// If the service is unknown, the last time that the answering agent deregistered it because of
-    /// a critical check.
+    /// Describes when this agent last deregistered the service because of a critical check. It is
+    /// set only if the service is unknown, to explain where the service went.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removed: Option<WhyRemoval>,
     /// The setting `dns_config.only_passing`. If true, DNS omits instances in the warning state.
@@ -29,12 +29,13 @@ pub struct Why {
     /// The number of instances on all pages, if the request has a `limit`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub total: Option<usize>,
-    /// The answering agent's load balancers for this service.
+    /// The load balancers for this service that run on the agent which handled the request.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub balancers: Vec<BalancedService>,
 }
 
-/// A removal because a check was critical for longer than `DeregisterCriticalServiceAfter`.
+/// Describes a service instance that an agent has deregistered, because one of its checks was
+/// critical for longer than `DeregisterCriticalServiceAfter`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WhyRemoval {
@@ -75,7 +76,8 @@ pub struct WhyInstance {
 pub struct WhyEligibility {
     /// True if the instance is included in the results.
     pub r#in: bool,
-    /// Why the instance is left out. Empty if it is included.
+    /// The reasons why DNS or a health query does not return this service instance. Empty if the
+    /// instance is returned.
     pub reasons: Vec<Reason>,
     /// Problems that some clients will have with the instance, even though it is included in query
     /// results.
@@ -137,7 +139,8 @@ pub struct WhyCheck {
     pub runs: Option<WhyRuns>,
 }
 
-/// The runs of a check. Durations are relative to the time of the answer.
+/// Statistics on when a health check has run, and with what results. Times such as `next_due_in`
+/// are measured from the moment when the agent built this response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WhyRuns {
@@ -180,7 +183,8 @@ pub struct WhyLastRun {
     pub ago: GoDuration,
     #[serde(serialize_with = "as_text")]
     pub took: GoDuration,
-    /// How late the run began.
+    /// The delay between the time at which the health check was due and the time at which it
+    /// started.
     #[serde(serialize_with = "as_text")]
     pub late: GoDuration,
     /// The result of the run, before thresholds and flap damping are applied.

@@ -133,8 +133,8 @@ impl RequestLines {
         };
     }
 
-    /// Returns the state that follows a line or a piece of one. Pieces are collected until the
-    /// line feed arrives.
+    /// Parses a line of an HTTP request, or a piece of a line, and returns the parser's next state.
+    /// Pieces are buffered until the line feed arrives.
     fn after_line_part(&mut self, part: &[u8]) -> ParserState {
         let ends_line = part.ends_with(b"\n");
         if ends_line && self.partial_line.is_empty() {
@@ -149,8 +149,8 @@ impl RequestLines {
         self.after_line(&line)
     }
 
-    /// Returns the state that follows a line. A line without a line feed has been truncated to
-    /// `LINE_BYTES_MAX`.
+    /// Parses one line of an HTTP request, and returns the parser's next state. If `line` does not
+    /// end with a line feed, it was truncated to `LINE_BYTES_MAX`.
     fn after_line(&mut self, line: &[u8]) -> ParserState {
         let is_truncated = !line.ends_with(b"\n");
         let line = line.trim_ascii_end();
@@ -315,7 +315,8 @@ fn parse_number(text: &[u8], radix: u32) -> Option<u64> {
     u64::from_str_radix(text, radix).ok()
 }
 
-/// Appends `byte` to `encoded`, in the form `%XX` if `reader` needs that.
+/// Appends one byte of a URL to `encoded`, and percent-encodes it if necessary. Which bytes need
+/// encoding depends on `reader`, the kind of server that receives the request.
 fn push_encoded(byte: u8, reader: Reader, encoded: &mut Vec<u8>) {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     if reader.encodes(byte) {

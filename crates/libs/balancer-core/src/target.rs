@@ -93,8 +93,9 @@ impl Instance {
             }
             // The ids of maintenance checks begin with an underscore.
             let is_maintenance = check.check_id.starts_with('_');
-            // A check that the agent does not run itself, and that has changed since it was
-            // registered, was set to critical on purpose, even if its output is empty.
+            // A critical check without output usually has not run yet. But a TTL check, or a check
+            // without a type, gets its status from outside the agent. If it has changed since its
+            // registration, somebody has made it critical on purpose.
             let is_set_from_outside = matches!(&*check.kind, "" | "ttl");
             let was_set = is_set_from_outside && check.modify_index > check.create_index;
             check.output.is_empty() && !is_maintenance && !was_set
@@ -179,7 +180,8 @@ pub(crate) enum AgentState {
     /// The node has no agent, or its agent has failed.
     NoneOrFailed,
     Running,
-    /// The agent has left the cluster, and has not registered the instance again.
+    /// The agent on this service instance's node has left the cluster, which removed the instance
+    /// from the catalog. The agent may only be restarting, but the instance has not reappeared yet.
     LeftGracefully,
 }
 
@@ -342,7 +344,9 @@ impl Target {
         }
     }
 
-    /// Returns true if requests to the instance have succeeded only over the other HTTP version.
+    /// Returns true if the instance seems not to support an HTTP version: HTTP/2 if `is_http2` is
+    /// true, and HTTP/1.1 otherwise. This means that requests to it have succeeded, but never in
+    /// that version.
     pub fn lacks_protocol(&self, is_http2: bool) -> bool {
         let has_http1 = self.statistics.has_http1.load(Relaxed);
         let has_http2 = self.statistics.has_http2.load(Relaxed);

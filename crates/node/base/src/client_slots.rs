@@ -20,8 +20,9 @@ const IPV6_NETWORK_MASK: u128 = u128::MAX << 64;
 #[derive(Debug)]
 pub struct ClientSlots {
     slots_max: usize,
-    /// How long a slot is protected from eviction after it was taken. The protection does not apply
-    /// if the slot's client holds at least two slots more than the client that needs room.
+    /// How long a new connection or stream is safe from being closed to make room for another one.
+    /// For fairness, it is not safe if its client has at least two more open than the client that
+    /// needs room.
     protection_time: Duration,
     occupants: Mutex<Occupants>,
 }
@@ -110,11 +111,12 @@ pub fn counted_address(client: IpAddr) -> IpAddr {
 }
 
 impl Occupants {
-    /// Tries to make room for `client`. It finds the clients with the most open connections or
-    /// requests, and cancels the oldest that any of them has.
+    /// Tries to make room for `client` by cancelling one open connection or request. The victim is
+    /// the oldest one among those of the clients with the most open.
     ///
-    /// Returns false, and cancels nothing, if that one is younger than `protection_time` and its
-    /// client has at most one more open than `client`.
+    /// Returns false, and cancels nothing, if the victim is protected. It is protected while it is
+    /// younger than `protection_time`, unless its client holds at least two slots more than
+    /// `client`.
     fn evict(&mut self, client: IpAddr, protection_time: Duration) -> bool {
         let mut counts: HashMap<IpAddr, usize> = HashMap::new();
         for occupant in self.by_number.values() {

@@ -56,8 +56,8 @@ pub(super) async fn write_command(
     let priority = Priority::of_write(&command, write.source);
     link.check_rate(priority != Priority::Essential)?;
     // The agent's own anti-entropy writes are sent as `Sync`, which fails immediately if no server
-    // is reachable. Anti-entropy retries later anyway, and waiting for a server would delay the
-    // agent's clients.
+    // is reachable. A request to register a service waits for such a write before it is answered,
+    // and would otherwise hang during an outage. Anti-entropy retries the write later.
     let kind = match write.source {
         Source::Agent => RequestKind::Sync,
         _ => RequestKind::Write,
@@ -213,9 +213,10 @@ impl Cluster for ClientAgent {
     fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome> {
         Box::pin(async move {
             let send = |write| write_command(&self.link, command.clone(), write, AgentWork::Write);
-            // `write.note` holds the writer's address and reason, which servers with older versions
-            // of Tribune cannot decode. So a write with a note is tried as it is, and then without
-            // the note. A write without a note starts as if the first attempt had been rejected.
+            // `write.note` holds the writer's address and reason. Servers with older versions of
+            // Tribune cannot decode it, and answer `UnknownRequest`, so the write is then sent
+            // again without the note. `outcome` starts as that error, so that a write that has no
+            // note goes straight to the second send.
             let mut outcome = Err(ClusterError::UnknownRequest);
             if write.note.is_some() {
                 outcome = send(write.clone()).await;

@@ -18,10 +18,12 @@ use tribune_state::{Body, Caller, Index, Query};
 
 use super::reads::Reader;
 
-/// The index of a followed query that has no answer yet. Its next read does not block.
+/// The index with which a loop of blocking queries starts. It means that there is no answer yet, so
+/// the first query returns at once.
 const NO_ANSWER_YET: Index = Index(0);
 
-/// The data that a client agent can show one caller without asking a server.
+/// Answers queries from a client agent's cache, without asking a server. It returns only what the
+/// token of `caller` may read.
 pub(super) struct AgentMemory {
     reader: Arc<Reader>,
     caller: Caller,
@@ -47,7 +49,8 @@ impl AgentMemory {
         })
     }
 
-    /// Records that a query had no answer in memory. The cache may then start to follow it.
+    /// Records that a query could not be answered from the cache. If the query is a repeated one,
+    /// the agent starts to keep its answer up to date in the background.
     fn note_miss(&self, query: &Query) {
         self.reader.store.step(|state, context| {
             let key = (query.clone(), self.caller.clone());
@@ -94,8 +97,9 @@ impl Memory for AgentMemory {
     fn index(&self, query: &Query) -> Option<Index> {
         match self.find(query)? {
             CachedDnsAnswer::View(found) => Some(Index(found.version)),
-            // The time of arrival identifies a followed answer. Its index would not, because
-            // changed permissions can give a different answer at the same index.
+            // This answer came from a background blocking query. Use its arrival time as its
+            // version. Its index would not do, because a change of permissions can give a different
+            // answer at the same index.
             CachedDnsAnswer::Followed(_, arrived_at) => {
                 arrived_at.as_nanos().try_into().ok().map(Index)
             }

@@ -59,7 +59,8 @@ impl fmt::Debug for Federation {
 /// that runs it.
 struct Link {
     agent: Arc<ClientAgent>,
-    /// Tells `agent` the addresses of the remote datacenter's servers.
+    /// Sends the current addresses of the remote datacenter's servers to the client in the `agent`
+    /// field.
     servers: watch::Sender<OwnCluster>,
     used_at: Instant,
     _task: AbortOnDropHandle<()>,
@@ -71,7 +72,7 @@ struct DatacenterList {
     datacenters: Arc<[Datacenter]>,
     conflicts: Arc<[NameConflict]>,
     refreshed_at: Option<Instant>,
-    /// False if no server answered the last request for the list.
+    /// False if the last attempt to fetch the list of datacenters got no answer from a server.
     is_current: bool,
 }
 
@@ -209,7 +210,8 @@ impl Federation {
         // The caller may be a DNS thread, but the link's tasks must run on the main runtime.
         let _context = self.runtime.enter();
         let config = &self.config;
-        // Permissions from another datacenter are never cached.
+        // A lifetime of zero disables the caching of ACL permissions. This agent caches nothing
+        // from a remote datacenter, whose servers check the token of every request themselves.
         let permissions_ttl = Duration::ZERO;
         let settings = ClientAgentConfig {
             datacenter: name.clone(),
@@ -274,7 +276,8 @@ impl DatacenterList {
 }
 
 impl Link {
-    /// Makes the link use the servers of `datacenter`, or no servers if that is `None`.
+    /// Points this client for a remote datacenter at the servers listed in `datacenter`. With
+    /// `None`, the client has no servers.
     fn use_servers(&self, datacenter: Option<&Datacenter>) {
         let addresses = datacenter.map(Datacenter::addresses).unwrap_or_default();
         self.servers.send_if_modified(|list| {
@@ -309,7 +312,8 @@ pub async fn or_anonymous<T, F: Future<Output = Result<T, ClusterError>>>(
     }
 }
 
-/// Keeps the server list of a link current, and closes the link once nobody uses it.
+/// Keeps the client for the remote datacenter `name` supplied with that datacenter's current
+/// servers. Closes the client once it has been unused for `UNUSED_TIME_MAX`.
 async fn maintain_link(federation: Weak<Federation>, name: String) {
     loop {
         sleep(REFRESH_INTERVAL).await;
@@ -322,7 +326,8 @@ async fn maintain_link(federation: Weak<Federation>, name: String) {
             return;
         };
         link.use_servers(list.usable(&name).ok());
-        // The link holds one reference to its agent. Any other belongs to a user of the link.
+        // `link.agent` is the client for the remote datacenter. If its `Arc` has a second
+        // reference, some request is still using it.
         let is_in_use = Arc::strong_count(&link.agent) > 1;
         if is_in_use {
             link.used_at = Instant::now();

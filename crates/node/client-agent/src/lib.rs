@@ -85,7 +85,8 @@ impl ClientAgent {
         ClientAgent::start_link(config, own_cluster, no_remote_datacenter)
     }
 
-    /// Starts an agent that uses the servers of another datacenter.
+    /// Starts a client for sending requests to a remote datacenter. It is a separate `ClientAgent`,
+    /// which talks to that datacenter's `servers` instead of the local ones.
     pub(crate) fn start_remote(
         config: ClientAgentConfig,
         servers: watch::Receiver<OwnCluster>,
@@ -230,7 +231,9 @@ impl ClientAgent {
     }
 }
 
-/// Reports how many cached copies the agent has, and how many services it holds for other agents.
+/// Registers two gauges. `client.views` counts the data sets, such as one service's instances, that
+/// this agent mirrors from the servers. `keeper.services` counts the services whose instances it
+/// caches for other agents to use during a server outage.
 fn register_gauges(reader: &Arc<Reader>, registry: &Registry) {
     let reader = Arc::downgrade(reader);
     registry.compute(move |gauges| {

@@ -30,7 +30,7 @@ pub enum PromotionError {
     EarlierVersion(String),
     #[error("{0} was promoted at the same time, and is the primary now")]
     Overtaken(String),
-    /// The promoted datacenter refused or failed, and gave this reason.
+    /// The chosen datacenter refused to become the primary, or failed to. The string is its reason.
     #[error("{0}")]
     Failed(String),
 }
@@ -67,8 +67,9 @@ pub async fn promote(
         return Ok(report);
     }
 
-    // `report.is_done` becomes true when the datacenter has taken over. From then on, the other
-    // datacenters get their own time to follow it.
+    // There are two deadlines. The chosen datacenter has `MOVE_TIME_MAX` to become the primary,
+    // which sets `report.is_done`. The other datacenters then have `FOLLOW_TIME_MAX` to recognize
+    // it.
     let mut until = Instant::now() + MOVE_TIME_MAX;
     loop {
         let was_done = report.is_done;
@@ -98,7 +99,8 @@ async fn poll_primaries(
 ) -> Result<(), PromotionError> {
     let unanswered = &report.unanswered;
     let statuses = federation.ask_all(|cluster, name| {
-        // A datacenter that did not answer before the promotion is not asked again.
+        // Do not ask a datacenter for its primary if it was already unreachable before the change
+        // of primary began.
         let is_silent = unanswered.iter().any(|silent| silent == name);
         async move {
             if is_silent {
@@ -131,12 +133,14 @@ fn note_followers(
     report.pending.clear();
     for (name, primary) in primaries {
         let follows = primary.as_ref() == Some(&report.datacenter);
-        // A datacenter that names itself as the primary manages its own ACL tokens, so it is not
-        // expected to switch to the new primary. The previous primary is an exception.
+        // A datacenter that reports itself as the primary is independent, and is not expected to
+        // switch to the new primary. That does not apply to the previous primary, which must
+        // switch.
         let is_independent = primary.as_ref() == Some(&name) && name != report.previous;
         if name == report.datacenter {
-            // If the promoted datacenter names neither itself nor the previous primary, another
-            // promotion has won.
+            // This is the datacenter that we are making the primary. If it reports a third
+            // datacenter as the primary, neither itself nor the old one, then that datacenter was
+            // promoted at the same time and has won.
             if !follows
                 && let Some(winner) = primary
                 && winner != report.previous

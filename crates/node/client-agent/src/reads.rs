@@ -38,8 +38,9 @@ type RowsResult = Result<Arc<ReceivedRows>, ClusterError>;
 /// The index to wait for that makes a server answer immediately.
 const NO_WAIT: u64 = 0;
 
-/// Answers the reads of a client agent. An answer comes from a server, from the agent's own cache,
-/// or, during a server outage, from another client agent that stores services.
+/// Answers the reads of a client agent. An answer comes from a server or from the agent's own
+/// cache. During a server outage, service instances can also come from another client agent's
+/// cache.
 pub(super) struct Reader {
     pub link: Arc<ServerLink>,
     pub store: Arc<CacheStore>,
@@ -211,7 +212,8 @@ impl Reading<'_> {
         loop {
             let context = self.reader.link.context();
             let mut view_changes = {
-                // One lock covers the decision and the subscription, so no change is missed.
+                // Check the cached data and subscribe to its changes under the same lock.
+                // Otherwise, a change between the two steps would be missed.
                 let mut state = store.lock();
                 match self.core.wait(&mut state.cache, &context, index) {
                     WaitStep::OnView(topic) => state.waiting.entry(topic).or_default().subscribe(),
@@ -236,8 +238,9 @@ impl Reading<'_> {
             .ok()
     }
 
-    /// Gets the current answer. `ClientRead` picks the next source to try, and this loop reports
-    /// each result back to it.
+    /// Gets the current answer from the agent's cache, a server or another client agent. The
+    /// `ClientRead` state machine decides which of them to try next. This loop carries out each
+    /// step, and reports the result back.
     async fn answer(&mut self, kind: RequestKind) -> ReadResult {
         let Reading {
             reader,
@@ -258,7 +261,8 @@ impl Reading<'_> {
             let step =
                 store.step(|state, context| self.core.step(&mut state.cache, context, input));
             input = match step {
-                // A view without an age is known to be current.
+                // Answer from the agent's copy of the data. The second field is the copy's age if
+                // it may be stale, so `None` means that it is up to date.
                 ReadStep::FromView(view, None) => match store.shared_answer(&view, query, caller) {
                     Some(answer) => return Ok(answer),
                     None => ReadInput::ViewUnusable,

@@ -28,8 +28,8 @@ pub async fn follow_pool(pool: PoolChanges, published: watch::Sender<OwnCluster>
         datacenter,
     } = pool;
     let mut is_problem_logged = false;
-    // `replacement` decides when to switch to another cluster, because all servers of this agent's
-    // own cluster are gone. It measures time from `start`.
+    // If all servers of this agent's cluster are gone, the agent may switch to another cluster.
+    // `replacement` decides when. Its times are measured from `start`.
     let mut replacement = Replacement::default();
     let start = Instant::now();
     loop {
@@ -75,9 +75,9 @@ pub async fn follow_pool(pool: PoolChanges, published: watch::Sender<OwnCluster>
             Ok(()) = knows_pool.changed() => {}
             name = found.recv() => match name {
                 Ok(name) => replacement.joined(&name),
-                // The channel overflowed, and dropped the names of some agents that `retry_join`
-                // reached. That is harmless, because this agent keeps joining until it has a
-                // server.
+                // `found` reports the agents that `retry_join` has reached, which may lead to
+                // another cluster to switch to. Missing a few is harmless, because `retry_join`
+                // keeps running until this agent has a server.
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
             },

@@ -95,7 +95,8 @@ pub(super) struct CacheStore {
 pub(super) struct StoreState {
     pub cache: ClientCache,
     pub dns: DnsMemory<AbortOnDropHandle<()>>,
-    /// The tasks that keep the views current. Removing an entry aborts its task.
+    /// The tasks that stream changes from a server into the agent's cache. Removing an entry aborts
+    /// its task.
     streams: SortedMap<StreamId, AbortOnDropHandle<()>>,
     /// Wakes the blocking queries that wait for cached data, such as one service's instances, to
     /// change. When the data changes, its sender is dropped, which wakes all receivers.
@@ -175,9 +176,10 @@ impl CacheStore {
         }
     }
 
-    /// Answers a query from `found`, the agent's cached copy of the data. The agent also keeps the
-    /// last answer to a query for use during a server outage. If that answer is outdated, it is
-    /// replaced with the new one.
+    /// Answers a query from `found`, data that the agent mirrors from the servers.
+    ///
+    /// The agent may also have saved an earlier answer to this query, as a fallback for server
+    /// outages. If that saved answer is outdated, it is replaced with the new one.
     pub fn answer(&self, found: &Found, query: &Query, caller: &Caller) -> Option<Answer> {
         let answer = found.content.answer(query)?;
         query.unload();
@@ -305,7 +307,8 @@ impl CacheStore {
         Ok(permissions)
     }
 
-    /// Periodically drops idle views, and saves the remaining ones to the cache file.
+    /// Periodically drops the cached server data that nobody has used recently, and saves the rest
+    /// to the cache file.
     pub async fn maintain(self: &Arc<Self>) {
         let (mut saved_access_revision, mut saved_data_revision) =
             self.lock().cache.views.revisions();
@@ -327,8 +330,8 @@ impl CacheStore {
             } else {
                 SAVE_ROWS_INTERVAL
             };
-            // If the tokens' access to the cached data has changed, save immediately. Other changes
-            // are saved only once `interval` has passed.
+            // Save immediately if an ACL token has gained or lost access to any cached data. Other
+            // changes are saved only once `interval` has passed.
             if access_revision != saved_access_revision || saved_at + interval <= now {
                 saved_access_revision = access_revision;
                 saved_data_revision = data_revision;
@@ -338,7 +341,8 @@ impl CacheStore {
         }
     }
 
-    /// Writes the views to the cache file. A failure is ignored, because the file is only a cache.
+    /// Writes the data that this agent mirrors from the servers to the cache file. A failure is
+    /// ignored, because the file is only a cache.
     pub async fn save(&self) {
         let Some(file) = self.config.data_dir.as_ref().map(|dir| dir.join(FILE)) else {
             return;

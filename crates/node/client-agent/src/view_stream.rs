@@ -90,9 +90,10 @@ async fn follow(
                     .lock()
                     .cache
                     .forget_changed_permissions(caller, &batch);
-                // Date the changes by the server's last message, because on a busy machine this
-                // task may run long after they arrived. With a later date, a token whose own
-                // updates have stopped since could be refused this data.
+                // Timestamp the changes with the arrival of the server's last message, not with the
+                // current time. On a busy machine, this task may run much later. The cache hides
+                // data from a token that was last confirmed too long before the data changed, so a
+                // late timestamp could wrongly deny access.
                 let received_at = store.link.context().heard.at;
                 let may_continue = store.step(|state, _| {
                     state

@@ -229,7 +229,8 @@ pub trait Memory: Send + Sync {
     }
 }
 
-/// A server's memory: a view of the whole state, read with the permissions of one caller.
+/// Lets a server answer queries directly from a snapshot of its state, with the permissions of one
+/// caller.
 impl Memory for (Arc<View>, Permissions) {
     fn answer(&self, query: &Query) -> Option<Body> {
         let (view, permissions) = self;
@@ -242,7 +243,8 @@ impl Memory for (Arc<View>, Permissions) {
     fn index(&self, query: &Query) -> Option<Index> {
         let (view, _) = self;
         let indexes = view.indexes(query)?;
-        // A change of the ACLs can change what the caller sees, so it counts as a new version.
+        // A change of the ACLs can change what the caller may see, so it must change the answer's
+        // version number too.
         Some(indexes.answer.max(view.acl().index()))
     }
 }

@@ -4,7 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The response of `operator/copies`.
+/// The response of `GET operator/copies`. It lists the replicated rows, such as tokens and keys,
+/// that differ between a datacenter and the datacenter that it replicates them from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Differences {
@@ -52,8 +53,8 @@ pub enum Side {
     /// The datacenter that the data is replicated from wins. Its rows overwrite those of the
     /// replicating datacenter.
     Source,
-    /// The replicating datacenter wins. Its rows overwrite those of the datacenter that it
-    /// replicates from.
+    /// Resolves a difference in favor of the replicating datacenter. Its rows overwrite those of
+    /// the datacenter that it replicates from.
     Copy,
 }
 
@@ -80,13 +81,13 @@ pub struct Promotion {
     pub pending: Vec<String>,
 }
 
-/// An entry in the response of `/v1/kv-copies/`. After old values of KV keys have been erased from
-/// the history in one datacenter, it names a replicating datacenter that may still have them.
+/// A datacenter that replicates KV keys, and that may still have old values which were erased from
+/// the original datacenter's history. The response of `/v1/kv-copies/` lists these datacenters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Unreached {
     pub datacenter: String,
-    /// Explains why the datacenter may not have erased the old KV values yet, and what happens
-    /// next.
+    /// Explains why a request to erase old values from the KV history may not have taken effect in
+    /// this datacenter yet, and what happens next.
     pub why: String,
 }

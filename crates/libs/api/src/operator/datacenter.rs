@@ -12,7 +12,8 @@ pub const ALL_DATACENTERS: &str = "*";
 /// A request with `dc=*` is sent to every datacenter. This response header lists the datacenters
 /// that did not answer, separated by commas.
 pub const UNANSWERED_HEADER: &str = "x-tribune-unanswered-datacenters";
-/// The `prefix` of the `Replication` that copies configuration entries and the mesh's CA roots.
+/// A special value for the field `Replication::prefix`, which normally holds a KV prefix. It means
+/// that the replicated data consists of configuration entries and the mesh's CA roots.
 pub const MESH_ENTRIES: &str = "mesh entries";
 
 /// A row of `operator/datacenters`.
@@ -92,7 +93,8 @@ pub struct LinkTest {
     pub to: String,
     pub link: Link,
     pub state: LinkState,
-    /// The servers that were tested, and the cause of a failure.
+    /// A human-readable description of this connectivity test: which servers took part, and why the
+    /// test failed if it did.
     pub detail: String,
 }
 
@@ -124,12 +126,13 @@ pub enum Link {
     Port,
     /// The remote server's TLS certificate comes from a trusted CA and has the right name.
     Tls,
-    /// Both datacenters have the same gossip encryption key. The key is needed not only for gossip,
-    /// but also to open a connection to a server's port.
+    /// Tests that the local and the remote datacenter have the same gossip encryption key. The key
+    /// is needed not only for gossip, but also to open a connection to a server's port.
     Key,
-    /// Both datacenters have the same primary datacenter.
+    /// Tests that the local and the remote datacenter agree on which datacenter is the primary.
     Primary,
-    /// The other datacenter accepts the token of the request.
+    /// Tests that the remote datacenter accepts the ACL token of the user who asked for the
+    /// connectivity tests.
     Token,
     Replication,
 }
@@ -153,8 +156,8 @@ impl Link {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LinkState {
-    /// The test does not apply, because the configuration does not use the tested feature, such as
-    /// TLS.
+    /// A connectivity test was skipped, because the configuration does not use the feature that it
+    /// tests, such as TLS.
     Unused,
     Ok,
     /// The test was skipped, because it depends on an earlier test that failed.

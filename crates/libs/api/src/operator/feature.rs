@@ -43,7 +43,7 @@ pub struct FeatureGate {
     /// The state of the gate while any server is older than `min_version`.
     pub before_minimum_version: String,
     pub description: String,
-    /// The part of the program that uses the gate.
+    /// The part of the program that this feature belongs to.
     pub owner: String,
     /// Whether the feature is configured to be on. This is the default unless somebody has changed
     /// the setting.
@@ -59,7 +59,8 @@ pub struct FeatureGate {
     pub reason: String,
     /// The index at which the on/off setting of any feature was last changed.
     pub policy_index: u64,
-    /// The index at which the actual state was determined. In Tribune, it equals `policy_index`.
+    /// The index at which it was last decided whether the feature is actually on
+    /// (`effective_enabled`). In Tribune, it always equals `policy_index`.
     pub status_index: u64,
 }
 

@@ -20,9 +20,11 @@ pub struct ModeReport {
     /// False if the answering server knows no leader. The `mode` that it reports may then be out of
     /// date.
     pub has_leader: bool,
-    /// The index at which the most recently restored backup was taken. Partial restores, such as of
-    /// a KV prefix, do not count. Neither do restores from before the cluster first left the mode
-    /// `Serving`.
+    /// The index at which the most recently restored backup was taken. Restoring only a part of a
+    /// backup, such as a KV prefix, does not update this field.
+    ///
+    /// The cluster only starts to record restores when its mode is first set, for example to
+    /// `Standby` during a migration.
     pub restored_backup_index: Option<u64>,
     /// Tribune's servers in the gossip pool, sorted by name. Failed servers that this cluster has
     /// removed are omitted.
@@ -82,8 +84,8 @@ pub struct ConsulServer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ModeChange {
-    /// The new mode. A request for `Standby` does not change the mode if it is currently
-    /// `Withdrawn`.
+    /// The cluster's new mode, which decides whether it accepts writes. If the cluster is hidden
+    /// from Consul's agents (`Withdrawn`), asking for read-only mode (`Standby`) changes nothing.
     pub mode: Mode,
     /// The names of Consul's servers that the caller has stopped. All agents are immediately told
     /// that these servers are down. A change to `Serving` must list each of Consul's servers that

@@ -83,11 +83,12 @@ struct TypeRecorder<'w> {
     objects: &'w RefCell<BTreeMap<&'static str, Vec<Field>>>,
 }
 
-/// A struct field that is being recorded.
+/// A struct field whose names are known, and whose type `TypeRecorder` is about to find out.
 struct OpenField {
     /// The field's name and aliases.
     names: Vec<&'static str>,
-    /// The cell in which the deserializer stores the field's type.
+    /// Receives this field's type, such as string or list, when serde tries to deserialize the
+    /// field.
     found: Cell<Type>,
 }
 
@@ -112,7 +113,8 @@ impl<'w> TypeRecorder<'w> {
         Some(fields)
     }
 
-    /// Presents `fields` to a visitor as a map, in which reading a value records that field's type.
+    /// Returns a fake map with one entry for each of `fields`. When serde deserializes an entry's
+    /// value, the type that it asks for is stored in that field's `found` cell.
     fn values<'de>(self, fields: &'w [OpenField]) -> impl MapAccess<'de, Error = Error> {
         MapDeserializer::new(fields.iter().map(move |OpenField { names, found }| {
             let name = names.first().copied().unwrap_or_default();

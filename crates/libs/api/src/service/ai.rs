@@ -60,7 +60,7 @@ pub struct AiMcpServer {
     pub protocol_version: String,
 }
 
-/// A program that uses models and tools.
+/// The settings of a service that is an AI agent: a program that calls AI models and tools.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AiAgent {
@@ -74,7 +74,8 @@ pub struct AiAgent {
     pub interceptor: Option<AiAgentInterceptor>,
 }
 
-/// The specializations and the vendor for an AI agent's inference.
+/// Describes the AI model that an agent wants to use: what the model specializes in, and its
+/// vendor.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AiAgentInference {

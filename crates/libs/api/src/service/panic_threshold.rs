@@ -22,9 +22,12 @@ pub struct MassFailure {
 }
 
 impl MassFailure {
-    /// Returns `Some` if the share of healthy instances is below the service's panic threshold, so
-    /// that their health checks should be ignored. Each item says whether one instance is healthy,
-    /// and gives the threshold from its metadata. The highest threshold applies.
+    /// Returns `Some` if so many instances of a service are failing that their health checks should
+    /// be ignored. That is the case if the percentage of healthy instances is below the panic
+    /// threshold.
+    ///
+    /// `instances` yields a pair for each instance: whether it is healthy, and the panic threshold
+    /// in its metadata. If the thresholds differ, the highest one applies.
     pub fn of<'a>(instances: impl Iterator<Item = (bool, Option<&'a str>)>) -> Option<MassFailure> {
         let mut healthy = 0;
         let mut total = 0;

@@ -77,7 +77,8 @@ pub fn named_service(host: &str) -> Option<String> {
     let is_service = labels
         .next()
         .is_none_or(|label| label.eq_ignore_ascii_case("service"));
-    // A host with a datacenter has at least two more labels, of which the last is `consul`.
+    // In `web.service.dc2.consul`, the datacenter follows `service`. So a host names a datacenter
+    // if at least two labels follow `service`, and the last one is `consul`.
     let names_datacenter = labels.next().is_some()
         && labels
             .next_back()

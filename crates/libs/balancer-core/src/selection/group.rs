@@ -3,7 +3,8 @@
 use super::hash::{GOLDEN_RATIO, hash_of, next as next_random};
 use crate::target::Target;
 
-/// The instances that are at the same distance from the balancer.
+/// Service instances that the balancer considers equally close, for example because they are all in
+/// its own zone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Group {
     pub targets: Vec<Target>,

@@ -62,10 +62,12 @@ pub struct Request<'a> {
     pub tried: &'a [String],
 }
 
-/// An instance with its statistics, as it was before an update of the selection.
+/// A service instance from the balancer's previous list of instances. When the list is updated, the
+/// instance's statistics are carried over from here.
 struct PreviousTarget<'a> {
     target: &'a Target,
-    /// True if the instance was getting no requests because of its health checks.
+    /// True if the instance was out of use because of its health checks, before the list of
+    /// instances was updated.
     was_excluded: bool,
 }
 
@@ -136,8 +138,8 @@ impl Selection {
             target.agent = match has_agent_by_instance.get(&key) {
                 Some(true) => AgentState::Running,
                 Some(false) => AgentState::NoneOrFailed,
-                // The instance is absent from the catalog's response. `select_rows` keeps such an
-                // instance only if its agent has left the cluster.
+                // The catalog no longer lists this instance. `select_rows` has kept it in use
+                // anyway, which it only does if the instance's agent has left the cluster.
                 None => AgentState::LeftGracefully,
             };
         }
@@ -186,7 +188,9 @@ impl Selection {
         }
     }
 
-    /// Returns the instances in use whose agents may only be restarting or unreachable.
+    /// Returns the instances that may still work although the catalog no longer reports them as
+    /// healthy. These are instances currently in use whose agent is unreachable or may be
+    /// restarting.
     fn away_instances(
         &self,
         rows: &[&CheckServiceNode],
@@ -200,9 +204,9 @@ impl Selection {
             (Some(row), _) => Instance::is_unchecked(row),
             (None, AgentState::NoneOrFailed) => false,
             (None, AgentState::Running) => departed_nodes.contains(&target.instance.node),
-            // The agent left the cluster earlier, and may be restarting. Keep using the instance
-            // even if its node is back in the catalog, because a restarted agent registers its node
-            // first and its services a little later.
+            // The instance's agent left the cluster earlier, and may be restarting. A restarted
+            // agent registers its node first and its services a little later. So even if the node
+            // is back without this instance, do not assume that the instance was deregistered.
             (None, AgentState::LeftGracefully) => true,
         };
         self.targets()
@@ -217,8 +221,9 @@ impl Selection {
         self.update_all(instances, Vec::new(), now)
     }
 
-    /// Works like [`Selection::update`], and also keeps the statistics of the instances in `out`,
-    /// which receive no requests. Each of those comes with the reason for its exclusion.
+    /// Works like [`Selection::update`], but also takes `out`: the instances that must get no
+    /// requests, each with the reason. They stay in the selection, so that their statistics are not
+    /// lost.
     #[must_use]
     pub fn update_all(
         &self,
@@ -275,7 +280,8 @@ impl Selection {
         }
     }
 
-    /// Returns all instances by id, so that the next selection can take over their statistics.
+    /// Returns all instances by id, including those that get no requests. An update of the instance
+    /// list uses this to carry their statistics over.
     fn previous_targets(&self) -> BTreeMap<&str, PreviousTarget<'_>> {
         let mut by_id: BTreeMap<&str, PreviousTarget<'_>> = BTreeMap::new();
         for target in self.targets() {
@@ -351,8 +357,9 @@ impl Selection {
         self.away_until
     }
 
-    /// Returns true if the instances were only kept in use in case their agents were restarting,
-    /// and the time allowed for that restart is over. They then receive no more requests.
+    /// Returns true if the grace period for this service's instances is over, so that they must get
+    /// no more requests. A grace period begins when no healthy instance remains. During it, the
+    /// balancer keeps using the last known instances, in case their agents are only restarting.
     pub fn has_expired(&self, now: Duration) -> bool {
         self.away_until.is_some_and(|until| now >= until)
     }
@@ -515,11 +522,14 @@ fn is_in_maintenance(row: &CheckServiceNode) -> bool {
 /// How long the last known instances of a service stay in use while their agents are unreachable or
 /// restarting. This is long enough for a machine to reboot.
 const AWAY_TIME_MAX: Duration = Duration::from_secs(120);
-/// When all healthy instances of a service disappear, the balancer looks up at most this many of
-/// their nodes in the catalog. If a node has left the cluster, its agent may only be restarting, so
-/// its instances stay in use. Finding one such node is enough to keep the service available.
+/// The most nodes that the balancer looks up in the catalog after all healthy instances of a
+/// service have disappeared.
+///
+/// The lookup shows why an instance is gone. If its node is still there, the instance was
+/// deregistered. If its node is gone too, the agent may only be restarting, so the instance stays
+/// in use. One usable instance keeps the service available, so a few lookups are enough.
 const LOOKUPS_MAX: usize = 16;
-/// How many times the balancing policy (round robin or least requests) may pick among equally close
-/// instances for one request. If none of its picks can take the request, any usable one of those
-/// instances gets it.
+/// How many times the balancer tries round robin or least requests on one group of instances, such
+/// as those in its own zone. A try fails if the chosen instance cannot take the request. If all
+/// tries fail, the request goes to any usable instance in the group.
 const PICKS_MAX: usize = 4;

@@ -47,7 +47,8 @@ pub enum ResponseBody {
     Failed(BoxError),
 }
 
-/// The state that a response from an instance holds until its body is complete.
+/// The resources that a proxied request holds until the body of its response is complete. For
+/// example, it keeps the request counted in the load of the service instance that serves it.
 pub struct Lease {
     pub owner: Owner,
     pub is_grpc: bool,
@@ -232,7 +233,8 @@ pub(super) fn pass_on(
     Ok(Response::from_parts(parts, body))
 }
 
-/// True if the headers of a response fit a gRPC call, and do not contain its status yet.
+/// Returns true if these response headers may belong to a gRPC response whose `grpc-status` is
+/// still to come in the trailers.
 fn awaits_grpc_status(headers: &HeaderMap) -> bool {
     let may_be_grpc = headers
         .get(CONTENT_TYPE)

@@ -43,9 +43,10 @@ pub(super) struct Worker {
     pub clients: Clients,
     /// Tracks all client connections, including upgraded ones, so that shutdown can wait for them.
     pub connections: TaskTracker,
-    /// Receives new rules.
+    /// Receives the balancer's new configuration after each reload.
     changes: RefCell<watch::Receiver<Arc<Rules>>>,
-    /// The rules that this thread has last received, with its connection pools for them.
+    /// The balancer configuration that this thread currently uses, and the connection pools that
+    /// were created for that configuration.
     current: RefCell<Rc<RulesAndPools>>,
     routed: RoutedUpstreams,
 }
@@ -53,7 +54,8 @@ pub(super) struct Worker {
 /// The response to a request, with what the client's connection needs to know to deliver it.
 pub(super) struct Answer {
     pub response: Response<ResponseBody>,
-    /// The observer of the request, which must be kept until the end of the response.
+    /// The callbacks that are told how this request progresses. They must be kept alive until the
+    /// response has ended.
     pub exchange: Option<Rc<dyn Exchange>>,
     /// When the response must be complete.
     pub deadline: Option<Box<Deadline>>,
@@ -254,7 +256,8 @@ impl Worker {
         // Every new request adds a little to the service's budget of retries.
         route.service.retries.earn();
 
-        // Some HTTP/1 servers require a length, so wait briefly for the end of a body without one.
+        // The request's body has no known length, but some HTTP/1 servers require `Content-Length`.
+        // Wait briefly for the whole body to arrive, so that its length can be sent.
         if parts.version != Version::HTTP_2 && body.size_hint().exact().is_none() {
             let gathered = Box::pin(body.gather()).await;
             gathered.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string()))?;
@@ -322,7 +325,8 @@ impl Worker {
                     () = revoked => {}
                 }
             }
-            // Only now does the request end, both in the instance's load and for its observer.
+            // The tunnel has closed, so the upgraded request is over. Stop counting it in the
+            // service instance's load, and release the callbacks that tracked its progress.
             drop((open_request, exchange));
         };
         spawn_boxed(self.connections.track_future(tunnel));
@@ -330,9 +334,11 @@ impl Worker {
     }
 }
 
-/// Waits until access is withdrawn for a request that is already in progress. `exchange` is the
-/// request's observer, which reports the withdrawal. No waker is needed while that cell is empty,
-/// because the task that polls this future also fills the cell.
+/// Completes if a request in progress loses its authorization, for example because permissions have
+/// changed. `exchange` reports when that happens.
+///
+/// While the `exchange` cell is still empty, this future registers no waker. It needs none, because
+/// the task that polls it is also the one that fills the cell.
 async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
     poll_fn(|context| match exchange.get() {
         Some(exchange) => exchange.poll_revoked(context),
@@ -350,8 +356,9 @@ struct WaitingClient<'a> {
 }
 
 impl WaitingClient<'_> {
-    /// Tells the exchange when the client half-closes its connection, and never completes. No waker
-    /// is needed, because the task that polls this future also reads from the client.
+    /// Waits for the client to close its sending side, and reports that to the request's progress
+    /// callbacks (`self.exchange`). This future never completes. It needs no waker, because the
+    /// task that polls it also reads from the client.
     async fn note_half_close<T>(&self, interim: &Interim<'_>) -> T {
         let closed = poll_fn(|_| {
             if let Some(exchange) = self.exchange.get()

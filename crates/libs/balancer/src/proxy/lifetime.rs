@@ -17,8 +17,8 @@ use tokio_util::task::AbortOnDropHandle;
 /// Limits how long a connection is used. One future signals that the connection should get no new
 /// requests, and the other that it must be closed.
 pub struct Lifetime {
-    /// Completes when new HTTP requests should use another connection. This has no effect on a
-    /// connection that does not carry HTTP.
+    /// Completes when new HTTP requests should use another connection. Connections that do not
+    /// carry HTTP ignore this future.
     pub retirement: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// Completes when the connection must be reset, with everything that it carries.
     pub end: Pin<Box<dyn Future<Output = ()> + Send>>,
@@ -93,13 +93,16 @@ impl LifetimeWatch {
 }
 
 impl Stage {
-    /// Records the retirement and the end as they happen, and then wakes the socket's tasks.
+    /// Follows a connection's `lifetime`. When the connection should take no new requests, this
+    /// cancels `retired`. When it must be closed, this sets `has_ended` and wakes the tasks that
+    /// read and write its socket.
     async fn run_until_end(self: Arc<Self>, lifetime: Lifetime) {
         let Lifetime {
             retirement,
             mut end,
         } = lifetime;
-        // A connection may end without having been retired.
+        // The signal to close the connection (`end`) may come before the signal to stop sending new
+        // requests on it (`retirement`).
         tokio::select! {
             () = &mut end => {}
             () = retirement => {

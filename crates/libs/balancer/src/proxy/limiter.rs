@@ -33,8 +33,9 @@ pub struct Permit(Arc<ConnectionLimiter>);
 #[derive(Clone, Debug)]
 pub struct PauseLimit {
     pub limiter: Arc<ConnectionLimiter>,
-    /// How long a client may read nothing before it is disconnected. With zero, it is disconnected
-    /// only while the proxy is at its connection limit.
+    /// How long a client may read nothing before it is disconnected. Zero disables this timeout.
+    /// Even then, a proxy at its connection limit disconnects clients that have read nothing for
+    /// `PAUSE_WHEN_FULL_MAX`.
     pub send_timeout: Duration,
 }
 
@@ -68,7 +69,7 @@ impl ConnectionLimiter {
         Some(Permit(self.clone()))
     }
 
-    /// Waits until a client fails to get a permit.
+    /// Waits until a new connection or HTTP/2 request finds the proxy at its connection limit.
     pub async fn wanted(&self) {
         self.wanted.notified().await;
     }
@@ -137,13 +138,15 @@ impl PauseLimit {
     }
 }
 
-/// How often a client that waits for a permit asks the threads to close idle connections.
+/// While a new client waits because the connection limit is reached, it retries at this interval.
+/// Each retry asks the proxy's worker threads to close idle connections.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// While the proxy is at its connection limit, it disconnects any client that has read nothing for
 /// this long. Otherwise, stalled clients could occupy all connections and lock out everyone else.
 const PAUSE_WHEN_FULL_MAX: Duration = Duration::from_secs(60);
-/// How many times a client that reads nothing is checked within the pause that it is allowed.
+/// How many times per timeout period the proxy checks whether to disconnect a client that has
+/// stopped reading. For example, a timeout of 60 seconds is checked every 15 seconds.
 const CHECKS_PER_PAUSE: u32 = 4;
 
 #[cfg(test)]

@@ -323,9 +323,9 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
     });
 }
 
-/// Returns the handler for a new connection, if the listener has no `Admission` that creates its
-/// handlers. Returns `None` for HTTP, so that each request is routed by the listener's latest
-/// settings, even after a reload.
+/// Returns the handler for a new connection, for a listener that routes by its own settings. Only a
+/// TCP connection gets one. An HTTP connection gets `None`, so that each of its requests is routed
+/// by the latest settings, even after a reload.
 fn handler_by_settings(current: Rc<RulesAndPools>) -> Option<ConnectionHandler> {
     match current.rules.settings.protocol {
         Protocol::Http => None,

@@ -18,7 +18,8 @@ pub struct Refusal {
     pub(in crate::proxy) text: String,
     /// True if the request was cancelled, which is no problem to report to the operator.
     pub(in crate::proxy) is_cancelled: bool,
-    /// How the instances have failed, or `None` if they are not the cause.
+    /// How the service's instances failed to serve the request. `None` if the error has another
+    /// cause, such as denied access.
     pub(in crate::proxy) failure: Option<Failure>,
     /// The complete response for the client, if it consists of more than the status and the text.
     pub(in crate::proxy) response: Option<Box<Response<Bytes>>>,

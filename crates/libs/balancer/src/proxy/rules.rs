@@ -40,9 +40,11 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Builds the rules of a balancer that routes by its own settings. `own_place` gives the node,
-    /// the zone and the region of this machine. The returned channel yields each service that the
-    /// balancer needs, and the caller must supply its instances until the channel closes.
+    /// Builds the configuration of a balancer that sends requests to the services named in
+    /// `settings`. `own_place` gives the node, the zone and the region of this machine.
+    ///
+    /// The returned channel yields each service that the balancer needs. The caller must supply the
+    /// instances of those services until the channel closes.
     ///
     /// # Errors
     /// Fails if `instance_server_name` is not a valid server name.
@@ -116,7 +118,8 @@ impl Rules {
     /// performs any handshake and creates the connection's handler. Only the `settings` that
     /// concern the listener apply, because each backend has settings of its own.
     pub fn of_admission(admission: Arc<dyn Admission>, settings: LoadBalancer) -> Rules {
-        // The set of services stays empty, because `admission` does the routing.
+        // This balancer looks up no services itself, because the handlers that `admission` creates
+        // decide where requests go. So `services` stays empty.
         let by_host = false;
         let route_count = 0;
         let (services, _) = Services::new(SelectionSettings::default(), by_host, route_count);
@@ -141,7 +144,8 @@ impl Rules {
         self.services.inherit(&earlier.services, selects_same);
     }
 
-    /// Returns a dialer that connects to instances with the settings of these rules.
+    /// Returns a dialer that connects to service instances with this balancer's TLS settings,
+    /// timeout and limits.
     pub(super) fn dialer(&self) -> Dialer {
         let connect_timeout = self.settings.connect_timeout.to_std();
         let limits = self.settings.limits;

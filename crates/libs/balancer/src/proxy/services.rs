@@ -68,9 +68,12 @@ pub struct Instances {
 }
 
 impl Services {
-    /// Creates an empty set of services, with room for `SERVICES_MAX + routes`. For each service
-    /// that is added later, the returned channel yields an `Instances`, through which the caller
-    /// supplies that service's instances.
+    /// Creates an empty set of services. `routes` is the number of configured routes. Each route
+    /// may name another service, so the set has room for that many services in addition to
+    /// `SERVICES_MAX`.
+    ///
+    /// For each service that is added later, the returned channel yields an `Instances` handle. The
+    /// caller supplies the service's instances through that handle.
     pub fn new(
         settings: SelectionSettings,
         by_host: bool,
@@ -151,8 +154,9 @@ impl Services {
         })
     }
 
-    /// Copies the instances that `others` knows, for each needed service whose selection criteria
-    /// are unchanged according to `selects_same`.
+    /// After a reload, copies the known instances from `others`, the services of the previous
+    /// configuration, into `self`. A service is skipped if requests can no longer reach it, or if
+    /// `selects_same` says that the settings for choosing its instances have changed.
     pub fn inherit(&self, others: &Services, selects_same: impl Fn(&str) -> bool) {
         for other in others.all() {
             let name = &other.name;
@@ -261,7 +265,8 @@ impl Service {
         if !self.selection.borrow().is_known {
             let mut changes = self.selection.subscribe();
             let first_read = changes.wait_for(|selection| selection.is_known);
-            // After a timeout, the request continues with the empty selection and is refused.
+            // If the catalog does not answer in time, the service has no known instances, and the
+            // request is refused.
             let _ = tokio::time::timeout(FIRST_READ_TIME_MAX, first_read).await;
         }
         self.selection.borrow().clone()
@@ -388,8 +393,9 @@ impl Instances {
         selection.is_hidden = is_hidden;
         let has_no_instances = rows.is_empty() && selection.targets().next().is_none();
         service.selection.send_replace(Arc::new(selection));
-        // A service that a request's host asked for may never exist, so stop following it if it has
-        // no instances. A later request starts a new lookup.
+        // If services are chosen by the request's host name, a client can name a service that does
+        // not exist. So stop watching the catalog for a service without instances. A later request
+        // starts a new lookup.
         !(self.by_host && has_no_instances)
     }
 
@@ -409,11 +415,12 @@ const MISSING_MS_MAX: u64 = 1000;
 /// How long a request waits for the first catalog read of its service. That read only takes longer
 /// if no server is reachable.
 const FIRST_READ_TIME_MAX: Duration = Duration::from_secs(5);
-/// After an update of the instances, the balancer waits this many times as long as the update took.
+/// Limits the CPU time spent on updating a service's instances. After each update, the balancer
+/// waits this many times the update's duration before it starts the next one.
 const UPDATE_PAUSE_FACTOR: u32 = 100;
 /// The shortest pause between two updates of a service's instances. The pause limits CPU use, and
-/// is derived from the time spent processing the last catalog response. For a small response that
-/// time is too low an estimate, because fetching it costs more than processing it.
+/// normally depends on how long the last catalog response took to process. A minimum is needed
+/// because a small response is quick to process, but still costs CPU time to fetch.
 const UPDATE_PAUSE_MIN: Duration = Duration::from_millis(50);
 const UPDATE_PAUSE_MAX: Duration = Duration::from_secs(1);
 

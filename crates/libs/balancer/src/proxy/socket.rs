@@ -25,7 +25,8 @@ use super::limiter::PauseLimit;
 /// A TCP connection from a client or to an instance.
 pub struct Socket {
     stream: TcpStream,
-    /// The bytes that `put_back` has returned. They are boxed because few connections have any.
+    /// Bytes that were read from the socket and then passed to `put_back`. The next read starts
+    /// with them. They are boxed because few connections have any.
     unread: Option<Box<Bytes>>,
     /// Reads the kernel's state of the connection.
     observer: Observer,
@@ -321,7 +322,8 @@ impl AsyncWrite for Socket {
             if let Some(closing) = &mut self.closing
                 && closing.as_mut().poll(context).is_pending()
             {
-                // Wait as a blocked write does, so that a dead or stalled peer causes an error.
+                // The socket still has unsent data. Treat this like a blocked write: `after_write`
+                // stays pending, but fails if the peer is dead or has stopped reading for too long.
                 return self.after_write(Poll::Pending, context).map_ok(drop);
             }
             let peer = self.observer.peer();

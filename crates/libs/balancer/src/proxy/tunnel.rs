@@ -30,14 +30,16 @@ enum End {
     Closed,
     /// The sending side has failed. The receiving side gets a reset when its socket is dropped.
     SenderFailed,
-    /// Writing to the receiving side has failed. Data that this side sent earlier, in the opposite
-    /// direction, may still be undelivered.
+    /// Writing to the receiving side has failed. Data that the receiving side sent before the
+    /// failure may still have to be delivered in the opposite direction.
     ReceiverFailed,
 }
 
-/// Copies bytes in both directions. Each stream comes with a probe of its socket, because nothing
-/// reads from a side that has half-closed. Without the probe, the death of that side would go
-/// unnoticed while the other side is silent.
+/// Copies bytes between a client and a service instance, in both directions.
+///
+/// Each stream comes with a `Probe`, which checks whether its socket is still connected without
+/// reading from it. After one side has half-closed, nothing reads from that side any more, so its
+/// death could otherwise go unnoticed.
 pub async fn carry(
     (client, client_probe): (impl AsyncRead + AsyncWrite, Probe),
     (instance, instance_probe): (impl AsyncRead + AsyncWrite, Probe),
@@ -102,8 +104,9 @@ async fn finish(first_end: End, remaining: Pin<&mut impl Future>, receiver: &Pro
             _ = remaining => {}
             () = receiver.closed() => {}
         },
-        // The surviving side may be blocked in a write that nobody reads any more. A reset tells it
-        // that the connection has failed.
+        // A write to one side has failed. Allow some time to deliver that side's last data to
+        // `receiver`. If the time runs out, `receiver` may be stuck writing data that nobody reads,
+        // so reset its connection.
         End::ReceiverFailed => {
             if timeout(receiver.dead_after, remaining).await.is_err() {
                 receiver.reset_on_close();

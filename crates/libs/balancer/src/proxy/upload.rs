@@ -75,7 +75,8 @@ struct Upload {
     active_at: Rc<Cell<Instant>>,
     /// True if the instance is ready for more of the body, but the client has not sent any more.
     waits_for_client: Cell<bool>,
-    /// The number of the current delivery attempt. Handles of earlier attempts can no longer read.
+    /// The number of the current attempt to send the request to a service instance. It rises with
+    /// each retry. Only the `RequestBody` with this number may read more of the body.
     attempt: Cell<u32>,
     /// How long the rest of the body is read and discarded, once nobody needs it.
     discard_timeout: Duration,
@@ -275,8 +276,8 @@ impl Deadline {
         if let Some(completed_at) = upload.completed_at.get() {
             return Some(completed_at);
         }
-        // Nothing reads the body until there is a connection to an instance. Until then, the client
-        // may already have sent the whole body and be waiting, so the timeout is measured from the
+        // The proxy only starts to read the body once it has connected to a service instance. If it
+        // has not started yet, the delay is not the client's fault, so the timeout runs from the
         // start of the request.
         let is_unread = !upload.has_begun.get() && !upload.waits_for_client.get();
         if is_unread { Some(self.began) } else { None }

@@ -12,7 +12,8 @@ use std::io;
 
 use rustix::io::{Errno, retry_on_intr};
 
-/// True if [`sync_file_system`] covers only the files that were first passed to [`write_out`].
+/// True if each file must be passed to [`write_out`] before [`sync_file_system`] is called. On
+/// these systems, `sync_file_system` alone does not make a file durable.
 pub const NEEDS_WRITE_OUT: bool = cfg!(not(linux_forms));
 
 /// Makes a file or a directory durable.

@@ -77,7 +77,8 @@ fn copy_attribute(from: &File, to: &File, name: &str, buffer: &mut [u8]) -> io::
     use rustix::fs::{XattrFlags, fgetxattr, fremovexattr, fsetxattr};
 
     let Ok(len) = fgetxattr(from, name, &mut *buffer) else {
-        // The original has no such attribute, but the new file may have inherited one.
+        // `from` does not have the attribute `name`. Remove it from `to`, which may have inherited
+        // it from its directory.
         let _ = fremovexattr(to, name);
         return Ok(());
     };

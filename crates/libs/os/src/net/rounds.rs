@@ -12,9 +12,8 @@ use std::cell::Cell;
 const SKIPPED_WRITES: u32 = 64;
 
 thread_local! {
-    /// Counts how often this thread's tasks have entered or left the yield in `before_write`. A
-    /// task compares the count before and after yielding to learn whether other tasks are writing
-    /// too.
+    /// Incremented just before and just after each `yield_now` in `before_write`. If it changes
+    /// while a task is yielding, other tasks on this thread are writing too.
     static YIELD_EVENTS: Cell<u64> = const { Cell::new(0) };
     /// How many more calls of `before_write` on this thread return at once, without yielding to
     /// other tasks.
@@ -32,15 +31,16 @@ pub async fn before_write() {
     let events_at_entry = count_yield_event();
     tokio::task::yield_now().await;
     let events_at_exit = count_yield_event();
-    // If no other task has entered or left the yield, the only new event is this task's entry.
+    // This task has incremented the counter once before yielding. If that is the only change, no
+    // other task was about to write, and the yield was wasted.
     let was_alone = events_at_exit == events_at_entry + 1;
     if was_alone {
         SKIPS_LEFT.set(SKIPPED_WRITES);
     }
 }
 
-/// Increments `YIELD_EVENTS` when a task enters or leaves the yield in `before_write`. Returns the
-/// counter's previous value.
+/// Increments `YIELD_EVENTS`, and returns its previous value. `before_write` calls this before and
+/// after it yields, to detect whether other tasks are writing at the same time.
 fn count_yield_event() -> u64 {
     YIELD_EVENTS.replace(YIELD_EVENTS.get() + 1)
 }

@@ -8,7 +8,8 @@ use std::task::{Context, Poll};
 use smallvec::SmallVec;
 use tokio::io::AsyncWrite;
 
-/// Messages up to this size are joined. The limit is small because the buffer is on the stack.
+/// The parts of a message up to this size are copied into one buffer and sent with a single plain
+/// write. The limit is small because the buffer is on the stack.
 const JOINED_BYTES_MAX: usize = 2048;
 
 /// Writes the parts of a message, and joins them first if the message is short. Use this instead

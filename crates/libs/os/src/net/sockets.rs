@@ -201,9 +201,9 @@ fn bind_alone(
         // they then do not keep its successor from binding the port.
         Ok(socket) => socket.set_reuse_address(true).map(|()| socket),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            // Test whether `SO_REUSEADDR` allows the bind, and close that socket again. `is_served`
-            // looks for an existing listener by connecting to the port, and the test socket would
-            // hide that listener.
+            // Test whether the bind succeeds with `SO_REUSEADDR`, and close the test socket at
+            // once. `is_served` connects to the port to find an existing listener. If the test
+            // socket were still bound, that connection could go to it instead of to the listener.
             drop(bind(WITH_REUSE)?);
             if is_served() {
                 Err(error)

@@ -18,8 +18,10 @@ use super::family::POLL_INTERVAL;
 use super::process_table::{self, Table, ancestors};
 
 /// Identifies the processes that belong to a child program, even if they have detached themselves
-/// as daemons do. They are the descendants of the process that started the program, apart from its
-/// unrelated children and their descendants.
+/// as daemons do.
+///
+/// Every descendant of `adopter`, the process that started the program, is assumed to belong to it.
+/// The exceptions are the children that `adopter` already had before, and their descendants.
 #[derive(Clone, Debug)]
 pub struct Adoption {
     /// The id of the process that started the child program. On Linux, it becomes the parent of

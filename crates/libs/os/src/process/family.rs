@@ -41,9 +41,9 @@ enum Tracking {
     /// The child program runs in process groups of its own. The `TerminalLoan` is present if this
     /// process lets the program use its terminal, as a shell does for a foreground job.
     Groups(FollowedGroups, Option<Box<TerminalLoan>>),
-    /// Every descendant of this process counts as part of the child program, and this process
-    /// adopts those that become orphans. The program shares the process group of this process, and
-    /// therefore its terminal.
+    /// The child program shares the process group and the terminal of the current process. Its
+    /// processes are found by listing all descendants of the current process. That includes
+    /// orphans, because the current process adopts them.
     #[cfg(linux_forms)]
     Descendants { _stops: StopFollower },
 }
@@ -91,9 +91,9 @@ impl Processes {
         }
     }
 
-    /// From now on, the program's processes that have detached themselves, as daemons do, also get
-    /// signals and are waited for. Call it only to stop the program: a daemon must survive a signal
-    /// such as SIGUSR1.
+    /// Makes later signals and waits also cover the daemons that the child program has started.
+    /// Call this only when the program is being stopped. Otherwise, a routine signal such as
+    /// SIGUSR1 would reach those daemons too, and could kill them.
     pub fn include_detached(&self, adoption: &Adoption) {
         match &self.tracking {
             Tracking::Groups(groups, _) => groups.include_detached(adoption),
@@ -114,9 +114,10 @@ impl Processes {
         }
     }
 
-    /// Sends a signal to the child program and its descendants. A process group that the program
-    /// has created is skipped if its parent process is alive and can forward the signal. Errors are
-    /// ignored, because some processes may have exited already.
+    /// Sends a signal to the child program and its descendants. If the program has started a
+    /// subprocess in a new process group, that group is skipped as long as the subprocess's parent
+    /// is alive to forward the signal. Errors are ignored, because some processes may have exited
+    /// already.
     pub fn send(&self, signal: Signal) {
         if KEYBOARD_SIGNALS.contains(&signal) {
             self.has_sent_interrupt.store(true, Ordering::Relaxed);
@@ -132,7 +133,8 @@ impl Processes {
         }
     }
 
-    /// True if each Ctrl-C that reaches this process reaches the program too.
+    /// True if the child program shares this process's group, so that a Ctrl-C reaches both of
+    /// them.
     pub fn shares_interrupts(&self) -> bool {
         !matches!(self.tracking, Tracking::Groups(..))
     }
@@ -177,9 +179,11 @@ impl Processes {
         }
     }
 
-    /// Returns true while the child program or any of its descendants is running. Also sends SIGINT
-    /// or SIGTERM to each process group whose parent was expected to forward that signal, but has
-    /// exited.
+    /// Returns true while the child program or any of its descendants is running.
+    ///
+    /// This also delivers missed signals. `send` leaves it to a parent process to forward SIGINT or
+    /// SIGTERM to children in other process groups. If the parent has exited since, this signals
+    /// those groups directly.
     fn poll(&self) -> bool {
         match &self.tracking {
             Tracking::Groups(groups, _) => groups.poll(),

@@ -27,8 +27,8 @@ impl FollowedGroups {
         FollowedGroups(Arc::new(Mutex::new(groups)))
     }
 
-    /// From now on, also counts the program's descendants that have moved to another session, as
-    /// daemons do.
+    /// Makes later calls of `send` and `poll` also cover the child program's descendants that have
+    /// moved to another session, as daemons do.
     pub fn include_detached(&self, adoption: &Adoption) {
         lock_and_prune(&self.0).include_detached(adoption.clone());
     }
@@ -42,8 +42,11 @@ impl FollowedGroups {
         }
     }
 
-    /// Returns true while any process of the child program is running. Also sends SIGINT or SIGTERM
-    /// to each process group whose parent was expected to forward that signal, but has exited.
+    /// Returns true while any process of the child program is running.
+    ///
+    /// This also delivers missed signals. `send` leaves it to a parent process to forward SIGINT or
+    /// SIGTERM to children in other process groups. If the parent has exited since, this signals
+    /// those groups directly.
     pub fn poll(&self) -> bool {
         let (mut groups, table) = self.refresh();
         for (group, signal) in groups.take_missed(&table) {
@@ -57,9 +60,9 @@ impl FollowedGroups {
         !groups.is_empty()
     }
 
-    /// Records the process groups that the child program has created so far. A group is recognized
-    /// by its parent process, so it could not be found after a signal such as Ctrl-C has killed
-    /// that parent.
+    /// Records the process groups that the child program has created so far. Call this regularly. A
+    /// group can only be traced to the program while the process that started it is alive, and a
+    /// Ctrl-C may kill that process at any time.
     pub fn note(&self) {
         drop(self.refresh());
     }
@@ -70,7 +73,8 @@ impl FollowedGroups {
         let mut groups = lock_and_prune(&self.0);
         let mut table = process_table::all();
         if groups.includes_detached() {
-            // A daemon of another user cannot be stopped, so a wait for it would never end.
+            // Ignore processes in other sessions (daemons) that we may not signal, such as those of
+            // another user. We cannot stop them, so waiting for them to exit could take forever.
             let own_session = table.get(&getpid().as_raw_pid()).map(|entry| entry.session);
             table.retain(|id, entry| Some(entry.session) == own_session || may_signal(*id));
         }

@@ -21,8 +21,8 @@ const FOR_ALL_GROUPS: [Signal; 3] = [Signal::KILL, Signal::STOP, Signal::CONT];
 
 #[derive(Default)]
 struct Group {
-    /// The SIGINT or SIGTERM that was not sent to this group, because the process that started the
-    /// group was alive to forward it.
+    /// A SIGINT or SIGTERM that we chose not to send to this process group. The process that
+    /// started the group was still alive, and was expected to forward the signal.
     withheld: Option<Signal>,
 }
 
@@ -106,7 +106,8 @@ impl Groups {
         }
     }
 
-    /// True if `process` is in the session of this process, or if other sessions count too.
+    /// True if `process` may be treated as part of the child program, judging by its session. It
+    /// must be in the same session as this process, unless `include_detached` has been called.
     fn is_in_reach(&self, process: Entry, this_process: Entry) -> bool {
         self.includes_detached() || process.session == this_process.session
     }
@@ -151,12 +152,11 @@ impl Groups {
         recipients
     }
 
-    /// Returns the process groups that still need a SIGINT or SIGTERM, each with its signal. Each
-    /// is returned only once.
+    /// Returns the process groups that have probably missed a SIGINT or SIGTERM, each with its
+    /// signal. Each group is returned only once.
     ///
-    /// `recipients` skips a group if its parent process is expected to forward the signal. If that
-    /// parent exits and leaves the group running, as a shell does, it has probably not forwarded
-    /// it.
+    /// A group is not signalled directly while the process that started it is alive to forward the
+    /// signal. But that process may exit without forwarding it, as a shell does.
     pub fn take_missed(&mut self, table: &Table) -> Vec<(i32, Signal)> {
         let with_parent = self.groups_with_parent(table);
         let mut missed = Vec::new();

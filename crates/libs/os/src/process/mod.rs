@@ -61,8 +61,8 @@ pub fn ignores_hangup() -> bool {
     signal_action::is_ignored(Signal::HUP)
 }
 
-/// Returns true until a process has exited. The portable form also returns true for a zombie, which
-/// has exited but has not been reaped.
+/// Returns true until a process has exited. If Linux's process table is not available, this also
+/// returns true for a zombie, which has exited but has not been reaped.
 pub fn is_running(id: Pid) -> bool {
     #[cfg(linux_forms)]
     if process_table::is_readable() {

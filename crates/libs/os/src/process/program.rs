@@ -17,7 +17,8 @@ static AT_START: LazyLock<Option<Location>> = LazyLock::new(|| {
 /// Records where this program's file is. Call this first in `main`, before a symbolic link or the
 /// working directory can change.
 pub fn remember() {
-    // `linux_forms` is set on Linux, where the kernel knows the file, so the lookup can wait.
+    // On Linux (`linux_forms`), the kernel can report the path of our executable at any time. On
+    // other systems, the path must be looked up right now.
     if cfg!(not(linux_forms)) {
         LazyLock::force(&AT_START);
     }

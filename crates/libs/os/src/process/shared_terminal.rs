@@ -43,7 +43,8 @@ impl Drop for StopFollower {
 /// Stops all descendants outside the process group of this process, and returns their ids.
 fn stop_other_groups() -> Vec<Pid> {
     let mut stopped = Vec::new();
-    // Several rounds are needed, because a worker may start another one before its signal arrives.
+    // List the descendants repeatedly, because one of them may start a new process just before our
+    // SIGSTOP reaches it.
     for _ in 0..ROUNDS_MAX {
         let mut running = process_table::descendants();
         running.retain(|id| !stopped.contains(id) && !is_in_own_group(*id));
@@ -62,7 +63,7 @@ fn is_in_own_group(id: Pid) -> bool {
     getpgid(Some(id)) == Ok(getpgrp())
 }
 
-/// How often `stop_other_groups` looks for more descendants to suspend. The limit only matters if a
-/// descendant belongs to another user. That process cannot be suspended, so it could start new
-/// processes forever.
+/// The maximum number of times that `stop_other_groups` looks for more descendants to suspend. The
+/// limit only matters if a descendant belongs to another user. That process cannot be suspended, so
+/// it could start new processes forever.
 const ROUNDS_MAX: usize = 10;

@@ -37,8 +37,8 @@ pub fn has_controlling_terminal() -> bool {
     File::open("/dev/tty").is_ok()
 }
 
-/// Returns true if the standard input is the controlling terminal. Job control applies only to that
-/// terminal, and any process group may read a different one.
+/// Returns true if the standard input is this process's controlling terminal. Only then does a
+/// process have to be in the foreground to read it. Other terminals have no job control.
 pub(super) fn has_job_control() -> bool {
     tcgetpgrp(stdin()).is_ok()
 }
@@ -140,7 +140,7 @@ impl Interrupt {
 
 /// The child program, as job control sees it.
 struct Job {
-    /// The process group that the program leads.
+    /// The process group that the child program was started in. Its id is the child's process id.
     group: Pid,
     /// All of the program's process groups, including those that it has started itself.
     groups: FollowedGroups,
@@ -164,9 +164,9 @@ impl Job {
             let Some(stop) = stop else { continue };
             let needs_terminal = stop != Signal::TSTP;
             self.wants_terminal |= needs_terminal;
-            // The child may have been stopped by SIGTTIN or SIGTTOU, for using the terminal from
-            // the background. It can continue at once if this process or the child is in the
-            // foreground. In every other case, this process stops too.
+            // If the child was stopped for using the terminal (SIGTTIN or SIGTTOU), and either of
+            // us is in the foreground, it can have the terminal and continue at once. Otherwise,
+            // suspend this process too, so that the shell sees the whole job as stopped.
             let is_terminal_available = is_in_foreground(getpgrp()) || is_in_foreground(self.group);
             let can_continue = needs_terminal && is_terminal_available;
             if !can_continue {

@@ -38,7 +38,8 @@ const LISTS_BYTES_MAX: usize = 32 << 20;
 /// The estimated memory of a cached list, in addition to its rows.
 const LIST_FIXED_BYTES: usize = 1 << 10;
 
-/// The latest fetch of each service.
+/// For each service, the latest attempt to fetch its instances from other client agents during a
+/// server outage.
 type Rounds = Cache<ServiceName, Arc<Round>, LISTS_BYTES_MAX>;
 
 /// One attempt to fetch a service's instances from its keepers (the client agents that store it for
@@ -48,12 +49,14 @@ struct Round {
     /// The service's instances as previously fetched from other agents. They stay in use unless
     /// this fetch returns newer ones.
     earlier: Option<SealedRows>,
-    /// The result of this fetch, once it has finished. It holds `None` if there is no signed list.
+    /// The newest known list of the service's instances, which is set once the other agents have
+    /// been asked. It holds `None` if no list with a server's signature was found.
     newest: OnceCell<Option<SealedRows>>,
 }
 
 impl Round {
-    /// Returns the result of this fetch or, if it has not finished, that of the previous one.
+    /// Returns the service's instances as fetched from other client agents. While the current
+    /// request to those agents is still in progress, returns the previously fetched instances.
     fn best_list(&self) -> Option<&SealedRows> {
         self.newest.get().unwrap_or(&self.earlier).as_ref()
     }
@@ -66,16 +69,21 @@ pub struct Keepers {
     /// The addresses of the live keepers (client agents that store services for others to use
     /// during a server outage), by node name.
     pub(super) living: ArcSwap<BTreeMap<String, SocketAddr>>,
-    /// A copy of `living` from the last time that this agent knew of a server. It is used while
-    /// `living` is empty, as it is after this agent has left the gossip pool.
+    /// The last known addresses of the keepers (client agents that store service instances for
+    /// others to use during a server outage). They are used while gossip lists no live keeper, as
+    /// after this agent has left the gossip pool. They are updated only while this agent knows of a
+    /// server.
     pub(super) remembered: ArcSwap<BTreeMap<String, SocketAddr>>,
-    /// The credentials with which this agent and a keeper authenticate each other, if it has any.
+    /// The credentials with which client agents authenticate each other when they share service
+    /// instances during a server outage. `None` if this agent has none.
     pub(super) pass: ArcSwapOption<KeeperCredentials>,
     rounds: Mutex<Rounds>,
 }
 
 impl Keepers {
-    /// Returns the terms on which this agent may ask keepers, or `None` if it has no credentials.
+    /// Returns this agent's permission to fetch service instances from other client agents during a
+    /// server outage. It says when the permission expires, and whether ACLs were checked. Returns
+    /// `None` if no server has issued credentials to this agent.
     pub fn access(&self) -> Option<KeeperAccess> {
         let note = &self.pass.load_full()?.note;
         Some(KeeperAccess {
@@ -84,7 +92,9 @@ impl Keepers {
         })
     }
 
-    /// Returns the newest list of a service's instances that a server has signed.
+    /// Fetches a service's instances from the client agents that store them for use during a server
+    /// outage. Returns the newest list among their replies and the previously fetched list. Only
+    /// lists that a server has signed are accepted.
     pub async fn list(&self, now: Duration, service: &ServiceName) -> Option<SealedRows> {
         let credentials = &self.pass.load_full()?;
         let round = self.current_round(now, service);
@@ -102,8 +112,8 @@ impl Keepers {
 
             let candidates = answers.into_iter().flatten().chain(round.earlier.clone());
             let newest = candidates.max_by_key(SealedRows::recency);
-            // This cache entry was inserted before its result was known. Insert it again, so that
-            // the cache accounts for the size of the fetched instances.
+            // `round` was put into the cache before the instances had been fetched, so its recorded
+            // size is outdated. Insert it again with the right size.
             let bytes = cached_bytes(service, newest.as_ref());
             self.rounds().insert(service.clone(), round.clone(), bytes);
             newest
@@ -111,8 +121,9 @@ impl Keepers {
         round.newest.get_or_init(ask_all).await.clone()
     }
 
-    /// Returns the cache entry for the latest fetch of a service from other agents. If there is
-    /// none, or it is older than `ASK_INTERVAL`, creates a new entry for the caller to fill.
+    /// Returns the current `Round` for a service: one attempt to fetch its instances from other
+    /// client agents, which concurrent reads share. Creates a new one if there is none, or if the
+    /// last one is older than `ASK_INTERVAL`.
     fn current_round(&self, now: Duration, service: &ServiceName) -> Arc<Round> {
         let mut rounds = self.rounds();
         let earlier = match rounds.find(service, |round| Some(round.clone())) {

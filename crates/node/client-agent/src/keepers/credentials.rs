@@ -35,24 +35,26 @@ use crate::cache_file;
 const FILE: &str = "keeper-note.bin";
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// The size limit for the two short messages between agents: the server-signed statement that
-/// authenticates an agent, and the request for a service's instances.
+/// The size limit for two kinds of message that one client agent sends to another: its
+/// server-signed permit, and its request for a service's instances.
 pub(super) const SHORT_BYTES_MAX: usize = 4 << 10;
 
-/// The credentials with which client agents authenticate each other when one fetches stored
-/// services from another during a server outage. Both sides of the connection need them.
+/// During a server outage, a client agent can fetch a service's instances from another client
+/// agent. Both agents need these credentials to authenticate each other.
 #[derive(Serialize, Deserialize)]
 pub(super) struct KeeperCredentials {
     certificate: Vec<u8>,
     key: Vec<u8>,
     pub note: Note,
-    /// A server's signature of `note`.
+    /// A server's signature of `note`, the permit that lets the holder of `certificate` exchange
+    /// service instances with other client agents.
     signature: Bytes,
     pub servers: ServerKeys,
 }
 
 impl KeeperCredentials {
-    /// Loads the credentials that an earlier process saved, if the file can be read.
+    /// Loads this agent's credentials for connecting to other client agents, which it saved before
+    /// its last restart. Returns `None` if the file cannot be read.
     pub fn load(data_dir: &Path) -> Option<KeeperCredentials> {
         cache_file::read(&data_dir.join(FILE), FILE_BYTES_MAX)
     }
@@ -178,10 +180,11 @@ impl KeeperCredentials {
         }
     }
 
-    /// True if a peer's `note` is for `certificate`, has not expired, and is signed by a server.
+    /// Returns true if `note`, the permit that another agent has presented, is valid. It must name
+    /// that agent's `certificate`, must not have expired, and must be signed by a server.
     fn admits(&self, certificate: &[u8], note: &Note, signature: &[u8], wall_ms: u64) -> bool {
-        // If this agent's credentials were issued with ACLs enabled, reject a peer whose
-        // credentials were issued without an ACL check.
+        // `is_checked` means that a server verified the agent's ACL token before issuing its
+        // permit. If that was done for this agent, require it of the peer too.
         let lacks_acl_check = self.note.is_checked && !note.is_checked;
         note.certificate == hash(certificate)
             && wall_ms < note.until_ms

@@ -29,16 +29,19 @@ use super::ask::Keepers;
 use super::credentials;
 use super::credentials::SHORT_BYTES_MAX;
 
-/// The shortest time between two queries for the names of all services, from which this agent picks
-/// the services that it stores for other agents.
+/// The shortest time between two queries for the names of all services. This agent uses the names
+/// to work out which services it must cache, so that other agents can fetch their instances during
+/// a server outage.
 const NAMES_PAUSE: Duration = Duration::from_secs(1);
-/// The longest wait of the blocking query for the names of all services. After each query, this
-/// agent recomputes which services it must store for other agents. That also depends on which other
-/// agents store services, so it can change while the names stay the same.
+/// The longest wait of the blocking query for the names of all services.
+///
+/// Some client agents cache service instances for others to use during a server outage, and divide
+/// the services among themselves. Each recomputes its share after this query returns. The wait is
+/// short because the shares also change when one of these agents joins or leaves.
 const NAMES_WAIT: Duration = Duration::from_secs(3);
 
-/// The most agents that can fetch stored services from this agent at the same time. Further agents
-/// have to wait.
+/// The most client agents that can fetch service instances from this agent at the same time.
+/// Further agents have to wait.
 const ASKERS_MAX: usize = 1024;
 /// The time limit for answering one agent's request. The requesting agent gives up after this time
 /// anyway.
@@ -46,7 +49,8 @@ const ASKER_TIME_MAX: Duration = Duration::from_secs(1);
 /// The pause after a failure to accept a connection, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
-/// This agent in its role of storing services for other agents.
+/// The part of a client agent that caches the instances of some services, so that other agents can
+/// fetch them while no server is reachable.
 #[derive(Clone)]
 pub(crate) struct Keeper {
     pub store: Arc<CacheStore>,
@@ -80,9 +84,9 @@ impl Keeper {
                 ..Read::stale(&caller)
             };
             let names = agent.read(query::services(), read).await;
-            // Change the set of stored services only while there is a leader. Without one, this
-            // agent could drop services that it has, and be unable to fetch the newly assigned
-            // ones.
+            // Change which services this agent caches for other agents only while there is a
+            // leader. Without a leader, it could drop the services that it has, and then be unable
+            // to fetch their replacements.
             let may_hold = self.has_credentials() && agent.contact().known_leader;
             if may_hold && let Ok(names) = names {
                 names_index = names.shared().answer().index;
@@ -110,7 +114,8 @@ impl Keeper {
         }
     }
 
-    /// Counts the stored services that this agent could serve to other agents right now.
+    /// Counts the services whose instances this agent has cached, and could give to other client
+    /// agents if the servers became unreachable right now.
     pub fn held_count(&self) -> usize {
         let living = self.keepers.living.load_full();
         let own_name = self.name();
@@ -166,8 +171,9 @@ impl Keeper {
         }
     }
 
-    /// Reads the name of a service from another agent, and replies with the stored list of its
-    /// instances, which a server has signed. The reply is `None` if this agent has no such list.
+    /// Answers another client agent's request for the instances of one service. The reply is the
+    /// cached list of instances with a server's signature, or `None` if this agent has no signed
+    /// list.
     async fn answer(self, socket: TcpStream) -> io::Result<()> {
         let pass = self
             .keepers

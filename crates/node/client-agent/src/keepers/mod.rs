@@ -32,7 +32,8 @@ use super::store::CacheStore;
 use crate::cache_file;
 use crate::keepers::credentials::KeeperCredentials;
 
-/// The file in the data directory that holds the addresses of the keepers.
+/// The file in the data directory with the addresses of the keepers: the client agents from which
+/// service instances can be fetched during a server outage.
 const ADDRESSES_FILE: &str = "keepers.bin";
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -57,10 +58,11 @@ pub struct KeeperConfig {
     pub listener: Option<TcpListener>,
 }
 
-/// Runs the background work for keepers, the client agents that store services for others to use
-/// during a server outage. Every agent tracks which keepers are alive, and renews its credentials
-/// for connecting to them. If this agent is a keeper itself, it also stores and serves the services
-/// that are assigned to it.
+/// Runs the background work that keeps services discoverable during a server outage. Some client
+/// agents, called keepers, cache service instances so that other agents can fetch them.
+///
+/// Every agent tracks which keepers are alive, and renews the credentials that it needs to connect
+/// to them. If this agent is a keeper, it also caches and serves its share of the services.
 pub(super) async fn run(
     agent: &dyn Cluster,
     store: &Arc<CacheStore>,
@@ -83,7 +85,9 @@ pub(super) async fn run(
         keepers.pass.store(Some(Arc::new(saved)));
     }
     let is_keeper = listener.is_some();
-    // Becomes true once any keeper is known. Until then, no credentials are requested.
+    // Becomes true once this agent knows of a keeper (a client agent that caches service instances
+    // for others to use during an outage). Until then, it does not ask the servers for the
+    // credentials to connect to keepers.
     let has_keepers = watch::Sender::new(is_keeper);
     let keeping = async {
         if let Some(listener) = listener {
@@ -106,8 +110,8 @@ pub(super) async fn run(
     tokio::join!(following, renewing, keeping);
 }
 
-/// Watches the gossip pool for live keepers (client agents that store services for others to use
-/// during a server outage). Saves their addresses for the next start of the agent.
+/// Watches the gossip pool for live keepers: the client agents from which service instances can be
+/// fetched during a server outage. Saves their addresses for the next start of the agent.
 async fn follow_pool(
     keepers: &Keepers,
     dialer: &Dialer,

@@ -48,9 +48,9 @@ impl ReceivedAnswer {
     /// applied it. A failure then becomes `LeadershipLost`, which tells the caller that the outcome
     /// is unknown.
     ///
-    /// The same applies if the server refused a write because another datacenter owns the data.
-    /// Forwarding the write to that datacenter could apply it twice: this datacenter may become the
-    /// primary, and then accept the request that the other server received.
+    /// With `is_uncertain`, the reply that another datacenter owns the data also becomes
+    /// `LeadershipLost`. The caller would otherwise forward the write to the owner, and it could be
+    /// applied twice. The other server may still apply it if this datacenter becomes the primary.
     pub fn into_result(self, is_uncertain: bool) -> Result<ReceivedAnswer, ClusterError> {
         let is_rejected = self.is_failure() || self.is_owned_elsewhere();
         if is_uncertain && is_rejected {

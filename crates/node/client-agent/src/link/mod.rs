@@ -235,9 +235,11 @@ impl ServerLink {
         contact.shown_at = contact.seen_at;
     }
 
-    /// Records that a client is getting an answer from the agent's cache, with data as of log
-    /// position `at`. The position is capped at the highest one that a server has reported, because
-    /// cached data that was loaded from disk may come from another cluster.
+    /// Records that a client has seen cached data as of Raft log position `at`, so that later reads
+    /// do not return older data.
+    ///
+    /// `at` is capped at the highest position that a server has reported. Data loaded from disk may
+    /// come from another cluster, with a position that this cluster's log has not reached.
     pub fn note_shown_at(&self, at: u64) {
         let contact = &mut self.state().contact;
         contact.shown_at = contact.shown_at.max(at.min(contact.seen_at));
@@ -296,7 +298,8 @@ impl ServerLink {
         Err(ClusterError::RateLimited)
     }
 
-    /// Returns the current time and connection state, which decide whether a local copy is usable.
+    /// Returns the current time and the state of the connection to the servers. The agent's cache
+    /// needs them to decide whether its data is fresh enough to answer a query.
     pub fn context(&self) -> CacheContext {
         let state = self.state();
         let contact = state.contact;
@@ -341,7 +344,8 @@ impl ServerLink {
         }
     }
 
-    /// Sends work that is answered with a reply rather than with rows, such as a write.
+    /// Sends an encoded request to a server, and returns its `Reply`. Use this for requests such as
+    /// writes, but not for queries, whose results arrive in another format.
     pub async fn request_reply(
         self: &Arc<Self>,
         kind: RequestKind,

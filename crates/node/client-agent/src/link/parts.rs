@@ -11,18 +11,19 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 
-/// The first this many bytes of each answer do not count against `PROCESS_BUDGET`, the memory limit
-/// for huge answers. These uncounted bytes cannot pile up in many half-received answers, because a
+/// Only the bytes of a server's answer beyond this length count against the memory limit
+/// `PROCESS_BUDGET`. The uncounted bytes cannot pile up in many half-received answers, because a
 /// server sends only one long answer at a time.
 const FREE_BYTES: usize = 8 << 20;
 
-/// The memory limit that all huge answers in this process share. It is only a sixteenth of the
-/// available memory, because an answer needs about four times its size in total: once as received,
-/// once decoded, and twice for the responses built from it.
+/// The process-wide memory limit for answers from servers that are longer than `FREE_BYTES`. It is
+/// only a sixteenth of the available memory, because an answer needs about four times its size:
+/// once as received, once decoded, and twice for the responses built from it.
 static PROCESS_BUDGET: LazyLock<Arc<Budget>> =
     LazyLock::new(|| Budget::new(tribune_os::machine::allowance::bytes() / 16));
 
-/// A memory budget for the bytes by which answers exceed `FREE_BYTES`.
+/// Limits the total memory of large answers from servers. The first `FREE_BYTES` of each answer are
+/// not counted.
 struct Budget {
     bytes_max: usize,
     used_bytes: AtomicUsize,
@@ -79,7 +80,8 @@ impl Parts {
         Bytes::from_owner(self)
     }
 
-    /// The number of this answer's bytes that count against the budget.
+    /// Returns how many bytes of this answer count against the process-wide memory limit for large
+    /// answers.
     fn counted_bytes(&self) -> usize {
         self.bytes.len().saturating_sub(FREE_BYTES)
     }

@@ -39,7 +39,8 @@ pub struct Traffic {
     pub contact: LastContact,
     /// True if the current outage of all servers has already been logged.
     pub is_loss_reported: bool,
-    /// The limit on the requests of this agent.
+    /// Limits how many requests per second this agent may send to the servers. `None` if there is
+    /// no limit.
     pub rate: Option<RateLimit>,
     /// What a server last reported of the cluster.
     pub status: Status,
@@ -117,8 +118,9 @@ impl Traffic {
         Ok(self.deliver(id, head.number, received))
     }
 
-    /// Passes a complete answer to the stream that consumes it, or else finishes the request
-    /// `number` and returns its callers with their result.
+    /// Handles a complete answer to the request `number`. For a streaming request, this passes the
+    /// answer to the stream's channel. Any other request is finished, and the result is returned
+    /// together with the callers that wait for it.
     fn deliver(&mut self, id: ConnectionId, number: u64, received: ReceivedAnswer) -> PendingWork {
         let is_stream = match self.requests.stream(id, number) {
             Some(Recipient::Stream(stream)) => {
@@ -131,9 +133,9 @@ impl Traffic {
             Some(Recipient::Once(_)) => true,
             None => false,
         };
-        // The request is finished. For a streaming request, this point is only reached if its
-        // channel did not accept the answer, as when it is full. The stream is then cancelled, and
-        // its consumer opens a new one from the last change that it received.
+        // Finish the request. A streaming request gets here if its channel could not take the
+        // answer, for example because it was full. The stream is then cancelled, and its consumer
+        // opens a new one from the last change that it received.
         let answered = if received.is_failure() && !is_stream {
             self.requests.refused(id, number)
         } else if received.is_owned_elsewhere() {
@@ -171,8 +173,11 @@ impl Traffic {
         Ok(PendingWork::Status)
     }
 
-    /// Stores a part of a long answer until the rest arrives. If there is no memory for the part, a
-    /// read fails immediately, because waiting would hold up the short answers behind it.
+    /// Stores a part of a long answer until the rest arrives.
+    ///
+    /// If the answer is to a read and exceeds the memory limit, that read fails at once. Waiting
+    /// for memory would hold up the short answers on the same connection. Answers to other kinds of
+    /// request are always stored.
     fn add_part(
         &mut self,
         now: Duration,
@@ -262,7 +267,8 @@ impl Traffic {
         }
     }
 
-    /// Sends a control message, such as a cancellation, that has no caller and no deadline.
+    /// Sends a control message, such as a cancellation, to a server. Nothing waits for an answer to
+    /// it, so it has no timeout.
     pub fn send_work(&self, id: ConnectionId, number: u64, work: &AgentWork) {
         let request = SentRequest {
             number,
@@ -319,7 +325,8 @@ pub struct LastContact {
     /// The time since the server had last heard from the leader, at the moment when it sent its
     /// message to this agent.
     pub last_contact_ms: u64,
-    /// The highest Raft log position that any server has reported in a message to this agent.
+    /// The highest Raft log position (not a time) that any server has reported to this agent. No
+    /// answer received from a server so far can be newer than this position.
     pub seen_at: u64,
     /// An upper bound on the Raft log position of the data that this agent has returned to its
     /// clients. The agent's cached data must catch up to this position before it is used, so that

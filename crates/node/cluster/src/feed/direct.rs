@@ -24,22 +24,23 @@ const READERS_PER_TURN: usize = 64;
 /// Sends the bytes of a batch without waiting. Returns false if it could not, and sent nothing.
 pub(crate) type SendNow = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
-/// The subscribers to a stream of changes whose own tasks are asleep. One shared task writes new
-/// changes straight to their connections, which saves waking each of them.
+/// The subscribers that are asleep while they wait for changes. One shared task writes new changes
+/// straight to their connections, which is cheaper than waking the task of each subscriber.
 #[derive(Default)]
 pub(super) struct DirectReaders(Mutex<BTreeMap<u64, SleepingReader>>);
 
 struct SleepingReader {
     position: Position,
     send_now: SendNow,
-    /// Dropping this sender wakes the subscriber's own task. Once this is `None`, `send_now` is not
-    /// called again, and that task must send any further changes itself.
+    /// The subscriber's task sleeps until this sender is dropped. Once this field is `None`, no
+    /// more changes are written to the subscriber's connection from here, and its task must send
+    /// them itself.
     waker: Option<oneshot::Sender<()>>,
 }
 
-/// A guard that keeps a subscriber registered in `DirectReaders`, where another task sends changes
-/// on its behalf. Dropping the guard unregisters the subscriber, and advances its `position` past
-/// the changes that were sent.
+/// A guard that keeps a subscriber registered in `DirectReaders`. While it is registered, a
+/// background task writes new changes straight to its connection. Dropping the guard unregisters
+/// the subscriber, and advances its `position` past the changes that were written.
 pub(super) struct DirectReader<'a> {
     list: &'a DirectReaders,
     /// The subscriber's key in `list`.
@@ -53,7 +54,8 @@ impl DirectReaders {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers a sleeping subscriber, until the returned guard is dropped.
+    /// Registers a subscriber, so that new changes are written to its connection through `send_now`
+    /// while its task sleeps. It stays registered until the returned guard is dropped.
     pub fn add<'a>(&'a self, position: &'a mut Position, send_now: SendNow) -> DirectReader<'a> {
         let (waker, woken) = oneshot::channel();
         let mut readers = self.lock();
@@ -100,8 +102,9 @@ impl DirectReaders {
         }
     }
 
-    /// Offers a batch to the first `READERS_PER_TURN` subscribers whose keys are in `numbers`.
-    /// Returns the key of the last of them, or `None` if there are none.
+    /// Sends a batch of changes to up to `READERS_PER_TURN` subscribers, and wakes those to which
+    /// it cannot be sent directly. `numbers` is the range of subscriber ids to visit. Returns the
+    /// last id visited, or `None` if the range has no subscriber.
     fn offer_one_turn(
         &self,
         numbers: RangeInclusive<u64>,
@@ -125,8 +128,9 @@ impl DirectReaders {
 }
 
 impl SleepingReader {
-    /// Sends a batch to this subscriber, or else wakes it. `short_bytes` is the encoded batch, or
-    /// `None` if the batch cannot be sent directly.
+    /// Writes a batch of changes straight to this subscriber's connection. If that is not possible,
+    /// wakes the subscriber's task so that it handles the changes itself. `short_bytes` is the
+    /// encoded batch, or `None` if the batch cannot be sent directly.
     fn offer(&mut self, from: Position, batch: &Batch, short_bytes: Option<&[u8]>) {
         let is_asleep = self.waker.is_some();
         match batch.fit(from, self.position) {
@@ -146,7 +150,7 @@ impl SleepingReader {
         }
     }
 
-    /// Wakes the subscriber's own task, by dropping the sender that it waits on.
+    /// Wakes the task that serves this subscriber, by dropping the sender that the task waits on.
     fn wake(&mut self) {
         self.waker = None;
     }

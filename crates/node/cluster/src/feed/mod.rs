@@ -27,9 +27,9 @@ pub(crate) use self::direct::SendNow;
 use crate::shared_answer::{Rows, SharedAnswer};
 use crate::{Cluster, ClusterError, Read, Wait};
 
-/// How often a stream of changes advances its resume position while none of its data changes.
-/// Streams that update the caches of client agents do not need this, and use the longer
-/// `VIEW_WAIT_TIME`.
+/// While nothing changes, a subscriber still gets a newer position at this interval, so that it can
+/// resume from a recent point after a disconnect. The streams that update the caches of client
+/// agents do not need this, and use the longer `VIEW_WAIT_TIME`.
 pub const BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
 const VIEW_WAIT_TIME: Duration = Duration::from_secs(600);
 
@@ -44,7 +44,8 @@ const READER_TIME: Duration = Duration::from_micros(20);
 /// A pause shorter than this is skipped, because timers are not precise enough for it.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// Identifies a group of readers: their query without its position, and their token.
+/// Identifies the subscribers that can share one stream of changes: those with the same query and
+/// the same token. The point from which each of them resumes is not part of the key.
 type GroupKey = (FeedQuery, Caller);
 
 /// The registry of an agent's subscriptions to changes. Subscribers with the same query and token
@@ -58,7 +59,8 @@ pub struct Feeds(Arc<Mutex<HashMap<GroupKey, Weak<Group>>>>);
 struct Group {
     source: FeedSource,
     latest: watch::Receiver<Latest>,
-    /// The waiting subscribers for which the task sends changes itself, without waking them.
+    /// The subscribers that are asleep. The group's background task (`_task`) writes new changes
+    /// straight to their connections, without waking them.
     direct: Arc<DirectReaders>,
     _task: AbortOnDropHandle<()>,
 }
@@ -75,11 +77,11 @@ struct Latest {
     /// The most recently fetched changes, or `None` before the first ones. After an error, no more
     /// changes are fetched, and all subscribers get the error.
     fetched: Result<Option<FetchedBatch>, ClusterError>,
-    /// The position of the last change of the subscribed data, or else where the subscription
-    /// began.
+    /// The position in the change stream at which the subscribed data last changed. If it has not
+    /// changed yet, this is the position at which the subscription began.
     quiet_from: Position,
-    /// The position up to which the subscribed data is known not to have changed since
-    /// `quiet_from`.
+    /// The position up to which the change stream has been read. The subscribed data did not change
+    /// between `quiet_from` and here.
     quiet_until: Position,
     /// Counts how often the servers may have lost writes that were already passed to subscribers.
     /// When it rises, each subscriber checks its position with the leader.
@@ -93,10 +95,12 @@ struct FetchedBatch {
 }
 
 impl Latest {
-    /// True if a new subscriber at the position `reader` can share this subscription. A subscriber
-    /// that is behind notices what it has missed by comparing its position with the last batch. So
-    /// while there is no batch yet, a subscriber from before the start of the subscription is
-    /// refused.
+    /// Returns true if a new subscriber can join this shared subscription. `reader` is the
+    /// subscriber's position in the change stream.
+    ///
+    /// Until the first changes have been fetched, a subscriber cannot join if its position is older
+    /// than the start of the subscription. It would not notice that it has missed changes, because
+    /// it detects a gap by comparing its position with the latest fetched changes.
     fn serves(&self, reader: Position) -> bool {
         match &self.fetched {
             Ok(Some(_)) => true,
@@ -110,12 +114,14 @@ impl Latest {
 #[derive(Clone, Copy, Debug)]
 pub struct ReaderStart {
     position: Position,
-    /// True if the server had not reached `position`, so that the leader must be asked about it.
+    /// True if `position` is further along the change stream than the server that answered had
+    /// reached. The subscriber must then check with the leader whether the cluster has lost writes.
     is_ahead: bool,
 }
 
 impl ReaderStart {
-    /// Starts at the end of a batch that [`read`] has returned.
+    /// Returns the starting point for a subscriber that has already received `first`, a batch of
+    /// changes from [`read`].
     pub fn after(first: &Rows<Batch>) -> ReaderStart {
         ReaderStart {
             position: first.end,
@@ -129,9 +135,9 @@ pub struct FeedReader {
     group: Arc<Group>,
     latest: watch::Receiver<Latest>,
     position: Position,
-    /// The last value of `Latest::rewinds` that this subscriber has handled. A higher value there
-    /// means that the servers may have lost writes, so the subscriber must check its position with
-    /// the leader.
+    /// This subscriber's copy of `Latest::rewinds`, which counts how often the servers may have
+    /// lost writes. If the two differ, the subscriber may have received changes that no longer
+    /// exist, so it fetches its next changes from the leader.
     rewinds: u64,
     /// A query in progress with which this subscriber fetches changes that it has missed. It is
     /// stored here so that it continues even if the caller cancels a call of `next`.
@@ -207,8 +213,9 @@ impl FeedReader {
         reader
     }
 
-    /// Makes this subscriber fetch its next changes from the leader, because the changes that it
-    /// has received so far may include writes that the cluster has lost.
+    /// Makes this subscriber fetch its next changes from the leader. Call this if the subscriber
+    /// may be ahead of the cluster, as after a restore from a backup. If the leader lacks writes
+    /// that the subscriber has seen, it sends a full snapshot.
     fn check_position(&mut self) {
         let source = self.group.source.clone();
         let after = self.position;
@@ -217,15 +224,16 @@ impl FeedReader {
         }));
     }
 
-    /// Lets the shared background task send changes straight through `send_now` while
-    /// [`FeedReader::next`] is waiting, which saves waking this subscriber. `next` then returns
-    /// only the changes that could not be sent that way.
+    /// Provides a function that writes changes straight to this subscriber's connection. While
+    /// [`FeedReader::next`] is waiting, the background task that fetches changes calls `send_now`
+    /// instead of waking the subscriber. `next` then returns only the changes that could not be
+    /// sent that way.
     pub fn send_directly(&mut self, send_now: SendNow) {
         self.send_now = Some(send_now);
     }
 
-    /// Returns the newest point in the history of changes up to which this subscriber has received
-    /// everything.
+    /// Returns this subscriber's position in the change stream. It has received every change up to
+    /// that position.
     pub fn position(&mut self) -> Position {
         let Latest {
             quiet_from,
@@ -237,7 +245,8 @@ impl FeedReader {
         if may_have_lost_writes {
             return self.position;
         }
-        // A subscriber inside a stretch without changes can skip to the end of that stretch.
+        // The subscribed data did not change between `quiet_from` and `quiet_until`. If our
+        // position is in that range, it can advance to `quiet_until` without missing anything.
         let is_in_quiet_stretch = quiet_from.index <= self.position.whole_index()
             && self.position.index <= quiet_until.index;
         let ends_after_whole_write = quiet_until.place.is_none();
@@ -272,9 +281,12 @@ impl FeedReader {
         }
     }
 
-    /// Returns the changes that the shared background task fetched last, if they are the next ones
-    /// that this subscriber needs. Otherwise returns `None`, after either waiting for newer changes
-    /// or starting a query of its own for missed ones.
+    /// Returns the latest batch of changes that was fetched for this subscriber's group, if it is
+    /// the next batch that the subscriber needs.
+    ///
+    /// Otherwise this returns `None`, and the caller should try again. If the subscriber has missed
+    /// changes, this first sets `catching_up` to a query for them. If it is up to date, this first
+    /// waits for a new batch.
     async fn next_of_group(&mut self) -> Result<Option<Rows<Batch>>, ClusterError> {
         let (last_batch, rewinds) = {
             let latest = self.latest.borrow_and_update();
@@ -308,9 +320,9 @@ impl FeedReader {
         }
         if let Some(send_now) = &self.send_now {
             let mut reader = self.group.direct.add(&mut self.position, send_now.clone());
-            // While this subscriber sleeps, the shared task sends changes on its behalf. That only
-            // covers changes that arrive after the registration above, so sleep only if no earlier
-            // change is waiting.
+            // The group's background task will write future changes straight to this subscriber's
+            // connection. It does not do so for changes that arrived before the `add` above, so
+            // sleep only if there are none.
             if matches!(self.latest.has_changed(), Ok(false)) {
                 reader.woken().await;
                 return Ok(None);
@@ -480,7 +492,8 @@ async fn follow(
         let is_rewind = batch.rewinds(position);
         position = batch.end;
         let has_news = !batch.is_empty();
-        // An empty batch advances `quiet_until` without waking the subscribers.
+        // If the batch has no changes, only record how far the change stream has been read
+        // (`quiet_until`), and do not wake the subscribers.
         latest.send_if_modified(|latest| {
             latest.rewinds += u64::from(is_rewind);
             latest.quiet_until = position;

@@ -26,8 +26,8 @@ use crate::short_write::poll_write_parts;
 /// A client's connection, as hyper reads from it and writes to it.
 pub struct ClientIo {
     stream: ClientStream,
-    /// Follows the client's bytes to encode their URLs, and to know whether a request is
-    /// unfinished.
+    /// Parses the client's bytes to find where each request starts and ends. It also
+    /// percent-encodes the characters in URLs that hyper would reject.
     requests: RequestLines,
     /// Bytes from the client that hyper has not read yet, with invalid characters in their URLs
     /// already percent-encoded. hyper receives these before anything more is read from the socket.
@@ -145,8 +145,10 @@ impl ClientIo {
         Poll::Ready(())
     }
 
-    /// Returns the length of the current stage of `half_close_timeout`. After a short first stage,
-    /// the instance learns of the half-close. After the second stage, the request is dropped.
+    /// Returns how long to wait for response data after the client has closed its sending side.
+    ///
+    /// `half_close_timeout` is split into two waits. After a short first wait, the proxy passes the
+    /// half-close on to the service instance. After the rest of the timeout, it drops the request.
     fn half_close_wait(&self) -> Duration {
         let first_stage = HALF_CLOSE_DELAY.min(self.half_close_timeout / 2);
         if self.link.has_half_closed() {
@@ -172,8 +174,8 @@ impl ClientIo {
             let mut read = ReadBuf::new(&mut buffer);
             match ready!(Pin::new(&mut self.stream).poll_read(context, &mut read)) {
                 Ok(()) if !read.filled().is_empty() => {
-                    // The bytes are discarded, but `requests` must see them to find the request's
-                    // end.
+                    // `encode` also tracks where the request ends, which is how this loop knows
+                    // when to stop. Its output is not needed.
                     self.requests.encode(read.filled());
                     silence
                         .as_mut()
@@ -214,7 +216,8 @@ impl AsyncRead for ClientIo {
                 // The new bytes need no encoding, and are already in hyper's buffer.
                 return Poll::Ready(Ok(()));
             };
-            // Take the new bytes out of the buffer again, and pass on their encoded form instead.
+            // A URL in the new bytes needed percent-encoding. Remove the raw bytes from hyper's
+            // buffer, and give it the encoded bytes instead.
             buffer.set_filled(filled_before);
             this.encoded = encoded.into();
         }
@@ -259,8 +262,9 @@ impl AsyncWrite for ClientIo {
         ready!(this.send_interim(context))?;
         if this.half_close_timer.is_some() && !this.link.is_busy() {
             this.half_close_timer = None;
-            // The response is complete, so hyper may now see the end of the client's stream. It
-            // only reads again if it is woken.
+            // The client has half-closed. That was hidden from hyper, which would otherwise have
+            // dropped the request. The response is complete, so wake hyper to let it read the end
+            // of the stream.
             context.waker().wake_by_ref();
         }
         Pin::new(&mut this.stream).poll_flush(context)

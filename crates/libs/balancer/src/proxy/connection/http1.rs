@@ -46,7 +46,7 @@ struct ClientBody {
 /// Marks a client's connection as busy with a request, until this guard is dropped.
 struct OpenRequest {
     link: Arc<Http1Link>,
-    /// Counts the request as in progress at its client.
+    /// Keeps this request counted among the open requests of the client's connection.
     counted: ClientRequest,
 }
 
@@ -132,9 +132,9 @@ async fn answer(
     if is_http10 && response.body().size_hint().exact().is_none() {
         link.reset_unless_complete();
     }
-    // Let this thread's other tasks run first, so that their writes and ours happen together. Skip
-    // this if the request's body is incomplete: if the client abandoned the body in the meantime,
-    // hyper would drop the response.
+    // Yield before writing, so that this thread's tasks write in one batch, which is faster. Do not
+    // yield if the request's body is still arriving: hyper would drop our response if the client
+    // aborted its upload during the yield.
     if is_request_complete {
         rounds::before_write().await;
     }

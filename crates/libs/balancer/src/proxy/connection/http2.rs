@@ -79,7 +79,7 @@ pub async fn serve(
         |mut streams: Pin<&mut Streams<'_>>| streams.connection.graceful_shutdown();
     let has_had_request = &Cell::new(false);
     // During a shutdown, `is_delivering` tells whether the client may still be reading responses.
-    // Its times count from the start of the shutdown.
+    // `since_shutdown` and `last_undelivered_at` are both measured from the start of the shutdown.
     let last_undelivered_at = Cell::new(Duration::ZERO);
     let is_delivering = |since_shutdown| {
         // How long the client has read nothing.
@@ -92,9 +92,10 @@ pub async fn serve(
             // connection. If the proxy has reached `max_connections`, close the connection without
             // waiting for the client to read.
             None if client.pause_limit.limiter.is_full() => return false,
-            // A graceful HTTP/2 shutdown ends with a ping. The client acknowledges it after reading
-            // all earlier data, and the connection then closes. Until then, assume that the client
-            // has read nothing since the data reached its kernel.
+            // All responses have reached the client's kernel, but we cannot see whether the client
+            // is reading them. So count the time since their delivery as a pause. A client that
+            // reads them also acknowledges the final ping of the HTTP/2 shutdown, which closes the
+            // connection.
             None => since_shutdown - last_undelivered_at.get(),
         };
         has_had_request.get() && !client.pause_limit.is_over(pause)
@@ -239,8 +240,9 @@ async fn serve_stream(
     }
 }
 
-/// Aborts a response at its deadline. If more of the body is ready to send, the client was slow to
-/// read, and the instance is not to blame.
+/// Aborts a response that has missed its deadline. A timeout is reported for the service instance
+/// only if the proxy was waiting for its data. If data was ready to send, the delay came from a
+/// client that reads slowly.
 #[cold]
 fn end_overdue(
     stream: &mut SendStream<Bytes>,
@@ -271,8 +273,9 @@ fn end_early(stream: &mut SendStream<Bytes>, status: Option<HeaderMap>) {
     stream.send_reset(Reason::CANCEL);
 }
 
-/// Waits until a stream has been unable to send for too long. While the whole connection is
-/// blocked, the stream is only waiting for its turn, and the socket applies the limit instead.
+/// Completes when the client has accepted no data on one HTTP/2 stream for longer than
+/// `pause_limit` allows. It does not complete while the whole TCP connection is blocked, because
+/// the socket has its own timeout for that case.
 async fn stalled(pause_limit: &PauseLimit, peer: &Peer) {
     loop {
         peer.writable().await;

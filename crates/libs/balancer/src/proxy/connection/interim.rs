@@ -51,7 +51,8 @@ impl<'a> Interim<'a> {
                 .eq_ignore_ascii_case(EXPECT_CONTINUE.as_bytes())
         });
         if expects_continue {
-            // Drop all values of the header, and restore this one if the client can get its answer.
+            // Forward only `Expect: 100-continue`, and drop any other expectations. For an HTTP/1.0
+            // client, drop the header entirely, because that client cannot receive `100 Continue`.
             head.headers.remove(EXPECT);
             if is_understood {
                 head.headers
@@ -95,8 +96,9 @@ impl<'a> Interim<'a> {
         }
     }
 
-    /// Queues an interim response. Only the task that serves the client may call this, because no
-    /// task is woken: the caller sends the response before it waits again.
+    /// Queues an interim (1xx) response for the client. This does not wake the task that writes to
+    /// the client, so it must be called from that task. The response is then sent before the task
+    /// next sleeps.
     pub fn pass_on(&self, status: StatusCode, mut headers: HeaderMap) {
         let is_wanted = match status {
             // `take` clears the flag, so the client gets at most one `100 Continue`.

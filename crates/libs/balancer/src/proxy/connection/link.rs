@@ -22,7 +22,8 @@ pub struct Http1Link {
     is_answering: AtomicBool,
     /// True once the client has closed its sending side.
     pub(super) has_ended: AtomicBool,
-    /// True if the client has closed its sending side, and its response has stalled since.
+    /// True if the client has closed its sending side, and the proxy has then had no response data
+    /// to send to it for a while.
     pub(super) has_half_closed: AtomicBool,
     /// True if the socket must close with a TCP reset, so that the client notices a truncated body.
     pub(super) needs_reset: AtomicBool,
@@ -48,8 +49,9 @@ impl Http1Link {
         }
     }
 
-    /// Prepares for the final response. If hyper is still writing an earlier response, it appends
-    /// the new one directly, so the queued interim responses cannot be sent and are discarded.
+    /// Call this before handing the final response to hyper. If hyper is still writing the response
+    /// to an earlier request, this discards the queued interim (1xx) responses. hyper would write
+    /// both final responses back to back, leaving no gap in which to insert them.
     pub fn end_interim(&self) {
         if self.is_writing.load(Relaxed) {
             drop(self.take_interim());
@@ -65,8 +67,8 @@ impl Http1Link {
         self.has_ended.load(Relaxed)
     }
 
-    /// Returns true if the client has closed its sending side, and its response has stalled since.
-    /// The client may be gone, or may still be waiting.
+    /// Returns true if the client has closed its sending side, and the proxy has then had no
+    /// response data to send to it for a while. The client may be gone, or may still be waiting.
     pub fn has_half_closed(&self) -> bool {
         self.has_half_closed.load(Relaxed)
     }

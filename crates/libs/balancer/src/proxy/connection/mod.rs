@@ -95,9 +95,10 @@ async fn read_start(stream: &mut ClientStream) -> io::Result<Vec<u8>> {
 
 /// Drives a client's connection until it finishes or the proxy has to close it.
 ///
-/// `end` starts a graceful shutdown, in which open requests may finish. `is_delivering` receives
-/// the time since that call, and returns true if the client may still be receiving responses. Once
-/// `retired` completes, the connection is closed as soon as it has no open request.
+/// - `end` starts a graceful shutdown of the connection, in which open requests may finish.
+/// - `is_delivering` returns true if the client may still be receiving responses. Its argument is
+///   the time since the shutdown started.
+/// - `retired` completes when the connection should close as soon as it has no open request.
 async fn until_end<C: Future<Output = Result<(), E>>, E>(
     connection: C,
     end: impl FnOnce(Pin<&mut C>),

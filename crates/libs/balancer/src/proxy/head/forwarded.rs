@@ -182,8 +182,9 @@ fn lacks_only_last_hop(received: &[Hop], chain: &[Hop]) -> bool {
             .all(|(hop, received_hop)| hop.agrees_with(received_hop))
 }
 
-/// Appends the hops of `chain` that a value of `X-Forwarded-For` lacks: all of them if it is empty,
-/// and otherwise only the last one.
+/// Makes `forwarded_for`, the value of `X-Forwarded-For`, list every hop in `chain`. An empty value
+/// gets all the hops. Any other value already lists the earlier hops, so only the last one is
+/// appended.
 fn complete_forwarded_for(forwarded_for: &mut String, chain: &[Hop]) {
     let hops_written = if forwarded_for.is_empty() {
         0

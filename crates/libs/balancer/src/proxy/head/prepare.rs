@@ -38,7 +38,8 @@ pub struct Route {
 pub enum InstanceHost {
     /// The host of the client's request, unchanged.
     OfRequest,
-    /// The instance's host name. If its address is an IP address, the request's host is kept.
+    /// Sets the `Host` header to the host name of the service instance. If the instance is
+    /// registered with an IP address instead of a name, the client's `Host` header is kept.
     Name,
     /// The instance's address and port.
     Address,

@@ -38,8 +38,8 @@ pub fn compare_response(bytes: &[u8]) {
     let ours = block_on(read_ourselves(bytes));
     let hypers = block_on(read_with_hyper(bytes));
     let has = |text: &[u8]| contains_ignore_case(bytes, text);
-    // Our parser rejects control characters, because a header line with one would otherwise be
-    // dropped silently.
+    // Unlike hyper, our parser rejects a response with a control character in its head. httparse
+    // would silently drop the header line that contains it.
     let is_stricter = bytes
         .iter()
         .any(|byte| byte.is_ascii_control() && !b"\t\r\n".contains(byte));
@@ -89,8 +89,9 @@ pub fn compare_requests(bytes: &[u8]) {
             encoded_bytes.extend(lines.encode(part).unwrap_or_else(|| part.to_vec()));
         }
         let encoded = block_on(bodies_of_requests(&encoded_bytes));
-        // Once the URLs are percent-encoded, hyper may accept requests that it rejected in the
-        // original bytes. So `encoded` may have additional bodies at its end.
+        // hyper stops at the first request whose URL it rejects. Percent-encoding can make that URL
+        // valid, so hyper may read more request bodies from the encoded bytes than from the
+        // original ones.
         assert!(
             encoded.starts_with(&plain),
             "{reader:?}: {encoded:?} instead of {plain:?}"

@@ -78,8 +78,10 @@ impl Framing {
     }
 }
 
-/// Takes the line with a chunk's size from `unread`, if it is complete. httparse alone would accept
-/// a line without a digit or with a line feed in an extension, and reject many leading zeros.
+/// Takes the line with a chunk's size from `unread`, if the line is complete.
+///
+/// This corrects httparse in three ways. It rejects a line without a digit, it rejects a line feed
+/// inside a chunk extension, and it accepts any number of leading zeros.
 fn take_chunk_size(unread: &mut Bytes) -> Result<Option<u64>, Http1Error> {
     let line = unread
         .split_inclusive(|byte| *byte == b'\n')

@@ -30,8 +30,9 @@ pub enum Head {
     },
 }
 
-/// Takes a response head from `unread`, if it is complete. A final response reuses the memory of
-/// the request's header map, and leaves that map empty.
+/// Takes a response head from `unread`, if it is complete. Unless the response is interim (1xx),
+/// this leaves `request` without headers: to save an allocation, its `HeaderMap` is reused for the
+/// response.
 ///
 /// # Errors
 /// Fails if the head is invalid, or does not determine the length of the body.
@@ -59,8 +60,9 @@ pub fn take<B>(
     let Status::Complete(length) = outcome else {
         return Ok(None);
     };
-    // httparse skips invalid lines. That is harmless for a line without a valid name, but a client
-    // would miss a header that was dropped for a control character in its value.
+    // httparse silently skips invalid header lines, including those with a control character in the
+    // value. The client would then get the response with a real header missing, so reject the
+    // response instead. Skipping a line without a valid name is harmless.
     let (head_bytes, _) = unread.split_at(length);
     if has_control_character(head_bytes) {
         return Err(Http1Error::Invalid("a control character in its head"));

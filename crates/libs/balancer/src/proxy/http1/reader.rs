@@ -169,7 +169,8 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         self.buffer.reserve(read_bytes_max);
         let mut limited = (&mut self.buffer).limit(read_bytes_max);
         let count = ready!(pin!(self.stream.read_buf(&mut limited)).poll(context))?;
-        // Offer twice as much as this read has returned, but shrink by at most half at a time.
+        // Size the buffer for the next read at twice the bytes that this read returned, but at no
+        // less than half of its previous size.
         self.next_read_bytes = (2 * count)
             .max(self.next_read_bytes / 2)
             .clamp(READ_BYTES_MIN, READ_BYTES_MAX);

@@ -29,8 +29,8 @@ pub struct PacedFrames<S> {
     unread: BytesMut,
     /// How many bytes at the start of `unread` have been inspected and may be passed to h2.
     checked_bytes: usize,
-    /// How many bytes of the current frame come after `checked_bytes`. The header of the next frame
-    /// follows them.
+    /// How many bytes of the current frame's payload have not been inspected yet. The header of the
+    /// next frame comes after them.
     payload_bytes: usize,
     /// How many frames have been inspected since the task last yielded.
     frames_in_turn: usize,
@@ -142,7 +142,8 @@ impl<S> PacedFrames<S> {
             // (1) and its stream id (4). Each `return` below waits for more of the payload.
             let length = (&head[..]).get_uint(3).try_into().unwrap_or(usize::MAX);
             match head {
-                // An empty DATA frame without flags has no effect, so it is hidden from h2.
+                // h2 closes the connection if it sees too many empty DATA frames. Without flags
+                // they have no effect, so change their type to one that h2 skips.
                 [0, 0, 0, kind @ DATA, 0, ..] => *kind = IGNORED,
                 // SETTINGS frames are read only if they are shorter than 256 bytes.
                 [0, 0, _, SETTINGS, ..] => match after_head.get(..length) {

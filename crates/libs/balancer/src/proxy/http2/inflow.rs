@@ -54,7 +54,8 @@ impl Inflow {
             reader: None,
             header_bytes_max,
         };
-        // Take what has already arrived. If that is the whole body, no task is needed.
+        // Take the frames that have already arrived. A background task is spawned to collect the
+        // rest only if the body is still incomplete.
         let is_complete = arrived
             .collect(&mut Context::from_waker(Waker::noop()))
             .is_ready();

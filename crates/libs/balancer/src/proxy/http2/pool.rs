@@ -43,7 +43,8 @@ pub struct Pool {
     opening: RefCell<Option<watch::Receiver<Option<Opened>>>>,
 }
 
-/// The result of opening a connection. It is weak, so that it does not count as a stream.
+/// The result of opening a connection. It holds a `Weak`, because the pool counts a connection's
+/// open streams by its strong references.
 type Opened = Result<Weak<Connection>, ConnectError>;
 
 struct Connection {
@@ -310,7 +311,9 @@ impl Http2 {
     async fn upload(self, mut stream: SendStream<Bytes>, mut body: RequestBody) {
         let on_pause = async || {
             sleep(PAUSE_MIN).await;
-            // Hold the marker until this future is dropped, when the upload resumes or ends.
+            // The upload has stalled. Holding a clone of `stall_marker` keeps new requests off this
+            // connection. `send_body` drops this future, and the clone, when the upload resumes or
+            // ends.
             let _stalled = self.connection().stall_marker.clone();
             pending::<()>().await;
         };

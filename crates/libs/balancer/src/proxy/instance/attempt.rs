@@ -130,9 +130,9 @@ impl AttemptError {
     /// Describes a timeout, and blames it on the client if the instance was waiting for the body.
     pub fn timeout(body: &RequestBody, wants_http2: bool, time: Duration) -> AttemptError {
         let is_client_slow = body.waits_for_client() && !body.is_complete();
-        // A client that is slow to send its body gets 408, unless the instance is reached over
-        // HTTP/2. gRPC clients often leave their request stream open on purpose, so they only seem
-        // slow. They also recognize only 504 as a timeout.
+        // A client that is slow to send its body gets 408. The exception is a request that is
+        // forwarded over HTTP/2, which gets 504 because it may be gRPC. A gRPC client often keeps
+        // its request body open on purpose, and does not recognize 408 as a timeout.
         let status = if is_client_slow && !wants_http2 {
             StatusCode::REQUEST_TIMEOUT
         } else {

@@ -39,9 +39,9 @@ impl Logins {
         });
     }
 
-    /// Removes and returns the connection to `service` that this client authenticated earlier,
-    /// along with the instance that it leads to. Returns `None` if there is no such connection, or
-    /// if that instance has been taken out of use.
+    /// Removes and returns the connection to `service` on which this client has logged in with NTLM
+    /// or Negotiate. Also returns the instance at the other end. Returns `None` if there is no such
+    /// connection, or if the instance has been taken out of use.
     pub fn take<'a>(
         &self,
         service: &Service,
@@ -59,8 +59,9 @@ impl Logins {
             Some((index, target))
         })?;
         let connection = logins.remove(index).connection;
-        // The connection is unusable if its last request was not written completely, or if the
-        // selected instances may no longer get requests.
+        // Do not reuse the connection if its last request was not written completely. Also do not
+        // reuse it if the service has no healthy instance, and the grace period for using the last
+        // known instances is over.
         if !connection.has_sent() || selection.has_expired(now()) {
             return None;
         }

@@ -40,7 +40,8 @@ pub struct Delivery<'a> {
     pub deadline: Option<&'a Deadline>,
 }
 
-/// A response with the state that it holds until its body ends, or why there is no response.
+/// The result of sending a request to one service instance. The `Lease` holds the request's
+/// resources until the body of the response ends.
 type AttemptResult = Result<(Response<InstanceBody>, Lease), AttemptError>;
 
 #[derive(Default)]
@@ -104,8 +105,8 @@ impl Delivery<'_> {
                     Box::pin(sleep(back_off(attempts.tried.len()))).await;
                 }
             }
-            // An HTTP/1 response reuses the request's header map, so a retry policy, which can
-            // retry after a response, needs a copy of the headers.
+            // Parsing an HTTP/1 response empties the request's header map, to reuse its memory. A
+            // retry policy may resend the request after a response, so save the headers first.
             let saved_headers = if is_http1 && policy.is_some() {
                 Some(Box::new(request.headers().clone()))
             } else {
@@ -282,7 +283,8 @@ impl Delivery<'_> {
         if *count > count_max || !request.body().can_restart() {
             return false;
         }
-        // A refused stream has cost its instance nothing, so its retry needs no budget.
+        // The retry budget protects instances from extra load. If the instance refused the HTTP/2
+        // stream, it did no work, so this retry does not count against the budget.
         is_refused(result) || self.route.service.retries.spend()
     }
 }

@@ -29,7 +29,9 @@ pub struct RoutedUpstreams {
 }
 
 struct FamilyPools {
-    /// Shows whether the family still exists, and keeps its memory address from being reused.
+    /// The group of backends that uses these pools. The `Weak` shows whether the group still
+    /// exists. It also keeps the group's memory address, which serves as a map key, from being
+    /// reused.
     family: Weak<Family>,
     pools: Rc<RulesAndPools>,
 }

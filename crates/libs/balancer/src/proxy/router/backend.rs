@@ -72,7 +72,8 @@ impl Backend {
         let Rules {
             services, settings, ..
         } = &*family.rules;
-        // The channel already holds the service that the settings name, if they name one.
+        // If `settings` names a service, `Family::new` has already put that service into
+        // `needed_services`, so there is no need to wait.
         let instances = needed_services.try_recv().ok();
         let service = services.get(&settings.service);
         let (Some(instances), Some(service)) = (instances, service) else {
@@ -186,14 +187,15 @@ impl Family {
         Ok((family, needed_services))
     }
 
-    /// Copies the known instances from `earlier`, the `Family` that this one replaces. They are
-    /// used until the catalog has been read again. This covers only the services that requests
-    /// select by host name.
+    /// Copies the known service instances from `earlier`, the group of backends that `self`
+    /// replaces. They are used until the catalog has been read again. Only services that are chosen
+    /// by a request's host name (`service = "*"`) are copied.
     pub fn inherit(&self, earlier: &Family) {
         self.rules.inherit(&earlier.rules);
     }
 
-    /// Reports the status of the services that requests have selected by host name.
+    /// With `service = "*"`, the host name in each request decides which service it goes to. This
+    /// reports the status of the services that have been requested in that way.
     pub fn named_services(&self, listen: SocketAddr) -> Vec<BalancedService> {
         self.rules.services.status(listen)
     }

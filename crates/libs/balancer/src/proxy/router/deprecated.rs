@@ -286,7 +286,8 @@ impl Handler for SessionAdapter {
 
 impl TcpHandler for SessionAdapter {
     fn decide(self: Rc<Self>, client: IpAddr) -> Option<Forward> {
-        // There is no request: the session chooses for the whole connection.
+        // A plain TCP connection has no HTTP request to pass to `route`. The backend that `route`
+        // returns gets the whole connection.
         let choice = self.0.clone().route(None, client).ok()?;
         Some(choice.into_forward())
     }

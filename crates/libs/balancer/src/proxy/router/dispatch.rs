@@ -27,7 +27,8 @@ pub struct Dispatch<'a> {
     pub(in crate::proxy) client: &'a Client,
     /// Sends interim (1xx) responses to the client.
     pub(in crate::proxy) interim: &'a Interim<'a>,
-    /// The observer that `watch` has registered, if any.
+    /// The callbacks that are told how this request progresses. The cell is empty until
+    /// `Dispatch::watch` registers them.
     pub(in crate::proxy) exchange: &'a OnceCell<Rc<dyn Exchange>>,
     pub(in crate::proxy) body: &'a RequestBody,
 }
@@ -60,7 +61,8 @@ impl Dispatch<'_> {
         let next_hop = NextHop::of_backend(backend, &mut head, ProxyMode::Reverse, self)?;
         let (rules_and_pools, mut route) =
             next_hop.prepare(&mut head, ProxyMode::Reverse, wants_http2)?;
-        // The hash policy picks an instance by this key. For this request, any instance will do.
+        // A backend that balances by hash needs a key to pick an instance. This additional request
+        // may go to any instance, so its key is random.
         route.key = random();
         // Every new request adds a little to the service's budget of retries.
         route.service.retries.earn();
@@ -68,8 +70,8 @@ impl Dispatch<'_> {
             settings: &rules_and_pools.rules.settings,
             upstreams: &rules_and_pools.upstreams,
             route: &route,
-            // `logins` keeps the connections that NTLM or Negotiate have authenticated for one
-            // client. It is a temporary value here, so they are closed after the call.
+            // `logins` keeps the connections on which a client has logged in with NTLM or
+            // Negotiate. Passing a temporary value means that none of them outlives this request.
             logins: &Rc::default(),
             interim: &self.interim.silent(),
             deadline: None,

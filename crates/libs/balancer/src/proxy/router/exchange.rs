@@ -23,11 +23,11 @@ pub trait Exchange {
     /// response short, this call comes after `answer`.
     fn fail(&self, _failure: Failure) {}
 
-    /// Called if the client disconnects while it waits for the response. Also called if the client
-    /// only closes its sending side, although it may then still read the response.
+    /// Called if the client disconnects while waiting for the response. Also called if the client
+    /// closes only its sending side, in which case it may still read the response.
     ///
-    /// The argument is the time since the end of the request's body. It is zero during the upload,
-    /// and `None` if there is no body.
+    /// `_since_upload` is the time since the client finished sending the request's body. The time
+    /// is zero if the upload was still in progress, and `None` if the request has no body.
     fn note_departure(&self, _since_upload: Option<Duration>) {}
 
     fn note_trailers(&self, _trailers: &HeaderMap) {}
@@ -41,13 +41,16 @@ pub trait Exchange {
     /// Called when a part of the response's body, or of a tunnel's data, is sent to the client.
     fn note_sent(&self, _bytes: usize) {}
 
-    /// Reports whether the instance has accepted a TCP connection, after `answer`. Data or an
-    /// orderly close means acceptance. A reset, a TLS alert, or an end without `close_notify` means
-    /// rejection.
+    /// Called for a forwarded TCP connection, once it is known whether the service instance has
+    /// accepted it. This call comes after the call of `answer`.
+    ///
+    /// The instance has accepted the connection if it sends data or closes in an orderly way. A
+    /// reset, a TLS alert, or a close without TLS's `close_notify` means rejection.
     fn note_acceptance(&self, _is_accepted: bool) {}
 
-    /// Returns `Ready` once the handler revokes this request of an HTTP/2 client. The request's
-    /// stream then ends, while the other streams of its connection continue.
+    /// Returns `Ready` to make the proxy abort this request while it is in progress, for example
+    /// because the client has lost its permission. This applies only to HTTP/2 clients. The other
+    /// streams of the client's connection continue.
     fn poll_revoked(&self, _context: &mut Context<'_>) -> Poll<()> {
         Poll::Pending
     }

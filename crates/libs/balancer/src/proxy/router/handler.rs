@@ -53,14 +53,15 @@ pub trait Handler {
     }
 }
 
-/// Decides about one client connection that is forwarded as a whole.
+/// Routes one client connection that the proxy forwards as plain TCP, without parsing any requests.
 pub trait TcpHandler {
     /// Decides where the connection goes. Returning `None` closes it.
     fn decide(self: Rc<Self>, client: IpAddr) -> Option<Forward>;
 
-    /// Returns a future that completes when the connection must be closed. This call consumes the
-    /// proxy's `Rc` of the handler, so that a long connection does not keep the handler's outdated
-    /// routes in memory.
+    /// Returns a future that completes when the connection must be closed.
+    ///
+    /// The proxy gives up its reference to the handler in this call. Otherwise, a long-lived
+    /// connection would keep the handler and its routing data in memory, even after a reload.
     fn revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
         Box::pin(pending())
     }

@@ -9,7 +9,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Exchange;
 
-/// Wraps a client's stream, and reports each read and write to `exchange`, if there is one.
+/// Wraps a client's stream, and reports the size of each read and write to the callbacks in
+/// `exchange`, if there are any.
 pub struct MeteredClient<'a, S> {
     pub stream: S,
     pub exchange: Option<&'a dyn Exchange>,

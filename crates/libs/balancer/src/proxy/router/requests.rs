@@ -129,8 +129,9 @@ fn ask_handler<'a>(
     }
 }
 
-/// Tells the connection's handler about a request that the proxy responds to by itself, without
-/// calling `decide`. If the handler returns an observer, it is notified of the response.
+/// Reports a request that the proxy answers by itself, so that the connection's `Handler` learns of
+/// it without being asked to route it. The `Handler` may return callbacks, which are then told
+/// about the response.
 fn report_undecided(head: &mut Parts, dispatch: Dispatch<'_>) {
     if let Some(handler) = &dispatch.client.handler
         && let Some(exchange) = handler.clone().observe(head)

@@ -41,8 +41,9 @@ pub struct Interface {
     pub flags: InterfaceFlags,
     /// True if the default IPv4 route leads through this interface to a gateway.
     pub has_default_route: bool,
-    /// True if this interface has the fallback default route: a default route into a tunnel, or the
-    /// default route for IPv6. On a machine without an IPv4 gateway, this is the default interface.
+    /// True if this interface has a default route that leads into a tunnel, or the default route
+    /// for IPv6. It counts as the machine's default interface if no interface has a route to an
+    /// IPv4 gateway.
     pub has_other_default_route: bool,
 }
 
@@ -183,9 +184,11 @@ fn format_hardware_address(octets: Option<[u8; 6]>) -> String {
     }
 }
 
-/// The names of the interfaces that have a default route. `to_gateway` has the IPv4 route to a
-/// gateway, and `other` has a route into a tunnel or the IPv6 route. Each [`Interface`] gets its
-/// flags from these names.
+/// The names of the interfaces that have a default route. They are used to set the flags of each
+/// [`Interface`].
+///
+/// `to_gateway` names the interface whose IPv4 default route leads to a gateway. `other` names an
+/// interface whose default route leads into a tunnel or is for IPv6.
 #[derive(Debug, PartialEq)]
 struct DefaultRoutes {
     to_gateway: Option<String>,

@@ -31,8 +31,9 @@ fn source_for(wildcard: IpAddr, distant: IpAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip())
 }
 
-/// Finds the interfaces that own the source addresses. The IPv4 route is assumed to lead to a
-/// gateway, unless its interface is a tunnel.
+/// Finds the interfaces with the default routes. They are the ones that own `sources`, the local
+/// addresses from which packets to distant networks are sent. The default route for IPv4 is assumed
+/// to lead to a gateway, unless its interface is a tunnel.
 fn from_sources(addresses: &[InterfaceAddress], sources: Sources) -> DefaultRoutes {
     let ipv4 = interface_with(addresses, sources.ipv4);
     let ipv6 = interface_with(addresses, sources.ipv6);

@@ -62,7 +62,8 @@ impl Observer {
         reason = "hyper hides the socket of a connection that it has upgraded"
     )]
     fn socket(&self) -> BorrowedFd<'_> {
-        // SAFETY: an observer is used only while its socket is open.
+        // SAFETY: `self.fd` is open, because an `Observer` is only used while the socket that it
+        // was created for is open.
         unsafe { BorrowedFd::borrow_raw(self.fd) }
     }
 }

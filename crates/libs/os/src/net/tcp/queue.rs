@@ -11,19 +11,21 @@ use std::time::{Duration, Instant};
 
 use super::PeerState;
 
-/// Measures whether the peer of one connection takes its data. Clones share the measurements.
+/// Measures whether the data written to a TCP connection is reaching the peer. Clones share the
+/// measurements.
 #[derive(Clone)]
 pub struct Gauge(Arc<Mutex<Progress>>);
 
 impl Gauge {
-    /// Starts to measure. On macOS, this also makes the system drop the connection if
-    /// retransmissions get no answer for `dead_after`.
+    /// Starts to track the send queue of the TCP socket `fd`. On macOS, this also makes the system
+    /// drop the connection if retransmissions get no answer for `dead_after`.
     pub fn new(fd: RawFd, dead_after: Duration) -> Gauge {
         system::limit_retransmissions(fd, dead_after);
         Gauge(Arc::new(Mutex::new(Progress::new(Instant::now()))))
     }
 
-    /// Records a write to the socket. Every write must be recorded, or it looks like progress.
+    /// Records a write to the socket. Call this after every write. Any unexplained change in the
+    /// length of the send queue is taken to mean that the peer has received data.
     pub fn count_written(&self, bytes: usize) {
         self.progress().count_written(bytes, Instant::now());
     }
@@ -63,8 +65,9 @@ impl Progress {
         self.expected_bytes = self.expected_bytes.saturating_add(bytes);
     }
 
-    /// Compares the send queue with its expected length, and returns the peer's state.
-    /// `queued_bytes` is `None` if the connection is closed.
+    /// Returns the peer's state, given the current length of the send queue. The peer has made
+    /// progress if that length differs from `expected_bytes`, the last length plus the bytes
+    /// written since. `queued_bytes` is `None` if the connection is closed.
     fn observe(&mut self, queued_bytes: Option<usize>, now: Instant) -> PeerState {
         let is_closed = queued_bytes.is_none();
         let queued_bytes = queued_bytes.unwrap_or(0);
