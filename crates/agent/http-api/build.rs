@@ -140,6 +140,8 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
         );
         let mut page = Bundle::new(ui, prelude, main.modules.clone());
         page.add_entry(&ui.join("src").join(path))?;
+        // `page.modules` starts with those of the main script. The page's entry module comes last,
+        // so `page.exports` and `modules.at(-1)` below refer to it.
         let sources = page.modules.split_off(main.modules.len());
         let shares_module = scripts
             .iter()
@@ -223,6 +225,7 @@ impl Bundle {
                 let (names, from) = split_import(&import).ok_or_else(|| refuse(line))?;
                 let index = self.add(&file.with_file_name(from).canonicalize()?, depth + 1)?;
                 // `import { a as b } from '…';` becomes `const { a: b } = modules[index];`.
+                // `names` has the opening brace, and `}}` adds the closing one.
                 writeln!(
                     block,
                     "const {}}} = modules[{index}];",
@@ -263,7 +266,7 @@ impl Bundle {
     }
 }
 
-/// Splits `{ a, b } from './file.js';` into the names, with only their opening brace, and the path.
+/// Splits `{ a, b } from './file.js';` into the names, `{ a, b `, and the path.
 fn split_import(import: &str) -> Option<(&str, &str)> {
     import.strip_suffix("';")?.split_once("} from '")
 }

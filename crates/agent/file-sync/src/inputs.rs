@@ -53,7 +53,7 @@ pub struct Keys {
     /// The values, by key name without the prefix. Keys that end with a slash stand for
     /// directories, and are left out.
     pub values: BTreeMap<String, Bytes>,
-    /// The cluster that the keys were read from, if the agent reports it.
+    /// The cluster that the keys were read from. `None` if the agent does not report it.
     origin: Option<KeysOrigin>,
     /// True if at least one key in `values` was created before the cluster was last restored from a
     /// backup.
@@ -78,7 +78,8 @@ impl Keys {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadError {
     pub text: String,
-    /// True if the agent refused the read. Any other error is assumed to be temporary.
+    /// True if a retry is unlikely to help: the agent refused the read, lacks the route, or sent an
+    /// unusable answer. Any other error is assumed to be temporary.
     pub is_refusal: bool,
 }
 
@@ -87,7 +88,7 @@ impl ReadError {
     /// [`tribune_api::push::SyncStatus::failed`].
     ///
     /// A temporary error is not the fault of any version, so the result is `None`. If the agent
-    /// refused the read, no version can be synced. The special index 0 expresses that.
+    /// refused the read, no version can be synced. The default version, with index 0, says that.
     pub fn version(&self) -> Option<KeysVersion> {
         self.is_refusal.then(KeysVersion::default)
     }
@@ -263,7 +264,8 @@ struct Reader {
     fetch: Fetch,
     source: Source,
     /// The result of the last read: either the query parameters that make the next read wait for a
-    /// change, or the error.
+    /// change, or the error. The parameters contain the indexes of the data, so equal parameters
+    /// mean unchanged data. `None` before the first read.
     last: Option<Result<String, ReadError>>,
 }
 
@@ -297,6 +299,7 @@ impl Reader {
             Some(Ok(wait_params)) => wait_params.as_str(),
             Some(Err(_)) | None => "",
         };
+        // `passing` selects the healthy instances of a service. The route for keys ignores it.
         let target = format!(
             "{path}{}?stale&passing{wait_params}",
             utf8_percent_encode(name, ESCAPED)
@@ -343,6 +346,8 @@ impl Reader {
             keys: pairs,
         } = node_keys;
 
+        // `start_index` is the index of the last restore, or 1 if there was none. The range is
+        // empty in that case, and also if the origin is unknown.
         let restore_index = origin.as_ref().map_or(0, |origin| origin.start_index);
         let indexes_before_restore = 1..restore_index;
         let has_restored_key = pairs
@@ -361,6 +366,7 @@ impl Reader {
             Some("") => "&wait=1s".to_owned(),
             Some(cluster) => format!("&cluster={}", utf8_percent_encode(cluster, ESCAPED)),
         };
+        // `steps` makes the query also end when a staged rollout gives this node new values.
         let wait_params = format!(
             "&index={}&steps={steps_index}{origin_params}",
             version.index

@@ -213,7 +213,8 @@ fn checked_arguments(
                 require_items(state, value)?;
             }
         }
-        // `groupby` and `map` have a default for the items that lack the attribute.
+        // `groupby` and `map` have a default for the items that lack the attribute. So the arms
+        // below, which all check attributes, are skipped.
         _ if named.has("default") => {}
         Depth::EachItem(position) => {
             let path = paths(position)?;

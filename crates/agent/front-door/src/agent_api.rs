@@ -106,7 +106,8 @@ impl AgentApi for RemoteAgent {
     }
 
     fn tokens(&self) -> watch::Receiver<AgentTokens> {
-        // The token for a remote agent never changes, so nothing is ever sent.
+        // The token for a remote agent never changes. The sender is dropped, so `changed` fails at
+        // once, which callers must take to mean "never".
         let (_, receiver) = watch::channel(AgentTokens::default());
         receiver
     }

@@ -32,7 +32,7 @@ pub struct CertificateWork {
     /// The task that warns in `tribune status` about certificate files that expire soon or cannot
     /// be read.
     file_reporter: Option<FileReporter>,
-    /// Reports routes that do not work.
+    /// Reports routes that do not work. `FrontDoor` sets this after `start`.
     pub(crate) routing_reporter: Option<Reporter>,
     tasks: JoinSet<()>,
 }
@@ -100,6 +100,8 @@ impl CertificateWork {
 
 impl Drop for CertificateWork {
     fn drop(&mut self) {
+        // This removes whichever client is in the shared slot. So the old work must be dropped
+        // before new work is started.
         self.acme.lock().take();
     }
 }

@@ -75,7 +75,7 @@ pub struct Location {
 /// ready to be applied at a start or a reload.
 pub struct Ready {
     scope: CatalogScope,
-    config: Config,
+    edge_config: Config,
     identity: Option<Arc<Identity>>,
     data_dir: Option<PathBuf>,
 }
@@ -98,16 +98,18 @@ impl Ready {
         let balancer = config.balancer.clone();
         let instance = location.instance.clone();
         let mut settings = Settings::clone(&config.settings);
-        let datacenter = balancer.datacenter.clone();
-        let tags_datacenter = if datacenter.is_empty() {
+        // An empty name stands for the agent's own datacenter. Catalog requests then omit `dc`, so
+        // the scope keeps the name empty. Only the settings for tags get the actual name.
+        let configured_datacenter = balancer.datacenter.clone();
+        let tags_datacenter = if configured_datacenter.is_empty() {
             &location.datacenter
         } else {
-            &datacenter
+            &configured_datacenter
         };
         settings.tags.datacenter.clone_from(tags_datacenter);
         let scope = CatalogScope {
             settings: Arc::new(settings.clone()),
-            datacenter,
+            datacenter: configured_datacenter,
         };
         let mut edge_config =
             spawn_blocking(move || check::load(settings, balancer, instance)).await??;
@@ -125,7 +127,7 @@ impl Ready {
         }
         Ok(Ready {
             scope,
-            config: edge_config,
+            edge_config,
             identity,
             data_dir: location.data_dir.clone(),
         })
@@ -156,7 +158,7 @@ impl FrontDoor {
         api: Arc<dyn AgentApi>,
         sockets: &[TcpListener],
     ) -> Result<FrontDoor, Failure> {
-        let edge = Edge::new(ready.config);
+        let edge = Edge::new(ready.edge_config);
         let acme_store = Store::attach(edge.certificates());
         let scope = watch::Sender::new(ready.scope);
         let identity = watch::Sender::new(ready.identity);
@@ -203,7 +205,9 @@ impl FrontDoor {
         let old = self.scope.borrow().settings.clone();
         let new = ready.scope.settings.clone();
         self.identity.send_replace(ready.identity);
-        self.edge.change(ready.config);
+        self.edge.change(ready.edge_config);
+        // Always store the new scope, but wake the task that follows the catalog only if it must
+        // read other instances.
         self.scope.send_if_modified(|scope| {
             let needs_reread = !scope.selects_same_instances(&ready.scope);
             *scope = ready.scope;
@@ -214,6 +218,7 @@ impl FrontDoor {
         let has_acme_block = new.tls.acme.is_some();
         let is_tls_unchanged = old.tls == new.tls
             && old.listeners == new.listeners
+            // The files that the `acme` block names may have changed, even if the block has not.
             && self.acme.is_current(has_acme_block);
         let restart_result = if is_tls_unchanged {
             Ok(())
@@ -309,6 +314,8 @@ impl FrontDoor {
         result
     }
 
+    /// Restarts the tasks in `CertificateWork`. Besides those for certificates, it holds the task
+    /// that reports broken routes to the cluster.
     fn start_certificate_work(&mut self) -> Result<(), Failure> {
         drop(self.take_certificate_work());
         let settings = self.scope.borrow().settings.clone();

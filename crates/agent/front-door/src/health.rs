@@ -69,6 +69,9 @@ impl HealthInspector {
             }
         }
 
+        // A balancer outside the mesh has no identity, and needs none. `refusal` is set only while
+        // certificates are missing. `problem` also covers a failed renewal, which stops no request
+        // yet.
         let identity = self.identity.borrow().clone();
         let lacks_identity = identity
             .as_ref()

@@ -163,6 +163,7 @@ impl Observer {
             self.add_backends(&mut report, route, question.split_url().host);
             report.obstacle = self.missing_auth_server(route).unwrap_or_default();
         }
+        // An unread catalog stops the request first, so it replaces any obstacle found above.
         let depends_on_tags = match matched_route {
             Some(route) => !matches!(route.origin, Origin::Settings { .. }),
             None => explanation.outcome == Outcome::NoRoute,

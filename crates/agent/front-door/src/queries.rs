@@ -105,6 +105,7 @@ impl<'a> Queries<'a> {
         let Some(limit) = self.polling_limit() else {
             return self.api.fetch(target).await;
         };
+        // `poll_target` is the plain request. A blocking query differs by the index that it adds.
         let is_blocking_query = target != self.poll_target;
         if is_blocking_query {
             limit.wait_for_turn().await;

@@ -159,6 +159,8 @@ impl Follower {
     async fn apply(&mut self, batch: Vec<CatalogEvent>) {
         let mut changed = Changed::new();
         let mut has_snapshot = false;
+        // An update that follows a refusal shows that access is back, so only the last event
+        // counts.
         let is_refused = matches!(batch.last(), Some(CatalogEvent::Refused));
         for event in batch {
             if let CatalogEvent::Update(update) = event {

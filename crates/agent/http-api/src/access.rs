@@ -163,6 +163,7 @@ pub async fn run(
         Err(error) => Err(error),
     };
 
+    // The rest of this function concerns only refusals by access control.
     let Err(mut error) = answer else {
         return answer;
     };
@@ -206,6 +207,7 @@ pub async fn with_txn_reason(
     outcome: &TxnOutcome,
     reply: Reply,
 ) -> Reply {
+    // `run` has already replaced a missing token with the default token, so that counts as none.
     let has_token = !caller.is_anonymous() && *caller != api.security.access.default_token();
     if !has_token || !outcome.is_denied() {
         return reply;
@@ -214,7 +216,8 @@ pub async fn with_txn_reason(
         return reply;
     };
     // To explain the failure, repeat the ACL check of each operation locally, which reveals the
-    // missing permission. Use the first denial that matches one of the server's errors.
+    // missing permission. Use the first denial that matches one of the server's errors. That also
+    // discards any false denial that comes from checking against an empty catalog.
     let confirmed = op_denials(&CatalogTables::default(), &permissions, ops)
         .into_iter()
         .find(|(op_index, denial)| outcome.errors.contains(&(*op_index, denial.to_string())));
@@ -276,6 +279,7 @@ fn decide(
     call: &Call,
     permissions: &Permissions,
 ) -> Result<(), Denial> {
+    // The KV handlers resolve `.`, `..` and empty segments in a key, so check that same key.
     let key = clean(&call.rest);
     match permission {
         Permission::Needs(resource, access) => {
@@ -298,6 +302,8 @@ fn decide(
         {
             Err(permissions.denial(first.need(access, "")))
         }
+        // `Open` needs nothing. `Token` and `Rows` need only a valid token, and resolving
+        // `permissions` has proved that. The remaining cases are left to the handler or a server.
         _ => Ok(()),
     }
 }

@@ -26,6 +26,8 @@ pub struct Options {
     /// The maximum age of a stale answer. If the local data is older, the leader answers instead.
     pub stale_max: Option<Duration>,
     /// True if the request has the `cached` parameter, and the agent's configuration allows it.
+    /// It decides whether the response has cache headers. Whether the data may come from a cache is
+    /// in `read.is_cached`, which also respects `Cache-Control`.
     pub cached: bool,
 }
 
@@ -53,6 +55,7 @@ impl Options {
         let age_max = cached_age_max(&call.headers)?;
         // Even with `?cached`, the `Cache-Control` header can refuse an answer from the cache.
         let may_use_cache = cached && age_max != Some(Duration::ZERO);
+        // For a cached read, the header's age limit applies unless the parameters set one.
         let stale_max = if may_use_cache {
             stale_max.or(age_max)
         } else {

@@ -222,6 +222,7 @@ impl Announcements {
 
 /// Each argument says whether all, some or none of a group of proxies report their traffic, or is
 /// `None` if that is unknown. Returns the same information for both groups together.
+/// Groups that differ give "some", even if one of them is unknown.
 fn together(one: Option<Reporting>, other: Option<Reporting>) -> Option<Reporting> {
     if one == other {
         one

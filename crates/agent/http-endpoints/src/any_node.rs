@@ -205,7 +205,11 @@ async fn apply_in_catalog(
         CatalogEdit::RemoveInstance(id) => info.services.iter().any(|service| service.id == *id),
     });
     let is_addition = matches!(edit, CatalogEdit::AddCheck(_));
-    let is_already_done = is_in_catalog == is_addition;
+    let is_already_done = if is_addition {
+        is_in_catalog
+    } else {
+        !is_in_catalog
+    };
     if is_already_done {
         return Ok(Reply::done());
     }

@@ -170,6 +170,8 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
             }
             Err(RecvError::Closed) => return,
         };
+        // Users can fire events with the names of internal ones. Their payload is JSON, whereas
+        // that of an internal event is empty or a plain name.
         let is_empty = event.payload.is_empty();
         let is_json = event.payload.starts_with(b"{");
         let is_restore = event.name == resync::EVENT && is_empty;

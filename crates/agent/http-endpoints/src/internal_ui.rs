@@ -61,6 +61,7 @@ pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let node_query = query::node_info(name.clone());
     let read = Read::begin(&api, &call, node_query, ONE_NODE)?.without_mode();
     let is_blocking = read.options.read.wait.is_some();
+    // A blocking query skips the 404, so that it can wait for the node to appear.
     if !is_blocking && lookup::node(&api, &call.caller, name).await?.is_none() {
         return Ok(Reply::status(StatusCode::NOT_FOUND));
     }

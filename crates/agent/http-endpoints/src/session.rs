@@ -114,6 +114,7 @@ fn with_default_checks(request: SessionRequest) -> SessionRequest {
 }
 
 pub async fn destroy(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    // Destroying a session releases or deletes its keys, which their history records.
     let write = options::write_of_keys(&call, &api.config)?;
     let id = call.rest_or(messages::MISSING_SESSION)?;
     options::own_datacenter(&call.params, &api.config)?;

@@ -45,9 +45,9 @@ pub const LINGER_TIME_MAX: Duration = Duration::from_secs(1);
 /// A body up to this size needs no reservation. Larger bodies share [`BODIES_BYTES_MAX`].
 pub const BODY_BYTES_FREE: usize = 16 << 10;
 
-/// The memory budget that all large request bodies share. A body counts from its first byte until
-/// the write that it requests is in the Raft log. The budget holds 64 bodies of 512 KiB, the usual
-/// size limit.
+/// The memory budget that all large request bodies share. A body counts from when it grows past
+/// `BODY_BYTES_FREE` until its response is ready and its bytes are dropped. The budget holds 64
+/// bodies of 512 KiB, the usual size limit.
 pub const BODIES_BYTES_MAX: usize = 32 << 20;
 
 /// How long a large body waits for room in the memory budget before its request is refused.
@@ -77,7 +77,8 @@ pub struct IncomingBody {
 #[derive(Debug)]
 struct State {
     body: Incoming,
-    is_at_end: bool,
+    /// True once a read has returned the end of the body.
+    has_ended: bool,
     /// True if the client waits for 100 Continue.
     awaits_continue: bool,
     /// Keeps a large body charged to the memory budget until the response is ready. The handler may
@@ -88,6 +89,7 @@ struct State {
 
 impl RequestBody {
     /// Returns true if the body is known to be so short that it needs no memory from the budget.
+    /// Only `Incoming` bodies are charged to the budget, so all others count as short.
     pub fn is_short(&self) -> bool {
         let RequestBody::Incoming(incoming) = self else {
             return true;
@@ -166,7 +168,7 @@ impl IncomingBody {
     ) -> IncomingBody {
         let state = State {
             body,
-            is_at_end: false,
+            has_ended: false,
             awaits_continue,
             _reserved_body: Bytes::new(),
         };
@@ -190,7 +192,7 @@ impl IncomingBody {
             Pin::new(&mut state.body).poll_frame(context)
         });
         let frame = next.await;
-        self.lock().is_at_end = frame.is_none();
+        self.lock().has_ended = frame.is_none();
         frame
     }
 
@@ -203,6 +205,7 @@ impl IncomingBody {
         tokio::select! {
             biased;
             next = timeout_at(deadline, self.frame()) => next.map_err(|_| BodyError::TooSlow),
+            // The budget has revoked this slow client's memory, because others need it.
             () = self.transfer.gives_way() => Err(BodyError::TooSlow),
         }
     }
@@ -220,6 +223,8 @@ impl IncomingBody {
             Some(bytes) => check_length(bytes)?,
             None => bytes_max,
         };
+        // A reservation cannot exceed the budget. If a route allows a longer body, the excess is
+        // not charged.
         let expected_bytes = length_max.min(BODIES_BYTES_MAX);
         let deadline = Instant::now() + BODY_TIME_MAX;
         let mut reservation = None;
@@ -263,6 +268,8 @@ impl IncomingBody {
         let Some(reservation) = reservation else {
             return Ok(received.freeze());
         };
+        // The body has arrived, so the client can no longer lose the reservation for being slow.
+        // `held` keeps the memory reserved until the last clone of the body is dropped.
         reservation.client_is_done();
         let body = held(received, reservation);
         self.lock()._reserved_body = body.clone();
@@ -276,17 +283,17 @@ impl IncomingBody {
     /// Otherwise a task discards the rest while the response is sent, so that the client sees the
     /// response. A client that waits for 100 Continue does not have to send its body.
     pub async fn is_at_end(self, lingering: &TaskTracker) -> bool {
-        let is_at_end;
+        let is_fully_read;
         let awaits_continue;
         let rest_bytes;
         {
             let state = self.lock();
-            is_at_end = state.is_at_end || state.body.is_end_stream();
+            is_fully_read = state.has_ended || state.body.is_end_stream();
             awaits_continue = state.awaits_continue;
             rest_bytes = state.body.size_hint().exact();
         }
-        if is_at_end || awaits_continue {
-            return is_at_end;
+        if is_fully_read || awaits_continue {
+            return is_fully_read;
         }
 
         let is_short = rest_bytes.is_none_or(|bytes| bytes <= UNWANTED_BYTES_MAX);

@@ -138,7 +138,7 @@ impl Transfer {
         poll_fn(|context| self.poll_gives_way(context)).await;
     }
 
-    fn give_way(&self) {
+    fn revoke(&self) {
         self.is_revoked.store(true, Ordering::Release);
         self.waker.wake();
     }
@@ -314,18 +314,18 @@ impl Drop for Reservation {
 
 /// Wraps a body so that the guard `memory` lives until the last clone of the body is dropped.
 pub fn held(body: impl AsRef<[u8]> + Send + 'static, memory: impl Send + 'static) -> Bytes {
-    Bytes::from_owner(Held {
+    Bytes::from_owner(GuardedBody {
         body,
         _memory: memory,
     })
 }
 
-struct Held<B, M> {
+struct GuardedBody<B, M> {
     body: B,
     _memory: M,
 }
 
-impl<B: AsRef<[u8]>, M> AsRef<[u8]> for Held<B, M> {
+impl<B: AsRef<[u8]>, M> AsRef<[u8]> for GuardedBody<B, M> {
     fn as_ref(&self) -> &[u8] {
         self.body.as_ref()
     }
@@ -349,6 +349,7 @@ impl State {
         // at a time.
         loop {
             let client_bytes = self.clients.get(&client).copied().unwrap_or_default();
+            // A client's only reservation may exceed its share, so that one large body fits.
             let has_other_reservations = client_bytes != own_bytes;
             let client_is_full = has_other_reservations
                 && client_bytes + added_bytes > bytes_max / CLIENT_SHARE_DIVISOR;
@@ -363,7 +364,7 @@ impl State {
                 return false;
             };
             if let Some(transfer) = self.release(slowest) {
-                transfer.give_way();
+                transfer.revoke();
             }
         }
 
@@ -410,7 +411,7 @@ impl State {
             if only_client.is_some_and(|client| client != holding.client) {
                 continue;
             }
-            let Some(speed) = holding.speed(now) else {
+            let Some(speed) = holding.update_speed(now) else {
                 continue;
             };
             if speed < slowest_speed {
@@ -449,7 +450,7 @@ impl Holding {
     ///
     /// Returns `None` if the speed has not been measured yet, or if the client is only waiting for
     /// the server.
-    fn speed(&mut self, now: Instant) -> Option<u64> {
+    fn update_speed(&mut self, now: Instant) -> Option<u64> {
         let moved_bytes = self.transfer.as_ref()?.moved_bytes.load(Ordering::Relaxed);
         let time = now.saturating_duration_since(self.measuring_since);
         if time >= SPEED_TIME_MIN {

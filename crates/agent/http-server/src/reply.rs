@@ -37,6 +37,7 @@ pub const ANSWER_BYTES_FREE: usize = 64 << 10;
 /// A cached body that several responses share is exempt from the memory budget for responses if it
 /// is at most this large. A larger body is charged in full to each client that reads it, because a
 /// single slow client can keep it in memory.
+/// Neither rule applies to the request that built the body with a reservation: see `shared`.
 pub const SHARED_BYTES_FREE: usize = 1 << 20;
 
 /// The memory budget for all large responses, until their clients have read them.
@@ -224,7 +225,7 @@ impl Reply {
     /// the budget has no room.
     ///
     /// Small bodies are exempt. The threshold is `ANSWER_BYTES_FREE`, or `SHARED_BYTES_FREE` for a
-    /// body that other responses share.
+    /// body that other responses share. Call this after `gzipped`, which replaces the body.
     pub async fn reserve(&mut self, budget: &Arc<MemoryBudget>, transfer: &Arc<Transfer>) -> bool {
         // `packed` is needed only for compression, which is done by now. Drop it, so that a slow
         // client does not keep the whole query result in memory.
@@ -239,6 +240,8 @@ impl Reply {
         let bytes = self.body.len();
         let reservation = match self.reservation.take() {
             Some(mut reservation) => {
+                // The handler reserved an estimate. Replace it with the real size, and start to
+                // measure how fast the client reads.
                 reservation.server_is_done(bytes);
                 reservation
             }
@@ -286,6 +289,8 @@ pub struct Reading(Arc<Reservation>);
 
 impl Drop for Reading {
     fn drop(&mut self) {
+        // The memory stays charged while the body is cached, but this client can no longer be
+        // aborted to free it.
         self.0.client_is_done();
     }
 }

@@ -31,7 +31,7 @@ pub const WRITE_BYTES_MIN: usize = 64 << 10;
 
 /// If a client shuts down its sending side after a request, the connection stays open this long for
 /// the response to begin. That is enough time for every request except a blocking query.
-const HALF_CLOSE_HEAD_TIME_MAX: Duration = Duration::from_secs(15);
+const HALF_CLOSE_RESPONSE_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// How long a half-closed connection is kept open for each further chunk of a streamed response.
 /// The time is short, because the client of a quiet stream has most likely gone away.
@@ -132,6 +132,7 @@ impl<S> ClientStream<S> {
     ///
     /// Source: RFC 9112, section 9.6.
     fn poll_half_close(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        // A client that stops in the middle of sending a request gets no response.
         let is_request_incomplete = self.lines.is_inside();
         if is_request_incomplete {
             return Poll::Ready(());
@@ -141,8 +142,9 @@ impl<S> ClientStream<S> {
             return Poll::Ready(());
         }
 
-        let time_max = if self.transfer.is_in_request() {
-            HALF_CLOSE_HEAD_TIME_MAX
+        let is_handler_running = self.transfer.is_in_request();
+        let time_max = if is_handler_running {
+            HALF_CLOSE_RESPONSE_TIME_MAX
         } else {
             HALF_CLOSE_PART_TIME_MAX
         };
@@ -151,7 +153,8 @@ impl<S> ClientStream<S> {
             .get_or_insert_with(|| Box::pin(sleep(time_max)));
         ready!(timer.as_mut().poll(context));
 
-        // While a write is stalled, `poll_overdue` decides when to give up on the client.
+        // While a write is stalled, `poll_overdue` decides when to give up on the client. Once the
+        // stall ends, `poll_flush` wakes the task, and a new timer starts here.
         if self.stall.is_some() {
             Poll::Pending
         } else {
@@ -236,6 +239,7 @@ impl Heads {
             self.bytes = 0;
             self.requests = transfer.requests();
         }
+        // While a handler runs, the bytes belong to the body, which has its own budget.
         if transfer.is_in_request() {
             return Ok(());
         }

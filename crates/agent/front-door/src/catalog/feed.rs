@@ -52,6 +52,8 @@ struct Response(Parts);
 /// only when all events of a catalog write, or of a snapshot, have arrived.
 #[derive(Default)]
 struct Collector {
+    /// The events since the last released update. They are kept when a stream breaks: the next
+    /// stream either continues after them, or begins with a `reset`, which discards them.
     update: Update,
     /// The time since which the catalog has appeared empty. It is set when the agent starts to send
     /// a full copy of the catalog, and cleared when the first service instance arrives.
@@ -98,10 +100,12 @@ impl CatalogFeed {
                 // If our first copy of the catalog comes from a stale read and is empty, reject it.
                 // The server may be empty only because it has never been in contact with a leader.
                 let is_catalog_empty = self.collector.empty_since.is_some();
-                if is_stale && !self.has_snapshot && is_catalog_empty {
+                let may_be_cut_off = is_stale && !self.has_snapshot && is_catalog_empty;
+                if may_be_cut_off {
                     return Err(CatalogError::CutOff);
                 }
                 self.has_snapshot = true;
+                // `permit` is an error only if the receiver is gone, so nobody needs the update.
                 if let Ok(permit) = permit
                     && !update.is_empty()
                 {
@@ -213,11 +217,13 @@ impl Collector {
                 self.is_cut_off = !known_leader || last_contact > LAST_CONTACT_MS_MAX;
                 // A `bookmark` event is only a status message. It can arrive between the events of
                 // one catalog change, so it must not mark a partly received update as complete.
+                // A snapshot is partly received from its `reset` until its `ready`.
                 self.update.is_empty()
             }
             // Ignore other kinds of events, which a newer agent may send.
             _ => false,
         };
+        // Release an update only at an event with an id, from which a new stream can resume.
         if !is_complete || event.id.is_none() {
             return Ok(None);
         }

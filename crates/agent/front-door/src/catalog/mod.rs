@@ -74,9 +74,10 @@ impl Reader {
         let has_feed = error.status() != Some(404);
         // After a failed request, `CatalogFeed` pauses by itself before it reconnects. For any
         // other failure, this function must pause before the next attempt.
-        let must_pause = !has_feed || !matches!(error, CatalogError::Request(_));
+        let feed_will_pause = has_feed && matches!(error, CatalogError::Request(_));
         if !has_feed {
             *feed = CatalogFeed::default();
+            // A successful round has already replaced the reported problem, and has paused.
             let Err(failure) = lists::round(self).await else {
                 return;
             };
@@ -86,7 +87,7 @@ impl Reader {
             let _ = self.sender.send(CatalogEvent::Refused).await;
         }
         self.report(Some(error));
-        if must_pause {
+        if !feed_will_pause {
             sleep(RESTART_PAUSE).await;
         }
     }

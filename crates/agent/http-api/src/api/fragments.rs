@@ -24,6 +24,7 @@ pub const FRAGMENTS_BYTES_MAX: usize = 16 << 20;
 
 /// The JSON of individual items is cached only for lists with at least this many items. A shorter
 /// list is quick to encode, and its complete JSON is already cached with the query's result.
+/// Callers apply this rule when they tell `list` whether to cache.
 pub const PIECES_MIN: usize = 32;
 
 /// The memory that a cached list item needs in addition to its JSON: its entry in the cache's map,
@@ -206,7 +207,7 @@ fn join_items(mut parts: Vec<Bytes>, layout: Layout) -> Bytes {
     };
     parts.push(end);
     let mut list = parts.concat();
-    // Replace the first item's comma with the list's opening bracket.
+    // Replace the first item's comma with the list's opening bracket. `[]` stays as it is.
     if let Some(first) = list.first_mut() {
         *first = b'[';
     }

@@ -116,7 +116,7 @@ pub(super) async fn read(
                 merge_meta(&mut meta, &reply, is_cached);
                 bodies.push((name, reply.body));
             }
-            // If every datacenter has failed, the client gets the first failure.
+            // No datacenter has answered, so this is the first failure. The client gets it.
             reply if !has_any_answer => return reply,
             _ => missing.push(name),
         }
@@ -137,6 +137,7 @@ pub(super) async fn read(
 
 impl Request {
     /// Asks all datacenters concurrently. The agent's own datacenter comes first in the result.
+    /// A datacenter that does not answer in time counts as one without a leader.
     async fn ask_all(&self) -> Vec<(String, Result<Reply, HttpError>)> {
         let ask = |name: String| async move {
             let reply = timeout(ALL_WAIT_MAX, self.ask(&name, None)).await;
@@ -151,12 +152,17 @@ impl Request {
     /// Waits until a datacenter's response may have changed. `known_index` is the index of its last
     /// response, or `None` if that was an error, in which case this waits for it to recover.
     async fn wait_for_change(&self, name: &str, known_index: Option<u64>) {
-        let has_failed = known_index.is_none();
-        if !has_failed && self.ask(name, known_index).await.is_ok() {
+        if known_index.is_some() {
+            // A failure is a change too, because the datacenter is then listed as missing. The
+            // pause keeps repeated failures from becoming a busy loop.
+            let has_failed = self.ask(name, known_index).await.is_err();
+            if has_failed {
+                sleep(RETRY_PAUSE).await;
+            }
             return;
         }
         sleep(RETRY_PAUSE).await;
-        while has_failed && self.ask(name, None).await.is_err() {
+        while self.ask(name, None).await.is_err() {
             sleep(2 * RETRY_PAUSE).await;
         }
     }
@@ -285,6 +291,7 @@ fn join_lists(shape: Shape, bodies: &[(String, Bytes)]) -> serde_json::Result<St
             if !is_first_row {
                 list.push(',');
             }
+            // Every row is an object. Anything else would be written as an object without fields.
             let after_opening_brace = row.get().strip_prefix('{').unwrap_or("}");
             list.push_str(&object_start);
             list.push_str(after_opening_brace);

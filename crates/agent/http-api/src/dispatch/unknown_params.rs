@@ -47,7 +47,8 @@ const OWN_ROUTES: [&str; 15] = [
     "/v1/operator/promote/",
 ];
 /// The boolean parameters that Consul's routes treat as true whenever they are present. On
-/// Tribune's own routes, a value such as `false` turns them off.
+/// Tribune's own routes, a value such as `false` turns them off. Handlers read Tribune's own
+/// switches, such as `all` and `force`, with `Params::is_on`, so those need no entry here.
 const SWITCHES: [&str; 6] = ["stale", "consistent", "cached", "pretty", "raw", "keys"];
 
 /// Checks the parameters of a request. On routes that only Tribune has, this also removes boolean
@@ -76,6 +77,7 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
         return Ok(());
     }
 
+    // A write and its dry run get the same `route`, so that the same rules apply to both.
     let route = pattern
         .strip_prefix("/v1/dry-run")
         .or(pattern.strip_prefix("/v1"))
@@ -89,7 +91,7 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
     let Some(known) = known_params(route, is_delete, is_tribune_route) else {
         return Ok(());
     };
-    let ignored: &[&str] = if route == "/kv/" {
+    let ignored: &[&str] = if route == "/kv/" && is_delete {
         &IGNORED_BY_DELETE
     } else {
         &[]
@@ -112,6 +114,7 @@ fn known_params(
         "/kv-limits/" => &["history", "age", "bytes", "all"],
         "/kv-push/" if is_delete => &["id"],
         "/kv-push/" => &["cas", "reason", "to", "percent", "hold", "timeout"],
+        // This is `/v1/dry-run/snapshot`. The next arm is the real restore, a route of Consul.
         "/snapshot" if is_tribune_route => &["prefix", "only", "report"],
         "/snapshot" => &["report", "save", "standby", "above"],
         "/snapshot/acl" => &["report", "save"],

@@ -52,6 +52,7 @@ pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     // The response repeats the secret in the field `ID`.
     let secret_json = json!(secret);
+    // If an operator has put a reset file on this server, apply it now to allow a new bootstrap.
     token_tasks::allow_bootstrap(&api.config, &*api.cluster).await;
     let command = AclCommand::Bootstrap {
         accessor: new_id(),

@@ -151,6 +151,7 @@ fn matches_parameter(row: &AclRow, parameter: &str, wanted: &str) -> bool {
 
 fn grant_matches(grant: &Grant, parameter: &str, wanted: &str) -> bool {
     if let Grant::Link { kind, id, .. } = grant {
+        // The parameter that selects links of a kind is named after it, such as `policy` or `role`.
         return parameter == kind.noun() && id.eq_ignore_ascii_case(wanted);
     }
     let Some((SERVICE, service_name, _datacenters)) = grant.template() else {
@@ -167,8 +168,8 @@ fn summary(row: &AclRow) -> Value {
     let mut json = Value::from(row);
     if let Value::Object(fields) = &mut json {
         fields.shift_remove("Config");
-        let had_rules = fields.shift_remove("Rules").is_some();
-        if had_rules && !fields.contains_key("Datacenters") {
+        let is_policy = fields.shift_remove("Rules").is_some();
+        if is_policy && !fields.contains_key("Datacenters") {
             fields.shift_insert(DATACENTERS_POSITION, "Datacenters".to_owned(), Value::Null);
         }
     }

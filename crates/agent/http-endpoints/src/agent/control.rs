@@ -154,6 +154,7 @@ async fn is_failed_in_catalog(api: &Api, call: &Call, name: &str) -> bool {
 
 /// Asks the leader to remove a server. The leader refuses while it believes that the server is
 /// running, and needs a moment to notice a stop, so this retries for a few seconds.
+/// A refusal that lasts is not reported as an error.
 async fn remove_server(api: &Api, call: &Call, name: &str) -> Result<(), HttpError> {
     let Some(raft_id) = raft_id(&*lookup::system(api).await?, name) else {
         return Ok(());

@@ -47,7 +47,8 @@ const CATALOG_VIEW: usize = 0;
 /// `CATALOG_VIEW` because the catalog endpoints format the same result differently.
 pub const HEALTH_VIEW: usize = 1;
 /// A node's services can be returned as a JSON map or as a JSON list, and the query result caches
-/// both. This number is the cache key for the list.
+/// both. This number is the cache key for the list. It may equal `HEALTH_VIEW`, because no health
+/// endpoint runs the query for a node's services.
 const LIST_VIEW: usize = 1;
 /// A query result caches its JSON representations in a small array. This index is past the end of
 /// that array, so using it turns the caching off.
@@ -221,11 +222,14 @@ impl ReadSpec {
         options: &Options,
         what: Catalog,
     ) -> Result<CatalogQuery, HttpError> {
+        // The router runs a request for a known datacenter with that datacenter's `api`. So if the
+        // options still name another datacenter, it is unknown.
         // Source for the headers of these errors: recordings catalog/basic, random/query7.
         if options.read.datacenter.is_some() {
             return Err(HttpError::internal(messages::NO_PATH_TO_DATACENTER).with_meta());
         }
         let filter = self.filter.map(|model| filter(call, model)).transpose();
+        // A filter that is rejected with 500 gets the metadata headers. Other errors do not.
         let filter = filter.map_err(|error| HttpError {
             has_meta: error.status == StatusCode::INTERNAL_SERVER_ERROR,
             ..error
@@ -265,7 +269,8 @@ pub struct Read<'a, T> {
     rows: fn(&Body) -> Option<&T>,
     /// True if a Consul agent would answer this read from its streaming cache.
     pub is_streamed: bool,
-    /// Whether the response reports a cache hit, a miss, or neither.
+    /// Whether the response's headers report a cache hit, a miss, or neither. This does not affect
+    /// where the data comes from.
     cached: Cached,
     /// True if the response carries the header that reports the effective consistency mode.
     has_mode: bool,
@@ -300,6 +305,7 @@ impl<'a, T: Default> Read<'a, T> {
     }
 
     /// Enables the cache headers, for an endpoint that a Consul agent can answer from its cache.
+    /// The "agent view" is that cache of Consul's, not the `view` argument of `list` and `one`.
     #[must_use]
     pub fn from_agent_view(mut self) -> Self {
         if self.options.cached {

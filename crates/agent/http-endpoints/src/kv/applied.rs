@@ -4,6 +4,8 @@
 //! A *follower* is a node that copies keys to local files or programs. It sends the leader a
 //! *report* of the version that it has applied. The replicated state lists the followers, but only
 //! the leader's memory holds the reports, so this file reads both and joins them by node name.
+//! A report also names the node's *listeners*: the other clients that watch keys through its agent.
+//! A follower is *hidden* if its node name is withheld from the caller.
 
 use std::collections::HashMap;
 
@@ -36,6 +38,7 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
         return show_failed(api, call).await;
     }
     let target = target(call);
+    // A bare `?applied` has an empty value, which is not a number.
     let has_index = !call.params.get("applied").is_empty();
     let wanted_index = if has_index {
         number(call, "applied")?
@@ -59,13 +62,21 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
     let reports = reports(api, &target.key, &call.caller).await?;
     // Check whether any key that was written at `index` has been overwritten since. Do this after
     // fetching `reports`. Otherwise a node could report a newer write that this check has missed.
-    if let Some((index, keys)) = wanted_index.zip(number(call, "written")?) {
+    if let Some((index, written_count)) = wanted_index.zip(number(call, "written")?) {
         match api
             .cluster
             .read(query::intact_keys(target.key.clone(), Index(index)), read)
             .await
         {
-            Ok(intact) => goal = TargetVersion::written(Written { index, keys }, *intact),
+            // This takes precedence over `push`. If fewer keys are intact than were written, the
+            // goal records that the write has been replaced.
+            Ok(intact_count) => {
+                let written = Written {
+                    index,
+                    keys: written_count,
+                };
+                goal = TargetVersion::written(written, *intact_count);
+            }
             // Older servers do not know this query.
             Err(ClusterError::UnknownRequest) => {}
             Err(error) => return Err(error.into()),
@@ -107,7 +118,7 @@ async fn show_failed(api: &Api, call: &Call) -> Result<Reply, HttpError> {
         Err(error) => return Err(error.into()),
     };
     // Each entry of `reports` lists the failed KV syncs of one node. Keep only the syncs that
-    // overlap the requested prefix.
+    // overlap the requested prefix. The server has already removed what the caller may not read.
     reports.retain_mut(|held| held.keep(&target(call).key, &RowFilter::new(&Permissions::All)));
     let body = Applied {
         nodes: reports.into_iter().map(failed_node).collect(),
@@ -116,6 +127,7 @@ async fn show_failed(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&body, api.layout(&call.params)))
 }
 
+/// Describes a node whose report lists only failed syncs. The first of them supplies the error.
 fn failed_node(HeldReport { report, age_ms }: HeldReport) -> NodeProgress {
     let error = match report.syncs.first() {
         Some(sync) => format!("{}: {}", sync.name, sync.error),

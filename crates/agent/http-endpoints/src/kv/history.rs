@@ -49,6 +49,8 @@ pub(super) async fn versions(
     let older_query = query::kv_versions(target(call), before, limit, has_values);
     let after = Index(number(call, "after")?.unwrap_or_default());
     let newer_query = query::kv_versions_after(target(call), after, limit, has_values);
+    // Only versions between `after` and `before` are listed. With `after` alone, the servers select
+    // the page by `after`. Otherwise they select it by `before`, and `after` is applied below.
     let wants_newer = after.0 > 0 && !call.params.has("before");
     let query = if wants_newer {
         newer_query
@@ -122,6 +124,7 @@ pub(super) async fn at(api: &Api, call: &Call, options: &Options) -> Result<Repl
     let found = api
         .read(query::kv_at(target(call), Index(index)), options)
         .await?;
+    // The read has succeeded, but its result is an error message if the history cannot answer.
     let rows = found
         .as_ref()
         .map_err(|message| HttpError::bad(common::name_root(message)))?;
@@ -149,6 +152,7 @@ pub(super) async fn diff(api: &Api, call: &Call, options: &Options) -> Result<Re
     let found = api
         .read(query::kv_diff(target(call), from, to), options)
         .await?;
+    // The read has succeeded, but its result is an error message if the history cannot answer.
     let changes = found
         .as_ref()
         .map_err(|message| HttpError::bad(common::name_root(message)))?;
@@ -170,7 +174,7 @@ pub(super) fn key_diff(history::KeyDiff { key, before, after }: &history::KeyDif
 
 /// Restores a key or prefix to its state at `index`, or to its state before its last change.
 pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let target = named_target(&api, &call)?;
+    let target = explicit_target(&api, &call)?;
     let index = number(&call, "index")?.map(Index);
     let cas = number(&call, "cas")?.map(Index);
     let mut write = options::write_of_keys(&call, &api.config)?;
@@ -192,15 +196,20 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         cas,
     });
     let written = common::propose(&api, command, &write).await?;
-    let mut held = Vec::new();
+    let mut locked_keys = Vec::new();
+    // `audited_keys` is present for every prefix, even if the audit log is off.
     if let Some(audited_keys) = audited_keys {
         audited_keys.name(&api).await;
         // An undo skips keys that a session has locked, so list the locked keys in the HTTP
         // response.
-        held = held::names(&held::rows(&api, &target.key, common::read_before(&write)).await);
+        locked_keys =
+            held::names(&held::rows(&api, &target.key, common::read_before(&write)).await);
     }
     Ok(Reply::json(
-        &WrittenAndHeld { written, held },
+        &WrittenAndHeld {
+            written,
+            held: locked_keys,
+        },
         api.layout(&call.params),
     ))
 }
@@ -211,7 +220,7 @@ pub async fn try_undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let index = number(&call, "index")?.map(Index);
     let cas = number(&call, "cas")?.map(Index);
     let trial = DryRunRequest::Undo {
-        target: named_target(&api, &call)?,
+        target: explicit_target(&api, &call)?,
         index,
         cas,
     };
@@ -223,7 +232,7 @@ pub async fn try_undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// Erases the old values of a key or prefix from the history.
 pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let target = named_target(&api, &call)?;
+    let target = explicit_target(&api, &call)?;
     let write = options::write(&call, &api.config)?;
     let has_values = false;
     let versions_query =
@@ -231,7 +240,8 @@ pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let command = Command::History(HistoryCommand::Purge(target));
     let written = common::propose(&api, command, &write).await?;
 
-    // List the purged keys in the audit log.
+    // List the purged keys in the audit log. `read_before` only supplies the write's datacenter and
+    // token, so this reads the state after the purge.
     if api.security.audit.is_on()
         && let Ok(found) = api
             .cluster
@@ -273,7 +283,7 @@ pub async fn unreached_copies(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
 
 /// Returns the key or prefix to write. Targeting all keys requires an explicit `recurse`, so that
 /// an unset variable in a script cannot affect the whole store.
-fn named_target(api: &Api, call: &Call) -> Result<KeyOrPrefix, HttpError> {
+fn explicit_target(api: &Api, call: &Call) -> Result<KeyOrPrefix, HttpError> {
     let target = common::allowed_target(api, call)?;
     if target.key.is_empty() && !call.params.is_on("recurse") {
         Err(HttpError::bad(tribune_api::messages::MISSING_KEY))
@@ -313,6 +323,7 @@ pub async fn limit(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let rules = api
             .read(query::history_rules(), &Options::parse(&call, &api.config)?)
             .await?;
+        // The rules are sorted by prefix, so the last match is the longest.
         let current_rule = rules
             .iter()
             .rfind(|(rule, _)| prefix.0.starts_with(&rule.prefix.0));

@@ -276,6 +276,7 @@ pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     let outcome = api.cluster.propose(Command::Kv(command), write).await?;
     if let Some(audited_keys) = audited_keys {
+        // Add the deleted keys to the audit log.
         audited_keys.name(&api).await;
     }
     write_reply(outcome, api.layout(&call.params))

@@ -26,12 +26,10 @@ use tribune_state::{Index, Key, query};
 use super::common;
 use super::common::{answer, duration, number};
 
-/// The length of two waits that concern staged rollouts (KV writes that reach the nodes in steps):
-///
-/// - If a blocking query cannot read the rollouts, it pauses this long before it responds.
-/// - If a rollout has just written keys, a read waits at most this long for them to reach this
-///   agent.
-const ROLLOUT_WAIT: Duration = Duration::from_secs(2);
+/// If a blocking query cannot read the staged rollouts, it pauses this long before it responds.
+const STEPS_ERROR_PAUSE: Duration = Duration::from_secs(2);
+/// How long a read waits for the keys that a staged rollout has just written to reach this agent.
+const WRITTEN_KEYS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The size limit of the status that a program such as `tribune sync` reports to its agent. The
 /// status holds a name, a key prefix, a hash and an error message.
 const STATUS_BYTES_MAX: usize = 4 << 10;
@@ -47,6 +45,7 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::target(&call).key;
     let requested = Options::parse(&call, &api.config)?.read;
     common::refuse_blocked(&api, &prefix.to_string())?;
+    // A wait for index 0 would not block, so use at least 1.
     let seen_steps_index = Index(number(&call, "steps")?.unwrap_or_default().max(1));
 
     // With a `Wait`, each of these reads is a blocking query. With `None`, it answers at once.
@@ -77,7 +76,7 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             }))
             .await;
             if result.is_err() {
-                sleep(ROLLOUT_WAIT.min(wait.max)).await;
+                sleep(STEPS_ERROR_PAUSE.min(wait.max)).await;
             }
         };
         tokio::select! {
@@ -113,20 +112,24 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let index = Index(steps.keys_index_min.0.saturating_sub(1));
     let stored_rows = read_keys(Some(Wait {
         index,
-        max: ROLLOUT_WAIT,
+        max: WRITTEN_KEYS_WAIT_MAX,
     }))
     .await?;
     let stored = stored_rows.shared().answer();
     let origin = match origin_proof {
+        // Older servers cannot tell where keys come from, so the response omits the origin.
         Err(ClusterError::UnknownRequest) => None,
         // Tell the client which cluster the keys were read from, so that it can detect a rebuilt
-        // cluster. If no server could confirm the cluster's id, send an empty id.
+        // cluster. Send an empty id if no server could confirm the id, or if `proof.of` finds that
+        // the rows may come from another cluster.
         proof => Some(
             proof
                 .map(|proof| proof.of(&stored_rows))
                 .unwrap_or_default(),
         ),
     };
+    // `at` is 0 if the answer comes from a state to which no log entry has been applied yet.
+    // `apply` returns `None` if the keys are still older than `keys_index_min`.
     let has_applied_entries = stored.at.0 > 0;
     let (version, rows) = match steps.apply(stored.index, &stored_rows) {
         Some(applied) if has_applied_entries => applied,

@@ -111,8 +111,9 @@ impl Declarations<'_> {
             // Skip a proxy that has the same upstreams as the previous proxy of its service. That
             // is true of most sidecars, and computing a proxy's routes is slow.
             let upstreams = proxy.proxy.upstreams.clone();
-            let earlier = last_upstreams.insert((proxy.kind, proxy.service.clone()), upstreams);
-            if earlier.as_ref() == Some(&proxy.proxy.upstreams) {
+            let previous = last_upstreams.insert((proxy.kind, proxy.service.clone()), upstreams);
+            let repeats_previous = previous.as_ref() == Some(&proxy.proxy.upstreams);
+            if repeats_previous {
                 continue;
             }
             // With port 0, `plan::build` skips the listener for incoming calls. Only outgoing calls
@@ -129,8 +130,11 @@ impl Declarations<'_> {
                         callee.datacenter.to_lowercase()
                     },
                 };
+                // A call is rerouted if the proxy addresses it to the selected service, but a
+                // router, splitter or resolver sends it elsewhere.
                 let is_rerouted = service.is_some_and(|selected| {
-                    // An upstream in another datacenter is a different service.
+                    // A service of the same name in another datacenter is a different service. So a
+                    // call that ends there counts only if it was addressed to this datacenter.
                     let asks_here = is_local || asks_locally(&proxy, selected, self.datacenter);
                     let asks_for_selected = callee.asked_for.eq_ignore_ascii_case(selected);
                     asks_here && asks_for_selected && !pair.leads_to(selected)
@@ -166,6 +170,7 @@ impl Declarations<'_> {
     /// that may carry calls to or from that service.
     fn sidecars(&self, selection: Option<&Selection<'_>>) -> impl Iterator<Item = Registration> {
         let is_involved = move |proxy: &Registration| {
+            // These are the sidecar's upstreams and its own service.
             let related = plan::related_services(&proxy.proxy);
             selection.is_none_or(|selection| {
                 related
@@ -219,6 +224,7 @@ pub(super) fn needed_for(entries: &EntryTables, service: &str) -> Option<Neighbo
     let services = names.into_iter().map(ServiceName::from).collect_set();
     Some(Neighbourhood {
         services,
+        // Also include the sidecars that have one of `services` as an upstream.
         has_callers: true,
     })
 }
@@ -246,7 +252,7 @@ impl<'a> Selection<'a> {
 }
 
 /// Returns whether a sidecar has an upstream for `service` in the local datacenter. Always returns
-/// true if the proxy is a gateway.
+/// true for a gateway, whose services come from its configuration entry and not from upstreams.
 fn asks_locally(proxy: &Registration, service: &str, datacenter: &str) -> bool {
     if proxy.kind != ProxyKind::Sidecar {
         return true;

@@ -121,6 +121,7 @@ pub async fn intentions(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .iter()
         .map(|link| link.service.name.to_ascii_lowercase())
         .collect();
+    // Intentions for `*` apply to every linked service, but to nothing if the gateway has none.
     if !destinations.is_empty() {
         destinations.insert(WILDCARD.to_owned());
     }

@@ -64,6 +64,8 @@ impl Entries {
     ) -> BoxFuture<'a, Result<Entries, HttpError>> {
         Box::pin(async move {
             let options = Options::parse(call, &api.config)?;
+            // This only decides whether the headers report a cache hit. The rows are read either
+            // way.
             let cached = if options.cached {
                 let revalidates = false;
                 api.caches.reads.note(&(&which, &call.caller), revalidates)

@@ -120,6 +120,9 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
                         .await?;
                 }
             }
+            // The names cross: `Calls` holds only counts, which the leader takes as
+            // `ReportTraffic`. `Traffic` holds the detailed statistics, which it takes as
+            // `ReportCalls`.
             Report::Calls(service, sources) => {
                 api.cluster
                     .signal(Signal::ReportTraffic(service, sources), caller)

@@ -51,11 +51,11 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     let datacenter = &api.config.node.datacenter;
 
     // Find the pairs of a calling and a called service that involve this service.
-    let callers = CatalogPart::read(&api, needed_for(entries, &name), &options).await?;
+    let caller_catalog = CatalogPart::read(&api, needed_for(entries, &name), &options).await?;
     let mut memory = AnswerMemory::new(&api, &call);
     let declarations = Declarations {
         entries,
-        catalog: &callers.instances,
+        catalog: &caller_catalog.instances,
         datacenter,
     };
     let pairs = declarations.pairs(Some(&name), &mut memory)?.pairs;
@@ -66,20 +66,20 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
         names.push(&pair.source);
         names.push(&pair.destination);
     }
-    let neighbours = callers.with_services(&api, names, &options).await?;
+    let neighbours = caller_catalog.with_services(&api, names, &options).await?;
 
-    // During an outage, a client agent serves `callers` and `neighbours` from its cache, so they
-    // may be older than the data read before them. Make the response headers report the oldest
+    // During an outage, a client agent serves these two parts of the catalog from its cache, so
+    // they may be older than the data read before them. Make the response headers report the oldest
     // index and the longest time since contact with the leader.
     let catalog_index = catalog_index_answer.shared().answer().index.0;
-    for part in [&callers, &neighbours] {
+    for part in [&caller_catalog, &neighbours] {
         let part_meta = api.meta(part.instances.shared(), &options);
         meta.last_contact_ms = meta.last_contact_ms.max(part_meta.last_contact_ms);
         if part_meta.index < catalog_index {
             meta.index = meta.index.min(part_meta.index);
         }
     }
-    meta.is_filtered = callers.is_filtered() || neighbours.is_filtered();
+    meta.is_filtered = caller_catalog.is_filtered() || neighbours.is_filtered();
 
     let outgoing = pairs.iter().filter(|pair| {
         let is_local = pair.datacenter.is_empty();

@@ -4,6 +4,9 @@
 //! A *pair* is a calling service (the source) and a called one (the destination). Pairs are
 //! *declared* by upstreams and routes in the configuration, or *reported* to the leader by the
 //! proxies that have seen their calls. The response merges both kinds.
+//!
+//! A pair is *received* if the destination's own proxy has reported it, and *observed* if that
+//! proxy has ever allowed a call. A service is *counted* if its proxies are known to report calls.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -70,10 +73,10 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         ..Options::default()
     };
     let needed_catalog_part = service.and_then(|service| needed_for(entries, service));
-    let callers = CatalogPart::read(&api, needed_catalog_part, &stale_read).await?;
+    let caller_catalog = CatalogPart::read(&api, needed_catalog_part, &stale_read).await?;
     let declarations = Declarations {
         entries,
-        catalog: &callers.instances,
+        catalog: &caller_catalog.instances,
         datacenter,
     };
     let mut pairs = SortedMap::<Pair, Evidence>::new();
@@ -99,20 +102,22 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         destination == WILDCARD || filter.shows(Resource::Intention, destination)
     });
     let via = routed_callers(declared.via, &filter);
+    // Read the instances and sidecars of both ends of every pair.
     let paired_services = pairs
         .keys()
         .flat_map(|pair| [&*pair.source, &*pair.destination])
         .collect();
-    let neighbours = callers
+    let neighbours = caller_catalog
         .with_services(&api, paired_services, &stale_read)
         .await?;
-    let hides_instances = callers.is_filtered() || neighbours.is_filtered();
+    let hides_instances = caller_catalog.is_filtered() || neighbours.is_filtered();
     let catalog = neighbours.instances;
+    // ACLs may have hidden pairs here, pairs on the leader, or instances in the catalog.
     let is_filtered = filter.is_filtered() || list.is_filtered || hides_instances;
 
     // Proxies and the leader keep statistics for a limited number of (caller, destination) pairs,
     // and count all further calls under a wildcard name. Remove those entries, and mark their
-    // destinations as incomplete.
+    // destinations as incomplete. Such a destination can itself be the wildcard.
     let uncounted =
         pairs.remove_if(|pair, _| pair.source == WILDCARD || pair.destination == WILDCARD);
     let incomplete: Vec<_> = uncounted.map(|(pair, _)| pair.destination).collect();
@@ -266,6 +271,7 @@ fn of_counts((destination, source, calls): (String, String, Calls)) -> PairCalls
     PairCalls {
         destination,
         source,
+        // Only the destination's proxy reports these counts.
         is_received: true,
         was_allowed,
         minute,
@@ -318,6 +324,7 @@ fn describe_services(
         for instance in instances {
             counts.add(health.of(instance));
         }
+        // `reporting` is `None` if no agent has announced whether these proxies report calls.
         let reporting = announcements.reporting(proxies, hides_instances);
         let is_counted = match reporting {
             Some(Reporting::Complete) => true,
@@ -425,6 +432,8 @@ fn with_verdicts(
         let action = intention.map_or(default_action, Intention::verdict);
         let failure = calls.failing.and_then(|failing| {
             let cause = if is_tcp {
+                // This is `None` if an intention merely denies the connections, which is no
+                // failure.
                 cause_over_tcp(failing.cause, action)?
             } else {
                 failing.cause

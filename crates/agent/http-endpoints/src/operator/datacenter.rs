@@ -18,6 +18,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .as_ref()
         .ok_or(ClusterError::UnknownRequest)?;
     let caller = &call.caller;
+    // A report lists only the replicated KV prefixes that overlap this one.
     let prefix = call.params.get("prefix");
     let reports = federation.ask_all(|cluster, _| async move {
         cluster

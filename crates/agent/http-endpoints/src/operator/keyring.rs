@@ -156,7 +156,8 @@ async fn check_all(
     }
 }
 
-/// Returns the reasons why the agents of a datacenter could not apply the key change.
+/// Returns the reasons why the agents of a datacenter could not apply the key change. Any reason
+/// blocks the change. So does an error, which `check_all` turns into one more reason.
 async fn obstacles(
     local_api: &Api,
     datacenter: &Datacenter,
@@ -178,6 +179,7 @@ async fn obstacles(
         check_leader(local_api).await?;
         return Ok(Vec::new());
     }
+    // `None` means that the datacenter is no longer known, so it cannot block the change.
     let Some(remote_api) = local_api.in_datacenter(&datacenter.name).await? else {
         return Ok(Vec::new());
     };
@@ -198,6 +200,8 @@ async fn obstacles(
     if obstacles.is_empty() || listed.report.is_err() {
         return Ok(obstacles);
     }
+    // The datacenter has answered, but its keys do not allow the change. That matters only if the
+    // token may change them. Otherwise the datacenter rejects the token, and is skipped.
     let permissions = remote_api
         .cluster
         .permissions(caller.clone(), Consistency::Stale)
@@ -227,6 +231,8 @@ async fn cut_off_servers(
     let CallOutcome::Links(tests) = local_api.cluster.call(call, Caller::Anonymous).await? else {
         return Err(ClusterError::UnknownRequest.into());
     };
+    // The `Key` test opens a connection to a server's port with the gossip key. A server that
+    // passes it is running.
     let reached: Vec<_> = tests
         .iter()
         .filter(|test| test.link == Link::Key && test.state == LinkState::Ok)
@@ -247,15 +253,18 @@ async fn cut_off_servers(
 /// A server that is down would miss the key change, and could not communicate with the others when
 /// it restarts. With most servers in that state, the datacenter could never elect a leader again.
 async fn check_leader(api: &Api) -> Result<(), HttpError> {
+    // The prefix only selects the replicated KV prefixes in the report, which are not used here.
+    let any_prefix = String::new();
     let error = match api
         .cluster
-        .call(ServerCall::Report(String::new()), Caller::Anonymous)
+        .call(ServerCall::Report(any_prefix), Caller::Anonymous)
         .await
     {
         Ok(CallOutcome::Report(report)) if !report.has_leader => ClusterError::NoLeader,
         Ok(_) | Err(ClusterError::UnknownRequest) => return Ok(()),
         Err(error) => error,
     };
+    // `explain` adds the cause to a "no leader" error.
     api.explain(Err(error.into())).await
 }
 
@@ -289,6 +298,8 @@ async fn carry_out(
             ));
         }
     };
+    // Switching or removing a key elsewhere after a failure here could cut datacenters off from
+    // each other. Installing and listing are harmless, so they continue.
     let has_failed = outcomes.iter().any(|outcome| !outcome.errors().is_empty());
     if has_failed && matches!(request.action, KeyAction::Use | KeyAction::Remove) {
         return Ok(outcomes);
@@ -306,6 +317,7 @@ async fn carry_out(
 
 /// Carries out a keyring request in another datacenter. Returns `None` if that datacenter rejects
 /// the caller's ACL token. The operator must then send the request to that datacenter separately.
+/// The result is also `None` if the answer contains no report of a gossip pool.
 async fn ask_remote(api: &Api, request: &KeyringRequest, caller: &Caller) -> Option<PoolOutcome> {
     let datacenter = api.config.node.datacenter.clone();
     let call = ServerCall::Keyring(KeyringRequest {
@@ -313,6 +325,7 @@ async fn ask_remote(api: &Api, request: &KeyringRequest, caller: &Caller) -> Opt
         ..request.clone()
     });
     let report = match api.cluster.call(call, caller.clone()).await {
+        // The report of a datacenter's LAN pool comes last.
         Ok(CallOutcome::Keyring(mut reports)) => Ok(reports.pop()?),
         Ok(_) => return None,
         Err(ClusterError::Denied(why)) => {

@@ -92,6 +92,7 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             ));
         }
     };
+    // Both errors of `read_archive` are passed on: a busy agent, and an invalid archive.
     let (checked, _permit) = read_archive(&api, call.body, scope.clone()).await??;
     let mut locked_keys = Vec::new();
     if let RestoreScope::Keys(prefix) = scope {
@@ -189,14 +190,14 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     let above = call.params.find("above").map_or(Ok(0), str::parse);
     let above = above.map_err(|_| HttpError::bad("the parameter above must be an index"))?;
     // A migration from Consul sets `standby`, the mode in which a cluster accepts only restores.
-    let needs_standby = call.params.is_on("standby");
+    let is_migration = call.params.is_on("standby");
 
     let read = read_archive(&api, call.body, scope).await?;
-    let (mut checked, _permit) = read.map_err(|error| archive_error(error, needs_standby))?;
+    let (mut checked, _permit) = read.map_err(|error| archive_error(error, is_migration))?;
     checked
         .continue_above(Index(above))
         .map_err(|error| HttpError::bad(error.to_string()))?;
-    checked.needs_standby = needs_standby;
+    checked.needs_standby = is_migration;
     let mut warning = origin_warning(&api, &checked.report).await;
     if let Some(warning) = &warning {
         tracing::warn!(client = %call.transfer.client, "a restore begins, but {warning}");
@@ -218,16 +219,18 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
             saves_backup_first,
         )
         .await;
+    // List the changed keys in the audit log first, because a failed restore may have changed some.
     if let Some(audited_keys) = audited_keys {
         audited_keys.name(&api).await;
     }
-    let mut report = report.map_err(|error| restore_error(&error, needs_standby))?;
+    let mut report = report.map_err(|error| restore_error(&error, is_migration))?;
 
     if is_keys_only && let Some(prefix) = replaced_prefix {
         // Report the keys that were left alone because they are locked.
         report.held = held::names(&held::rows(&api, &prefix, Read::of(&call.caller)).await);
     }
-    if !is_keys_only && api.membership.is_remote {
+    let needs_resync = !is_keys_only;
+    if needs_resync && api.membership.is_remote {
         let announce = ServerCall::SendEvent {
             name: resync::EVENT.into(),
             payload: Vec::new(),
@@ -235,7 +238,7 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         // Tell the agents of the restored datacenter to register their services again. A failure
         // can be ignored, because they also do so at their next full sync.
         let _ = api.cluster.call(announce, call.caller.clone()).await;
-    } else if !is_keys_only {
+    } else if needs_resync {
         resync::announce(&api.membership.lan, api.local.clone()).await;
     }
 
@@ -298,6 +301,7 @@ pub async fn schedule(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let status = found.as_deref().map(|schedule| {
         let (node, name) = schedule.last.clone().unwrap_or_default();
         let has_succeeded = schedule.last.is_some();
+        // `since_ms` is the start of the last successful backup, or else of the first attempt.
         let last_success_s = has_succeeded.then(|| (schedule.since_ms / 1000).cast_signed());
         let interval = std::time::Duration::from_millis(schedule.interval_ms);
         BackupStatus {

@@ -36,6 +36,7 @@ pub(super) fn answer<S: Service>(
     let transfer = transfer.clone();
     answering.map(move |answer| {
         transfer.request_ends();
+        // On `HangUp` the connection closes, so `awaits_answer` no longer matters.
         answer.map(|response| response.map(|body| track_stream(body, transfer)))
     })
 }
@@ -79,6 +80,7 @@ fn has_unsupported_coding(headers: &HeaderMap) -> bool {
 /// of the connection. This sets `awaits_answer`, and clears it when the stream ends. Other bodies
 /// do not need this, because hyper takes them in one piece.
 fn track_stream(body: ReplyBody, transfer: Arc<Transfer>) -> ReplyBody {
+    // A `ReplyBody` is `Left` if it is complete, and `Right` if it is streamed.
     let is_streamed = matches!(body, Either::Right(_));
     transfer.set_awaits_answer(is_streamed);
     let Either::Right(parts) = body else {

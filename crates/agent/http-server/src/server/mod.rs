@@ -249,6 +249,7 @@ impl<S: Service> Server<S> {
         let ended = loop {
             tokio::select! {
                 biased;
+                // `repoll` polls again at once if hyper wakes itself, which saves a thread wake-up.
                 ended = repoll::run(&mut connection) => break ended,
                 () = shutdown.cancelled(), if !stopping => {
                     stopping = true;
@@ -257,6 +258,7 @@ impl<S: Service> Server<S> {
             }
         };
 
+        // hyper reports an idle connection as a timeout for the next request's headers.
         let Err(error) = ended else {
             return None;
         };
@@ -271,6 +273,7 @@ impl<S: Service> Server<S> {
         // read so far, to be served with a new timeout.
         let is_idle = parts.read_buf.is_empty();
         let had_earlier_request = transfer.requests() > 0;
+        // The next call counts requests from 0, so slow headers get only one more timeout.
         if is_idle || had_earlier_request {
             return Some((stream, lines, parts.read_buf));
         }

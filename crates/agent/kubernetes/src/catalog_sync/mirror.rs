@@ -154,6 +154,7 @@ impl<'a, T: Object> Mirror<'a, T> {
 
 /// Whether listing and watching the Kubernetes objects works, as last reported in the log. It is
 /// remembered so that the same message is not logged repeatedly.
+/// A misconfiguration is fatal only while this is still `Starting`.
 #[derive(PartialEq)]
 enum Progress {
     Starting,

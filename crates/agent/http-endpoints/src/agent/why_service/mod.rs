@@ -49,7 +49,8 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let name = call.name_or(messages::MISSING_SERVICE_NAME)?;
     let own_node = &api.config.node.name;
-    if call.rest.is_empty() {
+    let is_name_in_path = !call.rest.is_empty();
+    if !is_name_in_path {
         // The name comes from `?name`, so the router has not checked the permission for it.
         access::permissions(&api, &call.caller)
             .await?
@@ -74,11 +75,14 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let reservation = api.budgets.reserve_answer(&call.transfer, bytes).await?;
 
     let dns_only_passing = api.config.dns.only_passing;
+    // `instances` explains the rows of `selected`, and later those of `unsynced_rows`, in the same
+    // order. The steps below pair them by position, so none may reorder or remove an instance.
     let mut instances: Vec<WhyInstance> = selected
         .iter()
         .map(|entry| explain_instance(entry, &tags, dns_only_passing))
         .collect();
     apply_panic_threshold(&in_catalog, &tags, dns_only_passing, &mut instances);
+    // `is_remote` means that the request is for another datacenter, as with `?dc=`.
     if api.config.dns.prefers_zone && !api.membership.is_remote {
         add_zone_notes(
             &api,
@@ -96,6 +100,8 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     let mut unsynced_rows = Vec::new();
     if let Some(local) = local {
+        // Unsynced instances are appended to the first page, even beyond its `limit`. A request
+        // with `offset`, or for a certain node or instance, does not get them.
         let is_narrowed = ["offset", "node", "service-id"]
             .iter()
             .any(|param| call.params.has(param));
@@ -121,16 +127,15 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
 
     let mut balancers = api.monitoring.load_balancers.status();
-    balancers.retain(|balanced| {
-        permissions.allows(Resource::Agent.read(own_node))
-            && !api.membership.is_remote
-            && balanced.service.eq_ignore_ascii_case(&name)
-    });
+    let shows_balancers =
+        || permissions.allows(Resource::Agent.read(own_node)) && !api.membership.is_remote;
+    balancers.retain(|balanced| shows_balancers() && balanced.service.eq_ignore_ascii_case(&name));
     let is_paged = total.is_some();
     if is_paged {
         keep_listed_instances(&mut balancers, &instances);
     }
 
+    // `total` counts only the catalog, so the unsynced instances could make the page exceed it.
     let total = total.map(|total| total.max(instances.len()));
     let why = Why {
         service: name,
