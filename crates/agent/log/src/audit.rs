@@ -53,7 +53,7 @@ struct Sink {
     has_lines: Condvar,
     /// The number of lines that are in the file. A caller that waits for its line compares this
     /// with `Queue::added`.
-    written: watch::Sender<u64>,
+    lines_written: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -65,10 +65,12 @@ struct Queue {
     added: u64,
     /// The number of lines that did not fit into the queue, and whose loss is not logged yet.
     dropped: u64,
-    /// Whether the last attempt to write lines or to reserve disk space failed.
+    /// True if the last attempt to write lines or to reserve disk space failed or timed out. An
+    /// enforced sink then refuses new requests.
     is_failing: bool,
-    /// True if the last attempt to open the file or to write lines to it failed. Unlike
-    /// `is_failing`, this stays false if only the reservation of more disk space failed.
+    /// True if lines cannot be written at all, which implies `is_failing`. Responses then do not
+    /// wait for their lines, and the thread retries only after each `RETRY_INTERVAL`. This stays
+    /// false if only the reservation of more disk space failed.
     is_stuck: bool,
 }
 
@@ -89,7 +91,7 @@ impl AuditLog {
                 config,
                 queue: Mutex::default(),
                 has_lines: Condvar::new(),
-                written: watch::Sender::new(0),
+                lines_written: watch::Sender::new(0),
             });
             let failed =
                 |error| format!("cannot open the audit log {:?}: {error}", sink.config.path);
@@ -179,8 +181,8 @@ impl Sink {
             queue.added
         };
 
-        let mut written = self.written.subscribe();
-        let all_written = written.wait_for(|written| *written >= added);
+        let mut lines_written = self.lines_written.subscribe();
+        let all_written = lines_written.wait_for(|count| *count >= added);
         let has_timed_out = timeout(WRITE_TIME_MAX, all_written).await.is_err();
         if has_timed_out {
             self.report_stuck(io::Error::other("the disk does not answer"));
@@ -207,11 +209,14 @@ impl Sink {
             Ok(written) => written,
             Err(error) => return self.report_stuck(error),
         };
+        // A reservation that failed before the writes gets a second try, because the file may have
+        // been reopened or rotated since.
         let reserved = if written.is_reserved {
             Ok(())
         } else {
             written.file.reserve(RESERVED_BYTES)
         };
+        // After a failure, `file` stays `None`, and dropping `written` closes the file.
         if reserved.is_ok() {
             *file = Some(written.file);
         }
@@ -244,7 +249,7 @@ impl Sink {
             if let Some(written_line) = queue.lines.pop_front() {
                 queue.bytes -= written_line.len();
             }
-            self.written.send_modify(|written| *written += 1);
+            self.lines_written.send_modify(|count| *count += 1);
         }
         Ok(WrittenFile {
             file,

@@ -123,6 +123,7 @@ impl Writer {
 
     /// Queues a line without blocking. With `json`, it is formatted as JSON instead of text.
     pub fn send(&self, line: &Line, json: bool) {
+        // If lines were dropped earlier, the closure first gets a notice about them.
         self.dropped.send(line, |line| {
             let syslog = self.wants_syslog.then(|| line.syslog_text());
             let job = Job {

@@ -57,7 +57,9 @@ pub(crate) struct CertificateRefusals {
     /// The agents whose certificate or signing request this server has refused, by name.
     refused: SortedMap<String, LastRefusal>,
     /// The latest evidence that each agent has a valid certificate. The key is the agent's address,
-    /// because looking up its name in the gossip pool for every connection would take too long.
+    /// because looking up its name in the gossip pool for every connection would take too long. An
+    /// entry is removed when this server refuses the agent, after `AGENT_SHOWN_FOR`, or once the
+    /// other servers have stopped reporting the agent.
     proofs: HashMap<IpAddr, StoredProof>,
     /// The agents that another server reports as lacking a valid certificate, but that have shown a
     /// valid one to this server. This server lists them in its gossip tag `CERTIFIED_AGENT`, so
@@ -105,6 +107,7 @@ impl CertificateRefusals {
     }
 
     /// Records evidence that an agent's certificate works, unless stronger evidence is stored.
+    /// Weaker evidence does not extend the life of stronger evidence.
     pub fn prove(&mut self, address: IpAddr, proof: Proof, now: Instant) {
         let should_store = match self.proofs.get(&address) {
             Some(stored) => proof >= stored.proof,
@@ -142,6 +145,8 @@ impl CertificateRefusals {
                 .proofs
                 .get(&address)
                 .is_some_and(|stored| stored.proof >= refusal.needs);
+            // Another server's announcement of `Signed` meets every need. Announcements carry no
+            // time, so even one from before the refusal counts.
             let is_announced =
                 |proof: Proof| announced_by_others.contains(proof.line(name).as_str());
             let is_repaired =
@@ -152,7 +157,8 @@ impl CertificateRefusals {
 
     /// Finds the agents that another server reports as lacking a valid certificate, but whose
     /// certificate has worked at this server. Returns one line per agent for the gossip tag
-    /// `CERTIFIED_AGENT`, which tells the other server to stop reporting them.
+    /// `CERTIFIED_AGENT`, which tells the other server to stop reporting them. Also drops the
+    /// proofs of agents that no other server reports any longer.
     fn announce_repairs(&mut self, members: &Members, own_name: &str) -> Vec<String> {
         let mut certified = Vec::new();
         let mut announced = HashSet::new();

@@ -5,7 +5,8 @@
 //! starts with the role of a client agent, and *offers itself* by setting that tag only when
 //! `tribune_replica::consul_members` decides so. See ADR 38. The decision depends on the pool's
 //! members, and on the cluster's *mode*: whether a migration has told it to serve, to stand by
-//! (reject writes), or to withdraw (hide from Consul's agents).
+//! (reject writes), or to withdraw (hide from Consul's agents). The mode is `None` if none was set,
+//! or if this server has not learned it yet.
 //!
 //! Invariant: a server offers itself only after it has received the complete member list of another
 //! member. Gossip reports members one by one, so Consul's clients may appear before their servers.
@@ -206,8 +207,9 @@ async fn follow_pool(
         let is_settled = policy.has_replaced_consul() && sees_all_peers(pool, server, datacenter);
         publish(&pool.is_settled, is_settled);
 
-        // Wait until this server's gossip tags contain its cluster id. Without the id, it cannot
-        // tell the servers of its own cluster from those of other clusters.
+        // A server that has caught up with the leader waits until its gossip tags contain its
+        // cluster id. Without the id, it cannot tell the servers of its own cluster from those of
+        // other clusters.
         let awaits_cluster_id = candidate.is_current && !is_offered && !has_cluster_tag(pool);
         let yields_to_other_cluster = other_servers.winner.is_some();
         let may_offer = !yields_to_other_cluster && !is_undecided && !awaits_cluster_id;
@@ -218,9 +220,11 @@ async fn follow_pool(
         // joining Consul's pool right now, so the server must first fetch a fresh list from another
         // member.
         let trusts_member_list = candidate.mode.is_some() && is_list_complete;
-        let is_sure = has_fresh_list || trusts_member_list;
+        let knows_all_consul_servers = has_fresh_list || trusts_member_list;
+        // Withdrawing is always safe. An offer may first need a fresh member list. If there is no
+        // member to ask for one, the offer waits for the next change.
         if should_offer != is_offered {
-            if is_sure || !should_offer {
+            if knows_all_consul_servers || !should_offer {
                 change_role(pool, gossip, should_offer).await?;
                 is_offered = should_offer;
             } else if let Some(address) = member_to_ask(&census, exchange_attempts) {
@@ -283,7 +287,8 @@ async fn note_other_servers(
     mode: Option<Mode>,
 ) -> Result<(), Stopped> {
     let is_new_cluster = !matches!(*server.watch_cluster().borrow(), ClusterTag::Of(_));
-    let sees_others = others.lists_consul_server || !others.preferred.is_empty();
+    let yields_to_other_cluster = !others.preferred.is_empty();
+    let sees_others = others.lists_consul_server || yields_to_other_cluster;
     let has_met = match mode {
         // The tag `MET_SERVERS` only helps the leader choose the cluster's first mode (whether to
         // accept writes). A mode is already set, so remove the tag.
@@ -366,6 +371,8 @@ pub(crate) async fn join_until_settled<F: Future>(pool: &LanPool, joins: impl Fn
             _ = joins() => return,
             _ = settled.wait_for(|is_settled| *is_settled) => {}
         }
+        // The other servers are alive, so the interrupted joins count as answered. Otherwise the
+        // agent could give up after `retry_max` intervals.
         pool.has_answer.send_replace(true);
     }
 }
@@ -396,6 +403,9 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
         return Ok(());
     };
     let has_consul_agents = gossip.watch().borrow().values().any(is_consul);
+    // `set_tags` spreads the tags by gossip, and `announce_tags` also sends them directly to every
+    // member. `reappear` feigns a failure first, because Consul's agents drop a server only when it
+    // fails.
     match (offers, has_consul_agents) {
         (false, false) => gossip.set_tags(tags).await,
         (true, false) => gossip.announce_tags(tags).await,

@@ -95,8 +95,10 @@ pub async fn keep_joining_agent(
             Some((log, cloud)) => join_through_cloud(gossip, cloud, log, retry_interval).await,
             None => join_until_answered(gossip, agent, retry_interval).await,
         };
+        // A join fails only once this agent has left the pool. This is the loop's only exit.
         let Ok(names) = joined else { return };
-        // A name that resolves only to this agent may gain more addresses soon, so retry quickly.
+        // A name that resolves only to this agent may gain more addresses soon. So the wait starts
+        // short, and doubles up to `retry_interval`.
         let reached_only_itself = names.is_empty();
         members_timeout = if reached_only_itself {
             (members_timeout * 2).min(retry_interval)

@@ -46,6 +46,8 @@ impl OwnTags {
     }
 
     /// Applies changes to the tags, where a value of `None` removes a tag. Returns what to publish.
+    /// A shortage of space is returned only when it differs from the previous one, so that it is
+    /// logged once.
     pub fn change(&mut self, changes: &[(&str, Option<&str>)]) -> TagUpdate {
         let is_unchanged = changes
             .iter()

@@ -63,6 +63,7 @@ fn still_removed(
         }
         let bytes_with_comma = name.len() + 1;
         free_bytes = free_bytes.saturating_sub(bytes_with_comma);
+        // The subtraction stops at zero, so zero means that this name and its comma leave no room.
         if free_bytes == 0 {
             break;
         }

@@ -21,6 +21,7 @@ const FILE: &str = "claim-to-consul-agents.json";
 /// agents. The server announces the priority in its initial gossip tags.
 pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
     let stored = data_dir.and_then(|dir| known_agents::read_list::<String>(dir, FILE).ok());
+    // The file shares the list format of `known_agents`, but holds only one item.
     ClaimTag::parse(&stored.unwrap_or_default().concat())
 }
 
@@ -39,6 +40,8 @@ pub(crate) struct ClaimTracker<'a> {
 
 impl<'a> ClaimTracker<'a> {
     pub fn new(pool: &'a LanPool) -> Self {
+        // The server's initial gossip tag was filled from the disk by `recall`, so it equals the
+        // saved value.
         let stored = pool
             .members
             .borrow()
@@ -70,6 +73,8 @@ impl<'a> ClaimTracker<'a> {
         others: &OtherServers,
         serving: Option<ServingState>,
     ) -> Result<(), Stopped> {
+        // `own_claim` is the highest priority that any server of this cluster announces, so it can
+        // differ from the one that this server has saved.
         let claim = match serving {
             Some(serving) => others.own_claim.next(serving, wall_ms()),
             None => self.stored.claim,
@@ -84,6 +89,8 @@ impl<'a> ClaimTracker<'a> {
             _ => false,
         };
         self.last_serving = serving;
+        // The tag names another cluster only while that cluster is missing from the pool after this
+        // server's restart.
         let announced = ClaimTag {
             claim,
             awaited: if is_ordered_to_serve {
@@ -96,8 +103,10 @@ impl<'a> ClaimTracker<'a> {
             .set_tags([(SERVES_CONSUL, Some(&announced.to_string()))])
             .await?;
 
-        // If another cluster currently serves Consul's agents, save its id too. After a restart,
-        // this server then knows that it must not take over those agents.
+        // Save the id of the cluster that this server yields to, whether it is in the pool or still
+        // missing. After a restart, this server then knows that it must not take over Consul's
+        // agents. An order to serve ends the wait for a missing cluster in the tag first, and on
+        // disk at the next call.
         let to_store = ClaimTag {
             claim,
             awaited: others.winner,

@@ -142,7 +142,8 @@ impl WanPool {
     }
 
     /// Keeps this server joined, in the WAN pool, to the servers in `retry_join_wan` and to the
-    /// other servers of its own datacenter. Never returns.
+    /// other servers of its own datacenter. Also saves the known servers, and warns if they
+    /// disagree on the primary datacenter. Never returns.
     pub fn keep_joining<'a>(
         &'a self,
         config: &'a JoinConfig,
@@ -182,6 +183,7 @@ impl WanPool {
     }
 
     /// Joins the servers of other datacenters that were saved on disk, until one of them is alive.
+    /// `open` has already put them into the member list.
     async fn rejoin_after_restart(&self, gossip: &Gossip, datacenter: &str, pause_max: Duration) {
         // Older versions of Tribune saved the WAN servers as a list of addresses, without names and
         // tags. Read that format too.
@@ -195,6 +197,7 @@ impl WanPool {
                 .map(|server| &server.address)
                 .chain(&old_format);
             let addresses: Vec<_> = addresses.map(SocketAddr::to_string).collect();
+            // `join` returns an error only if this server has left the pool.
             if addresses.is_empty() || gossip.join(&addresses).await.is_err() {
                 break;
             }
@@ -285,6 +288,7 @@ async fn join_configured_servers(
     datacenter: &str,
     lan: &LanPool,
 ) {
+    // Consul's servers can be in the LAN pool only if it has no gossip label.
     if config.label.is_empty() && !config.wan_agents.is_empty() {
         crate::consul_agents::await_no_consul_server(lan, datacenter).await;
     }
@@ -312,6 +316,7 @@ pub fn name(config: &RuntimeConfig) -> String {
 /// Returns this server's initial tags in the WAN pool.
 pub fn tags(config: &RuntimeConfig, identity: &Identity) -> BTreeMap<String, String> {
     let mut tags = self_registration::tags(config, identity);
+    // That tag tells members of the LAN pool where to join the WAN pool, so it has no use here.
     tags.remove("wan_join_port");
     if config.security.acl_enabled {
         tags.insert(PRIMARY.to_owned(), config.node.primary_datacenter.clone());

@@ -145,6 +145,7 @@ impl MeshControl {
             return Ok(cached.status);
         }
 
+        // Wait only briefly if there are cached settings to fall back on.
         let time_max = if cached.is_some() {
             STATUS_WAIT_MAX
         } else {
@@ -266,6 +267,7 @@ impl MeshControl {
     pub(crate) fn permissions_change(&self, caller: Caller, before: Permissions) -> Task {
         let control = self.clone();
         boxed(async move {
+            // `All` means that ACLs are off, so no change of a token can restrict the caller.
             if before == Permissions::All {
                 return std::future::pending().await;
             }

@@ -37,7 +37,8 @@ const LEAVES_MAX: usize = 8192;
 /// The certificate that a service should use now, and the CA roots that it should trust.
 pub struct CurrentLeaf {
     pub leaf: Arc<Leaf>,
-    /// True if this request has just renewed the certificate.
+    /// True if this request has just replaced the certificate, with a new one or with one that was
+    /// set aside until it became valid.
     pub is_new: bool,
     pub trust: Trust,
     /// Completes when the leaf certificate or the CA roots may have changed.
@@ -51,6 +52,8 @@ pub struct Leaf {
     pub info: CertificateInfo,
     /// The index for blocking queries. It rises with each renewal.
     pub index: u64,
+    /// When the certificate can be used. Unlike the dates in `info`, this starts no earlier than
+    /// the validity of the intermediate signer.
     validity: Validity,
     /// The CA roots at the time of signing. `signed_at` is the Raft index of that moment.
     signed_under: Trust,
@@ -151,7 +154,8 @@ async fn follow_root(renewal: &mut Renewal, control: &MeshControl, leaf: &Leaf, 
             .iter()
             .any(|root| root.id == active_root_id(&leaf.signed_under));
         // After a root rotation, each agent renews its certificates at a random time within
-        // `spread_ms`, so that the servers do not get all signing requests at once.
+        // `spread_ms`, so that the servers do not get all signing requests at once. Without a
+        // trusted root, or if the servers' setting cannot be read, the agent renews at once.
         let spread_ms = match control.server_status().await {
             Ok(status) if is_trusted => whole_ms(status.rotation_spread),
             _ => 0,
@@ -232,6 +236,8 @@ async fn sign(
         validity: validity_of(&info, &trust),
         info,
         chain: pem + &trust.chain.concat(),
+        // Hand out the key as an `EC PRIVATE KEY` (SEC 1). If the conversion fails, the key stays
+        // in its PKCS #8 form.
         key: Secret::new(keys::sec1(&key).unwrap_or(key)),
         index: leaf_index,
         signed_under: trust,
@@ -287,6 +293,7 @@ pub async fn await_signature<F: Future<Output = Result<MeshOutcome, ControlError
 ) -> Result<Signature, ControlError> {
     let began = Instant::now();
     while began.elapsed() < BUSY_TIME_MAX {
+        // The only other outcome of a signing request is `NotNow`, which means the rate limit.
         if let MeshOutcome::Signed { pem, trust, index } = request().await? {
             return Ok(Signature { pem, trust, index });
         }

@@ -70,6 +70,8 @@ pub(crate) struct ConnectionGuard {
 }
 
 impl SharedRoster {
+    /// Locks the list of proxies, and tells it the current offset of the wall clock. Its timeouts
+    /// use a monotonic clock, but the expiry of certificates is in wall-clock time.
     fn lock(&self) -> MutexGuard<'_, Roster> {
         let mut roster = self.roster.lock().unwrap_or_else(PoisonError::into_inner);
         roster.set_calendar(calendar());
@@ -77,7 +79,8 @@ impl SharedRoster {
     }
 
     /// Records a proxy's acknowledgment that it has applied the configuration with this version.
-    /// `fault` describes any part that the proxy could not apply.
+    /// `fault` describes any part that the proxy could not apply. The version also identifies the
+    /// proxy, because each connection's versions start at a random 63-bit number.
     pub fn confirm(&self, version: u64, fault: Option<&str>) {
         let has_changed = self.lock().confirm(version, fault, now_s());
         if has_changed {
@@ -118,6 +121,7 @@ impl SharedRoster {
             let ports = roster.held_ports(now_s()).into_iter();
             ProxyFacts {
                 ports: ports.map(|(port, id)| (id.into(), port)).collect_map(),
+                // A note is the text of a configuration error, as the operator sees it.
                 notes: faults
                     .map(|(id, state)| (id.into(), format!("{NOTE_START}{state}.")))
                     .collect_map(),
@@ -153,6 +157,7 @@ impl SharedRoster {
     /// Returns how long to wait before checking all proxies again, if none of them changes in the
     /// meantime. `round_at_s` is the time of the last check.
     fn pause_after_round(&self, round_at_s: u64) -> Duration {
+        // A timeout runs for a while after a proxy has disconnected, or its token was refused.
         let is_timeout_pending = !self.lock().is_settled(round_at_s);
         let pause = if is_timeout_pending {
             SHORT_PAUSE
@@ -174,6 +179,7 @@ impl SharedRoster {
     async fn await_next_round(&self, round_at_s: u64, pause: Duration) {
         let end = Instant::now() + pause;
         while Instant::now() < end {
+            // The next time by which a proxy must acknowledge a configuration.
             let next_due_at_s = self.lock().next_overdue_s(round_at_s);
             let wake_at = match next_due_at_s {
                 Some(due_at_s) if due_at_s <= now_s() => return,

@@ -168,6 +168,8 @@ pub async fn of_described(
         exposed_checks: Vec::new(),
     };
     let (mut driver, updates) = admit(control, id, Some(summary.clone()), request).await?;
+    // `admit` has built the updater from the summary. Replace it with one that has the full
+    // description, and keep the summary for the list of proxies.
     let status = driver.updater.status().clone();
     driver.updater = ProxyUpdater::new(
         Subject::Proxy(proxy.into()),
@@ -196,6 +198,8 @@ async fn admit(
         let service = registration.as_ref().map(|proxy| proxy.service.as_str());
         service.is_none_or(|service| permissions.allows(Resource::Service.write(service)))
     };
+    // `ConnectionGuard::admit` judges a denied token and a missing registration. It tolerates both
+    // for a running proxy that it remembers.
     let permissions = match control.permissions_renewed_unless(&caller, may_run).await {
         Ok(permissions) => Ok(permissions),
         Err(ClusterError::Denied(denial)) => Err(denial),
@@ -304,6 +308,19 @@ async fn follow_registration(
     }
 }
 
+/// What the agent's current default ACL token means for a proxy that connected with the default
+/// token.
+enum TokenCheck {
+    /// There is nothing to check, so the proxy keeps its token.
+    Unneeded,
+    /// The token has `service:write` for the proxy's service. The stream ends, so that the proxy
+    /// reconnects and gets that token.
+    Reconnect,
+    /// The token lacks that permission, so reconnecting would not help. The proxy stays connected,
+    /// but counts as revoked and receives only updates of intentions.
+    Unusable,
+}
+
 /// Drives one `ProxyUpdater`: passes inputs to it, and carries out its effects.
 struct Driver {
     control: MeshControl,
@@ -319,7 +336,8 @@ struct Driver {
     /// True once the proxy or xDS client has received a configuration, on this connection or an
     /// earlier one.
     is_running: bool,
-    /// True once the proxy's id has been registered again for a different service.
+    /// True once the proxy's id has been registered again for a different service. It is never
+    /// reset, because the stream ends as soon as the token proves usable for that service.
     has_other_service: bool,
     /// `Some` if the proxy is configured by its command line and is not registered as a service.
     /// This made-up, minimal `Registration` then represents the proxy in the agent's list of
@@ -394,18 +412,12 @@ impl Driver {
         needs_check.then_some(default_token)
     }
 
-    /// Handles a change of the agent's default ACL token, for a proxy that connected with that
-    /// token.
-    ///
-    /// If the new token has `service:write` for the proxy's service, returns `None`. This ends the
-    /// stream, so that the proxy reconnects and gets the new token. If the new token lacks that
-    /// permission, reconnecting would not help. The proxy then stays connected, but counts as
-    /// revoked and receives only updates of intentions.
-    async fn check_token(&self) -> Option<Input> {
+    /// Examines the agent's default ACL token, for a proxy that connected with that token.
+    async fn check_token(&self) -> TokenCheck {
         let (Some(new_token), Some(proxy)) =
             (self.replacement_token(), self.updater.registration())
         else {
-            return Some(Input::TokenWithdrawn(false));
+            return TokenCheck::Unneeded;
         };
         let may_run =
             |permissions: &Permissions| permissions.allows(Resource::Service.write(&proxy.service));
@@ -415,9 +427,10 @@ impl Driver {
             .await;
         let is_usable = permissions.as_ref().is_ok_and(may_run);
         if is_usable {
-            return None;
+            TokenCheck::Reconnect
+        } else {
+            TokenCheck::Unusable
         }
-        Some(Input::TokenWithdrawn(true))
     }
 
     /// Spawns a task that reads the data of a subscription and sends each result to the updater,
@@ -493,8 +506,11 @@ impl Driver {
                 Some(input) = self.inputs.recv() => *input,
                 () = sleep_until_s(self.updater.deadline_s()) => Input::Wake,
                 _ = token_checks.tick(), if uses_default_token => {
-                    let Some(input) = self.check_token().await else { return };
-                    input
+                    match self.check_token().await {
+                        TokenCheck::Unneeded => Input::TokenWithdrawn(false),
+                        TokenCheck::Unusable => Input::TokenWithdrawn(true),
+                        TokenCheck::Reconnect => return,
+                    }
                 }
             };
         }

@@ -78,6 +78,8 @@ impl ConsulFiles {
         reader.warn_of_unknown_names()?;
         reader.warn_of_snapshot(&snapshot, &config.node.name);
 
+        // Read the saved check statuses before any other file, because every fault so far becomes a
+        // warning below. That warning appends its own text in place of a remedy.
         let no_remedy = "";
         let reports = reader.decode_directory(REPORTS_DIR, registrations::report, no_remedy)?;
         // Consul saves the last status of each TTL check in a file. If one is damaged, only warn:

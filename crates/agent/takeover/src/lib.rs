@@ -121,6 +121,7 @@ impl Takeover {
         let files = ConsulFiles::read(&self.consul_dir, config, snapshot)?;
         import::adopt_identity(&own_dir, &mut dir.identity, files.node_id)?;
         let (own_files, report) = import::convert(files, &last_import, &own_dir, config)?;
+        // The import counts as done from the commit on. `finish` then puts its files in place.
         staging::commit(&own_dir, &own_files)?;
         staging::finish(&own_dir)?;
         Ok(Some(report))

@@ -73,7 +73,8 @@ pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Ve
 }
 
 /// Selects values that represent the distribution of a sample, each with the number of recorded
-/// values that it stands for. The smallest and the largest value are exact.
+/// values that it stands for. The smallest and the largest value are exact. If only one value is
+/// selected, it is the smallest.
 fn select_values(reading: &Reading) -> Vec<(f64, u64)> {
     let histogram = &reading.numbers;
     let total: u64 = histogram.iter().map(|(_, count)| count).sum();
@@ -189,6 +190,7 @@ fn is_reserved(symbol: char) -> bool {
 /// long for a packet by itself is dropped.
 pub(super) fn packets(lines: &[String], bytes_max: usize) -> Vec<String> {
     let mut packets: Vec<String> = Vec::new();
+    // Both comparisons use `<` to leave one byte for the newline.
     for line in lines.iter().filter(|line| line.len() < bytes_max) {
         match packets.last_mut() {
             Some(packet) if packet.len() + line.len() < bytes_max => {

@@ -125,6 +125,7 @@ impl Collector {
                 // At shutdown, `Telemetry` ends the current interval early. Wait for that.
                 let _ = timeout(SEND_DELAY, intervals.changed()).await;
             }
+            // Read the interval that has just ended now. Only the sending is delayed.
             let lines = telemetry.lines(&self.dialect);
             if !is_stopping {
                 shutdown.run_until_cancelled(sleep(SEND_DELAY)).await;

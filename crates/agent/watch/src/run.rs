@@ -19,7 +19,8 @@ use tribune_client::{Client, Error, WAIT_DEFAULT};
 use super::value::value;
 use super::{Kind, WatchPlan};
 
-/// The value of `Runner::index` with which the next request does not wait for a change.
+/// The value of `Runner::index` with which the next request does not wait for a higher index. A
+/// watch of an agent's service may still wait for another `Runner::hash`.
 const NO_INDEX: u64 = 0;
 
 /// A new value of the watched data.

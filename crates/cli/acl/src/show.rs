@@ -302,6 +302,7 @@ fn grant_with_rules(token: &Value, field: &str, grant: &Value) -> Option<String>
         let rules = format!("{}\n\n", rules.trim_start());
         body += &section("Rules", indent(&rules, "\t"));
     } else {
+        // A role has no rules of its own, so show those of its grants.
         body += &grants_with_rules(token, row);
     }
     let body = indent(&body, "\t");

@@ -77,7 +77,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(Failure::code(EXIT_NO_MATCH));
     }
     members.iter_mut().for_each(fill_in_segment_and_partition);
-    // Servers are listed before client agents, and each group is sorted by name.
+    // Servers are listed before client agents, and each group is sorted by name. "server" follows
+    // "client" in the alphabet, hence the reversal.
     members.order_by(|a, b| {
         let servers_first = agent_type(a).cmp(agent_type(b)).reverse();
         servers_first.then_with(|| a.name.cmp(&b.name))

@@ -245,6 +245,8 @@ fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a 
     }
     let content = |pair: &'a KvPair| (&pair.value, pair.flags);
     for KeyInBoth { copied, original } in by_key.into_values() {
+        // The original decides whether a key is a lock. A session that holds only the copy
+        // therefore does not hide a difference.
         let is_lock = original
             .or(copied)
             .is_some_and(|pair| !pair.session.is_empty());

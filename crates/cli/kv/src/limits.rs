@@ -72,7 +72,8 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut query = params(flags, &["age", "bytes", "history"]);
     let as_json = wants_json(flags)?;
     let resets = flags.bool("reset");
-    let changes_limits = resets || !query.is_empty();
+    let has_new_limits = !query.is_empty();
+    let changes_limits = resets || has_new_limits;
     let has_prefix = !flags.words.is_empty();
     let turns_history_off = flags.text("history") == Some("0");
     if changes_limits && has_prefix {
@@ -86,7 +87,7 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         query.push(("all", String::new()));
     }
     let requests = Requests::new(console, flags)?;
-    if resets && !query.is_empty() {
+    if resets && has_new_limits {
         return Err(failure("-reset takes no limits"));
     }
 
@@ -101,6 +102,8 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let in_effect: Vec<HistoryLimits> = requests.get(path, &Params::new())?;
     output::show(console, as_json, &in_effect, |limits| limits_table(limits));
     if turns_history_off {
+        // Turning the history off erases old values, as a purge does. Warn about each datacenter
+        // that may still have copies of them.
         datacenters::warn_of_unreached(console, &requests, prefix);
     }
     Ok(())
@@ -136,6 +139,8 @@ fn allow_missing_prefix(
     requests: &Requests,
 ) -> Result<(), Failure> {
     let in_effect: Vec<HistoryLimits> = requests.get((ROUTE, ""), &Params::new())?;
+    // The row with the empty prefix has the global limits. Without it, there is nothing to compare
+    // the new limits with.
     let Some(old) = in_effect.iter().find(|limits| limits.prefix.is_empty()) else {
         return Ok(());
     };

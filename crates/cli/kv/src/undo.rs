@@ -55,7 +55,8 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (key, target_params) = write_target(flags)?;
     let timeout = applied::timeout(flags)?;
     let index_flag = flags.text("index");
-    let is_prefix = key.ends_with('/') || !target_params.is_empty();
+    let is_recursive = !target_params.is_empty();
+    let is_prefix = key.ends_with('/') || is_recursive;
     let requests = Requests::new(console, flags)?;
     requests.require_history()?;
     let history = KeyHistory {
@@ -74,7 +75,11 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     describe_last_change(console, &history, &versions, index_flag)?;
     let undo_params = [target_params.clone(), params(flags, &["index", "reason"])].concat();
+    // The servers are asked for a dry run even without `-dry-run`, to learn which keys they would
+    // skip. Servers of an earlier version offer none.
     let dry_run_result = requests.dry_run((UNDO, key), &undo_params, &Value::Null)?;
+    // Servers without dry runs cannot vet the undo, so the state of a staged rollout is checked
+    // here.
     let supports_dry_run = dry_run_result.is_some();
     if !supports_dry_run
         && index_flag.is_none()
@@ -84,10 +89,13 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "a staged rollout has already been rolled back: pass -index",
         ));
     }
+    // `diffs` leads from the earlier state to the present one. The undo writes its reverse.
     let mut diffs = history.diff(index_flag, Params::new())?;
     if is_prefix {
         let given_index = index_flag.and_then(|index| index.parse().ok());
         let before_last_change = versions.first().map(|last| last.index - 1);
+        // The index whose state the undo restores. Without `-index` and without any history, there
+        // is nothing to go back to, so it is the present index.
         let target_index = given_index.or(before_last_change).unwrap_or(cas_index);
         let unrevertable = without_history(&requests, key, target_index, &diffs)?;
         print_left_out(console, "Without history", unrevertable);

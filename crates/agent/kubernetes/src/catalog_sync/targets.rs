@@ -186,6 +186,7 @@ impl<'a> TargetSource<'a> {
             .find(|port| self.is_chosen(port));
         match (service_port, self.chosen_port) {
             (Some(service_port), _) => translate(service_port),
+            // The annotation selects none of the service's ports, so its number is not translated.
             (None, Some(_)) => self.chosen_number(),
             (None, None) => Some(0),
         }

@@ -142,6 +142,7 @@ impl<'a> DesiredCatalog<'a> {
             addresses,
         };
         let Some(targets) = source.targets(nodes, remarks) else {
+            // An invalid annotation is reported only once the nodes are known.
             self.waiting_for_nodes.insert(name.clone());
             return;
         };

@@ -89,6 +89,7 @@ impl Kubeconfig {
             }
             loaded => loaded?,
         };
+        // Never send a password without TLS. Clearing the user name turns basic authentication off.
         if !cluster.uses_tls() && !user.username.is_empty() {
             user.username.clear();
             warnings.push(Warning::Ignored {

@@ -120,6 +120,8 @@ impl LanPool {
         if let Some(value) = cluster.value() {
             own_tags.insert(clusters::CLUSTER.to_owned(), value);
         }
+        // Consul's agents can join only a pool without a gossip label. In such a pool, they must
+        // not mistake this agent for one of their servers.
         if config.join.label.is_empty() && sockets.is_some() {
             consul_agents::hide(&mut own_tags, config);
         }
@@ -193,6 +195,7 @@ impl LanPool {
         let join = |agent| {
             let answered = move |names: Vec<NodeName>| {
                 let mut others = others.lock().unwrap_or_else(PoisonError::into_inner);
+                // A join reports no names if the address leads to this agent itself.
                 let is_this_agent = names.is_empty();
                 if is_this_agent {
                     let was_listed = others.remove(agent);
@@ -230,6 +233,7 @@ impl LanPool {
             pending::<()>().await;
         };
         tokio::select! {
+            // This branch never completes, because `rejoins` never ends. Only `give_up` can.
             _ = async { tokio::join!(joins, rejoins) } => {}
             () = give_up => {}
         }
@@ -292,7 +296,8 @@ impl LanPool {
     }
 
     /// Returns a flag that becomes true once this agent has received another agent's member list,
-    /// or knows that it is alone. Until then, it may know only a few of the members.
+    /// or knows that it is alone. Until then, it may know only a few of the members. Without
+    /// gossip, the flag stays false.
     pub fn knows_pool(&self) -> watch::Receiver<bool> {
         if let Some(gossip) = &self.gossip {
             return gossip.knows_pool();
@@ -403,6 +408,7 @@ impl LanPool {
     pub async fn refresh(self: Arc<Self>, mut servers: watch::Receiver<Option<SocketAddr>>) {
         let Some(gossip) = &self.gossip else { return };
         while servers.changed().await.is_ok() {
+            // The channel holds `None` only before its first change.
             let server = *servers.borrow_and_update();
             let members = self.members();
             if let Some(member) = members

@@ -43,7 +43,8 @@ impl Profile {
         // Field 1 is the sample type, whose name and unit are entries 1 and 2 of the string table.
         out.write_bytes(1, &numbers([(1, 1), (2, 2)])?)?;
 
-        // Field 2 repeats for each sample, which consists of its location ids and its value.
+        // Field 2 repeats for each sample, which consists of its location ids (1) and its value
+        // (2).
         for (stack, amount) in &self.samples {
             let mut fields = Vec::new();
             for name in stack {
@@ -57,11 +58,13 @@ impl Profile {
             out.write_bytes(2, &numbers(fields)?)?;
         }
 
-        // Field 3 is a single mapping with `has_functions` set, which tells pprof that the profile
-        // already contains the function names.
+        // Field 3 is a single mapping, with an id (1) and with `has_functions` (7) set. That tells
+        // pprof that the profile already contains the function names.
         out.write_bytes(3, &numbers([(1, 1), (7, 1)])?)?;
 
-        // Each name gets a location (field 4) and a function (field 5).
+        // Each name gets a location (field 4) and a function (field 5). A location has an id (1), a
+        // mapping id (2) and a line (4), which holds the function's id (1). A function has an id
+        // (1) and a name (2). Concatenating encoded fields gives one message with all of them.
         for &id in ids.values() {
             let line = message(|out| out.write_bytes(4, &numbers([(1, id)])?))?;
             out.write_bytes(4, &[numbers([(1, id), (2, 1)])?, line].concat())?;

@@ -60,6 +60,7 @@ fn condition_regex() -> Result<Regex, regex_lite::Error> {
     const PLAIN_CHAR: &str = r#"\\[^"\\]|[^"\\]"#;
 
     let subject = format!("(?:header|parameter) {JSON_CHAR}*?");
+    // For example, the value `a"b` appears in the JSON string as `is \"a\\\"b\"`.
     let exact = format!("is {QUOTE}(?:{BACKSLASH}{JSON_CHAR}|{PLAIN_CHAR})*{QUOTE}");
     let pattern = format!("matches {JSON_CHAR}*");
     Regex::new(&format!("({subject}) (?:{exact}|{pattern})"))

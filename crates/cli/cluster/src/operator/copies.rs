@@ -131,6 +131,8 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let failure = "Error listing the differences";
     let mut by_datacenter = Vec::<Differences>::new();
+    // The lines of the final error: stopped replication, failed requests, and advice. Any line
+    // fails the command, but only differing rows give `EXIT_FINDINGS`.
     let mut problems = Vec::new();
     let datacenters = match flags.given("datacenter") {
         Some(name) => vec![name.to_owned()],

@@ -242,6 +242,7 @@ fn format_results(tests: &[LinkTest]) -> String {
 
 /// Appends a line with the worst result among the tests of one link, and lines that explain it.
 fn push_link_lines(lines: &mut Vec<String>, link_name: &str, tests: &[&LinkTest]) {
+    // The states are ordered from best to worst: `Unused`, `Ok`, `Untested`, `Broken`.
     let worst = tests
         .iter()
         .map(|test| test.state)

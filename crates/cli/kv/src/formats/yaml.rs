@@ -75,7 +75,8 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
         self.node(event, depth + 1)
     }
 
-    /// Reads the node that starts with `event`. Returns `None` if the event does not start a node.
+    /// Reads the node that starts with `event`. Returns `None` if the event does not start a node,
+    /// as at the end of a list or a mapping.
     fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Option<Leaves>, FormatError> {
         if depth > DEPTH_MAX {
             return Err(FormatError::TooDeep(DEPTH_MAX));

@@ -15,8 +15,7 @@ use tribune_client::raw;
 
 use crate::requests::{KV, Requests, decode};
 
-/// Old values of keys that will expire within this time anyway do not count as lost when the age
-/// limit is lowered. They would be gone before anyone could react to a warning about them.
+/// An old value also counts as lost if a lower age limit would delete it within this time.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
 /// The most entries of key history that the servers return in one response.
 const PAGE_VERSIONS: usize = PUSH_KEYS_MAX;
@@ -107,6 +106,7 @@ fn search_history(
     let oldest_kept = age_max.map(|age| soon.saturating_sub(age));
     let mut changes_by_key = BTreeMap::<String, u64>::new();
     let would_be_deleted = |version: KeyVersion| {
+        // A version without a time is only a value. The history has no change for it to count.
         let Some(time_ms) = version.time.and_then(GoTime::unix_ms) else {
             return false;
         };
@@ -123,18 +123,19 @@ fn search_history(
         is_too_many || is_too_old
     };
     let found = has_version(requests, would_be_deleted);
+    let has_seen_versions = !changes_by_key.is_empty();
     match found {
         Some(true) => Some(Loss::Certain),
         // No version exceeds the new limits. Trust that result only if we saw at least one version.
         // The history may also look empty because ACLs hide the keys, and the servers do not tell a
         // client without a token that they have filtered a response.
-        Some(false) if !changes_by_key.is_empty() => None,
+        Some(false) if has_seen_versions => None,
         _ => Some(Loss::Possible),
     }
 }
 
 /// Returns whether any version of any key `matches`, which is called once for each version. Returns
-/// `None` if nothing matched, but some versions could not be read.
+/// `None` if a request fails, or if nothing matched and ACLs have filtered the last page.
 fn has_version(requests: &Requests, mut matches: impl FnMut(KeyVersion) -> bool) -> Option<bool> {
     let limit = PAGE_VERSIONS.to_string();
     // The history is read in pages, newest first. Each page has the versions below this index.

@@ -1,6 +1,10 @@
 //! Reads the history of keys, and writes notes about what a diff does not show: that the history
 //! has dropped the middle of a burst of changes, or that the last change was an undo.
 //!
+//! Versions are listed newest first. Reading the keys at a change's index shows them with that
+//! change, and at the index minus one without it. A version has no `time` if the history has
+//! dropped the change that wrote it, and is `missing` if its value is gone.
+//!
 //! Invariant: a request that is made only for a note never makes a command fail.
 
 use std::collections::HashMap;
@@ -58,6 +62,7 @@ impl KeyHistory<'_> {
         let (what, restored_index) = if let Some(index) = index_in_undo_reason(&last.reason) {
             ("was an undo", Some(index))
         } else if last.reason == UNDO_REASON {
+            // A plain undo has restored the state before the change that preceded it.
             ("was an undo", self.index_before_change(last.index - 1))
         } else if last.reason.is_empty() {
             // `kv undo` always records a reason, so a change without one is not an undo.
@@ -96,11 +101,12 @@ impl KeyHistory<'_> {
             // that `from` can still be suggested to the user.
             changes.map_or(true, |changes| !changes.is_empty())
         };
+        let before_undo = undo_index - 1;
         let first = self.index_before_change(index);
         let earlier = std::iter::successors(first, |index| self.index_before_change(*index));
         earlier
             .take(STEPS_BACK_MAX)
-            .find(|from| differs(*from, undo_index - 1) && differs(*from, undo_index))
+            .find(|from| differs(*from, before_undo) && differs(*from, undo_index))
     }
 
     /// Finds the newest change whose index is at most `index`, and returns that change's index
@@ -139,6 +145,7 @@ impl KeyHistory<'_> {
         // The versions are sorted newest first, so each one has replaced the next in the list.
         let mut replacements = versions.iter().zip(versions.iter().skip(1));
         let (replacement, _) = replacements.find(|(_, replaced)| is_same(replaced))?;
+        // This is the last index at which the key still had that same value.
         let index = replacement.index - 1;
         let differences = self.diff(Some(&index.to_string()), Vec::new()).ok()?;
         differences.is_empty().then_some(index)
@@ -195,6 +202,8 @@ pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<St
         let is_in_diff = match from {
             Some(from) => version.index > from,
             None => {
+                // The newest change wrote this key, and only the kept end of a burst lies between
+                // that change and `version`.
                 newer_indexes.len() <= BURST_KEPT && newer_indexes.first().copied() == newest_index
             }
         };

@@ -72,7 +72,8 @@ pub(super) fn start(
     let reads_terminal = passes_stdin && io::stdin().is_terminal();
     if !reads_terminal {
         // Ignore Ctrl-Z. It would pause this process but not the child program, which would keep
-        // running while nobody renews the lock.
+        // running while nobody renews the lock. Tokio never removes a signal handler, so the signal
+        // stays ignored after the listener is dropped.
         drop(signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?);
     }
     let adoption = Adoption::begin();
@@ -90,6 +91,8 @@ pub(super) fn start(
     if !reads_terminal {
         match Watchdog::start(console.program(), job.pid, deadline, &job.adoption) {
             Ok(watchdog) => {
+                // The watchdog is a child of this process too, but must not be stopped as one of
+                // the program's processes.
                 job.adoption.bystanders.insert(watchdog.id());
                 job.watchdog = Some(watchdog);
             }
@@ -136,6 +139,8 @@ pub(super) async fn run(
         adoption,
         mut watchdog,
     } = job;
+    // True once this process has sent the program a signal. `wait_for_end` then also waits for the
+    // processes that the program has started.
     let was_signalled = Cell::new(false);
     let send = |signal| {
         was_signalled.set(true);
@@ -145,6 +150,7 @@ pub(super) async fn run(
     let mut reaping = pin!(adoption.reap_orphans(pid));
     let mut lost = pin!(lost);
     let mut is_lost = false;
+    // When SIGKILL is next sent. The loss of the lock replaces this time, even with a later one.
     let mut kill_at = None;
     let mut next_deadline_check = Instant::now();
     let (status, interrupt) = loop {
@@ -205,7 +211,9 @@ async fn sleep_until_or_forever(wake_at: Option<Instant>) {
 }
 
 /// Waits for the program to exit. After a signal, it also waits for the processes that the program
-/// has started.
+/// has started. Ctrl-C may reach both the program and this process (`shares_interrupts`), or only a
+/// program that is in the terminal's foreground (`hides_interrupts`). In the second case, only the
+/// exit status can reveal it.
 async fn wait_for_end(
     child: &mut Child,
     processes: &Processes,

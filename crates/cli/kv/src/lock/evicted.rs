@@ -70,6 +70,7 @@ impl EvictedHolders {
     pub async fn follow(&mut self, request: &LockRequest) -> Infallible {
         let mut index = NO_INDEX;
         loop {
+            // After an error, `NO_INDEX` makes the next read return at once.
             index = self.read(request, index).await.unwrap_or(NO_INDEX);
             let key_exists = self.last_sighting.is_some();
             let can_block = index != NO_INDEX && key_exists;

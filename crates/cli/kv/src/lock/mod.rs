@@ -219,6 +219,7 @@ async fn hold_and_run(
         Err(why) => return Err(Failure::text(why)),
     }
     if let Some(interrupt) = interrupt {
+        // This ends the process, and does not return.
         interrupt.pass_on();
     }
     let has_failed = end != ProgramEnd::Succeeded && flags.bool("child-exit-code");
@@ -274,7 +275,8 @@ impl LockRequest {
         }
         // If the release fails, the lock is freed when the session expires.
         let _ = self.release(holding).await;
-        may_start.map(|_| None)
+        may_start?;
+        Ok(None)
     }
 
     /// Waits until this process holds the lock. Returns `None` after a signal or the timeout.

@@ -245,7 +245,8 @@ async fn compete(request: &LockRequest, session: &str) -> Result<bool, Error> {
     let mut wait = CHANGE_WAIT;
     loop {
         let time_left = request.wait_max.saturating_sub(began.elapsed());
-        // One attempt to take a slot. It yields true if the session then has one.
+        // One attempt to take a slot. It yields true if the session then has one, and false if it
+        // must try again. It also sets `index` and `wait` for the next attempt's blocking read.
         let attempt = async {
             let mut semaphore = Semaphore::read(request, index, time_left.min(wait)).await?;
             index = semaphore.index;

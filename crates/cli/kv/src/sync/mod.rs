@@ -75,6 +75,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let reporter = Reporter::start(&client);
         let updates = async {
             loop {
+                // Report the status first, because `update` waits for the next change.
                 reporter.set(reports_status.then(|| block.status().clone()));
                 let has_changed = block.update().await;
                 if has_changed {

@@ -142,7 +142,8 @@ struct Runner<'a> {
     stop_timeout: Duration,
     program: Option<Program>,
     /// The environment variables computed from the keys when the child program was last started, or
-    /// last sent the `-signal` that announces a change.
+    /// last sent the `-signal` that announces a change. The type `Files` maps each name to its
+    /// bytes.
     variables: Files,
     /// For each prefix, the names of the KV keys from which `variables` was computed, and the
     /// cluster that they came from. If one of these keys disappears although nobody deleted it, the
@@ -237,7 +238,10 @@ impl Runner<'_> {
             Ok(signals) => signals,
             Err(failure) => return Ending::without_program_failure(Err(failure)),
         };
+        // At this time, a newly started program counts as working, and the next change of the keys
+        // may be handled. The `select!` takes these two steps in that order.
         let mut next_update_at = Instant::now();
+        // True once the program was told to stop, by a forwarded signal or by the terminal.
         let mut is_ending = false;
         loop {
             reporter.set(self.reported());
@@ -271,6 +275,7 @@ impl Runner<'_> {
                     is_ending |= processes.is_some_and(|group| group.was_interrupted(status));
                     self.interrupt = processes.and_then(|group| group.interrupt(status));
                     self.stop().await;
+                    // Even after a clean exit, no program runs with the keys any longer.
                     self.record_fatal_failure(&format!("the program has exited ({status})"));
                     let has_failed = !is_ending && !status.success();
                     return Ending { result: exit(status), has_failed };
@@ -303,6 +308,7 @@ impl Runner<'_> {
         console: &mut Console,
         signals: &mut Signals,
     ) -> Result<AfterUpdate, RunError> {
+        // `inputs` can also watch services in the catalog, but this command reads only keys.
         let no_services = BTreeSet::new();
         if let Some(error) = self.inputs.error(&no_services).cloned() {
             if error.is_refusal && self.program.is_none() {
@@ -369,6 +375,8 @@ impl Runner<'_> {
             Ok((prefix.clone(), before.replaced_by(keys.held())?))
         });
         let held: Result<_, LostKey> = by_prefix.collect();
+        // `Unconfirmed` is not reported, because it goes away once a server answers. The text of
+        // `Lost` ends by asking for the keys to be restored, which "until then" refers to.
         if let Err(why @ LostKey::Lost(_)) = &held {
             let why = format!(
                 "{why}. The program keeps its variables until then, or until you restart it"

@@ -211,6 +211,7 @@ pub(super) fn fault(instance: &CheckServiceNode) -> String {
         .checks
         .iter()
         .find(|check| check.status == "critical");
+    // With `only_passing`, a check with a warning counts as failing too.
     let only_passing = true;
     let worst_check = critical_check.or(failing_check(instance, only_passing));
     let HealthCheck {

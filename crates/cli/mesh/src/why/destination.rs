@@ -3,7 +3,9 @@
 //! `dead_application` asks whether they can reach their applications.
 //!
 //! A target is a service's instances in one datacenter. Each branch of a call's route has a
-//! failover list of targets, of which the first usable one gets the traffic.
+//! failover list of targets, of which the first usable one gets the traffic. `CallPath::choices`
+//! holds these lists. A target's `source` says where its instances are read from, so it names the
+//! called service.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -186,10 +188,12 @@ fn read_state(catalog: &Catalog, target: &Target) -> Result<TargetState, Request
     if proxies.iter().any(service_health::is_gateway) {
         behind_gateways = read_rows(catalog, "/v1/health/service/", target, &filter)?;
     }
+    // Drained proxies, and sidecars without a service, get calls only if there are no others.
     let mut healthy: Vec<CheckServiceNode> = usable.into_iter().cloned().collect();
     if !healthy.iter().all(service_health::is_last_resort) {
         healthy.retain(|endpoint| !service_health::is_last_resort(endpoint));
     }
+    // The rank says whether callers would prefer a later target of the failover list.
     let rank = FailoverRank::of(&proxies, Some(&behind_gateways), source.only_passing);
     Ok(match rank {
         FailoverRank::Normal => TargetState::Ready(healthy),
@@ -268,7 +272,7 @@ fn has_failing_calls(catalog: &Catalog, target: &Target) -> bool {
 /// can reuse it.
 pub(super) fn verify(
     catalog: &Catalog,
-    source: &str,
+    calling_service: &str,
     callers: &[CheckServiceNode],
     callees: &[Callee<'_>],
 ) -> Result<PassedStep<Arc<Identity>>, StepError> {
@@ -291,7 +295,7 @@ pub(super) fn verify(
     let mut unreachable = 0;
     for (proxy, target) in caller_proxies.chain(callee_proxies) {
         let address = address_of(proxy);
-        let expected_service = target.map_or(source, |target| &target.source.name);
+        let expected_service = target.map_or(calling_service, |target| &target.source.name);
         let server_name_prefix = target.map_or("", |target| &target.server_name);
         let server_name = format!("{server_name_prefix}{trust_domain}");
         let probe = verifier.probe(&address, expected_service, &server_name);

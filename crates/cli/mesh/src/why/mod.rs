@@ -136,6 +136,7 @@ fn walk_without_sidecar(
     let outcome = source::direct_way(catalog, call)
         .and_then(|path| walk_destination(catalog, call, callers, &path, report));
     match outcome {
+        // A later check could not tell, so the missing sidecar remains the only known fault.
         Err(StepError::Unknown(_)) => Err(StepError::Broken(why)),
         outcome => outcome,
     }
