@@ -50,9 +50,10 @@ pub enum Event {
     /// The index of a service advanced because the node of one of its instances, or a check of that
     /// node, changed.
     ServiceTouched { service: ServiceName },
-    /// A mesh endpoint of a service changed, or the endpoint's node or one of its checks did.
+    /// A sidecar proxy or a Connect-native instance of a service changed, or its node or one of its
+    /// checks did.
     MeshTouched {
-        /// The service that the mesh endpoint accepts connections for.
+        /// The service that the sidecar proxy or Connect-native instance accepts connections for.
         service: ServiceName,
     },
     /// The certificate authority's roots changed.
@@ -72,9 +73,9 @@ pub enum Event {
         /// permissions of existing tokens.
         changes_permissions: bool,
     },
-    /// The buffer of recent row changes was cleared, or half of it has been filled with new
-    /// changes. This wakes all subscribers to row changes, so that idle ones move to the present
-    /// index before their last index drops out of the buffer.
+    /// The server's buffer of recent row changes was cleared, or half of it is new. This wakes all
+    /// subscribers and gives them the current index. Otherwise, idle subscribers would fall so far
+    /// behind that the buffer could not serve them.
     JournalTurned,
     /// A staged rollout (a write of many keys that reaches the nodes in steps) has started a step,
     /// or has ended.
@@ -83,6 +84,7 @@ pub enum Event {
     PreparedQueries,
     /// A configuration entry was stored or deleted.
     ConfigEntry(Box<crate::config_entry::EntryKey>),
-    /// There is new data for other datacenters to copy, or the primary datacenter has changed.
+    /// Data that other datacenters replicate has changed, or another datacenter has become the
+    /// primary.
     Copies,
 }

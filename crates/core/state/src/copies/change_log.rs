@@ -6,7 +6,8 @@ use crate::Index;
 use crate::copies::RowId;
 use crate::table::{Set, Table};
 
-/// How many rows are remembered. A datacenter that has missed more changes fetches all rows again.
+/// How many recently changed rows are remembered, so that other datacenters can fetch only those. A
+/// datacenter that has missed more changes fetches all rows again.
 const ROWS_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, Default)]
@@ -29,7 +30,8 @@ impl ChangeLog {
     }
 }
 
-/// The ids of the `ROWS_MAX` most recently added rows, each with the index at which it was added.
+/// A set of row ids, each with the log index at which the row last changed. When the set grows
+/// beyond `ROWS_MAX`, the oldest id is evicted.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecentRows {
     by_id: Table<RowId, Index>,

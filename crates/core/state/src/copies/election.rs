@@ -4,12 +4,15 @@ use super::CopyCommand;
 use crate::level::LEVEL_EXPIRY;
 use crate::{Command, View};
 
-/// Returns the command that a new leader must write first, or `None` while not all servers are
-/// known to support it. The command begins an epoch: a stretch of the log with a random id. The id
-/// tells the leader's writes apart from lost writes that had the same indexes.
+/// Returns the command that a new leader must write first, or `None` until all servers are known to
+/// support it.
 ///
-/// The last entry applied to `view` must be the leader's empty entry from its election. The epoch
-/// starts at that entry, because its index may be a reused one too.
+/// Servers that restart from old disk images lose writes and reuse their indexes. The command gives
+/// the new leader's log entries a random id, so that other datacenters do not mistake them for the
+/// lost writes.
+///
+/// Call this when the last entry applied to `view` is the empty entry that Raft appends after an
+/// election. That entry gets the id too.
 pub fn begin_epoch(view: &View, random: u64) -> Option<Command> {
     if view.system().level < LEVEL_EXPIRY {
         return None;

@@ -14,15 +14,15 @@ use serde::{Deserialize, Serialize};
 use super::{EpochIndex, Era, VersionVector};
 use crate::Index;
 
-/// How many of the most recent Raft leaderships keep an id of their own (an epoch) for their
-/// writes. Older ones are merged under one id.
+/// Each Raft leader tags its writes with a random id, so that other datacenters can tell them from
+/// lost writes with the same indexes. This is how many of these ids are kept. The writes of older
+/// leaders share one id.
 ///
-/// Other datacenters use these ids to notice that this datacenter has lost writes. They miss the
-/// loss if more elections than this pass before they reconnect.
+/// If a datacenter stays disconnected for more elections than this, it does not notice that writes
+/// were lost here.
 pub const LEADER_EPOCHS_MAX: usize = 128;
 
-/// The placeholder for `EpochIndex::epoch` when it is unknown which datacenter has made a write.
-/// That field normally identifies the datacenter, and the stretch of its log that has the write.
+/// The value of `EpochIndex::epoch` for a write whose datacenter of origin is unknown.
 pub const UNKNOWN_EPOCH: u64 = 0;
 
 /// Divides a datacenter's Raft log into stretches, called epochs. Each election, restore or
@@ -36,8 +36,9 @@ impl Epochs {
         self.0.push(EpochIndex { epoch, index });
     }
 
-    /// Returns an id for this datacenter's write at `index` that is unique across datacenters. It
-    /// pairs the index with the id of the stretch of the log (the epoch) that contains it.
+    /// Returns a globally unique id for this datacenter's write at `index`. The id consists of the
+    /// index and the epoch of the write. A new epoch begins with each election, restore or
+    /// recovery.
     pub(super) fn write_at(&self, index: Index) -> EpochIndex {
         let start = self.0.iter().rfind(|start| start.index <= index);
         EpochIndex {
@@ -83,10 +84,12 @@ impl Epochs {
 
     /// Returns a version vector of this datacenter's own writes up to the index `last`.
     ///
-    /// Elections after `last` add no entries to the vector. Otherwise, two datacenters that have
-    /// replicated the same writes from this one could end up with different vectors.
+    /// The vector has one entry for each Raft leader, but leaders that were elected after `last`
+    /// are left out. Otherwise, two datacenters that have replicated the same writes could receive
+    /// different vectors.
     pub(super) fn knowledge(&self, last: Index) -> VersionVector {
-        // Each epoch ends just before the next one starts, and the newest ends at `last`.
+        // `self.0` divides the log into ranges, and stores the first index of each. A range ends
+        // just before the next one starts, and the newest range ends at `last`.
         let end_indexes = self
             .0
             .iter()
@@ -105,9 +108,10 @@ impl Epochs {
         vector
     }
 
-    /// Records that a new leader's stretch of the log (its epoch) begins at `first_index`. If more
-    /// than `LEADER_EPOCHS_MAX` leaders then have an epoch of their own, the oldest of those epochs
-    /// is merged with the ones before it.
+    /// Records that a new leader's log entries begin at `first_index`, and gives them a random id.
+    ///
+    /// Only the last `LEADER_EPOCHS_MAX` leaders keep their own id. The entries of older leaders
+    /// get a shared id, to save space.
     pub(super) fn begin_for_leader(&mut self, random: u64, first_index: Index) {
         let Some(present) = self.0.last().copied() else {
             return;
@@ -124,8 +128,8 @@ impl Epochs {
         }
     }
 
-    /// Returns the stretches of the log (epochs) that began with an election, oldest first. Old
-    /// ones that are already merged are left out.
+    /// Returns the id and the first log index of each recent Raft leader, oldest first. To save
+    /// space, older leaders share one id, and are not returned.
     fn leader_epochs(&self) -> Vec<EpochIndex> {
         let mut leader_epochs = Vec::new();
         for (previous, start) in self.0.iter().zip(self.0.iter().skip(1)) {
@@ -138,14 +142,14 @@ impl Epochs {
         leader_epochs
     }
 
-    /// Merges an old leader's stretch of the log, which starts at `oldest`, with the stretches that
-    /// were merged before it. All merged stretches between two restores or recoveries share one id,
-    /// which keeps the list short.
+    /// Saves space by forgetting the id that an old Raft leader gave to its log entries. `oldest`
+    /// holds that id and the leader's first index. The entries get the id that all old leaders
+    /// share instead. Each restore or recovery begins a new shared id.
     fn merge_with_older(&mut self, oldest: EpochIndex) {
         if let Some(start) = self.0.iter_mut().find(|start| **start == oldest) {
             start.epoch = oldest.era().folded_epoch();
         }
-        // Of two neighbours with the same id, only the earlier start remains.
+        // Join adjacent ranges of the log that have the same id.
         self.0.dedup_by_key(|start| start.epoch);
     }
 }

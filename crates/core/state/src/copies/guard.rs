@@ -44,7 +44,9 @@ pub(crate) fn refusal(tables: &Tables, command: &Command) -> Option<Outcome> {
             refuse_if_copied(copies, &CopyScope::Access)
         }
         Command::Entries(command) => {
-            // A write is allowed if every entry that it touches has a conflict, which it settles.
+            // Configuration entries that are replicated from another datacenter are read-only here.
+            // The exception is an entry that is known to differ between the two datacenters: an
+            // operator may write it to resolve the difference.
             let keys = command
                 .put
                 .iter()
@@ -108,9 +110,11 @@ fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome
     }))
 }
 
-/// Returns the refusal if `command` would change keys below `prefix`, which is copied from the
-/// datacenter `source`. `is_only_here` is true for keys that the source never had, which may be
-/// deleted.
+/// Returns a refusal if `command` would change keys under `prefix`. Those keys are read-only,
+/// because they are replicated from the datacenter `source`.
+///
+/// As an exception, deleting a key is allowed if `source` never had it. `is_only_here` returns true
+/// for those keys.
 pub fn refuse_copied_keys(
     kv: &KvTables,
     command: &Command,
@@ -125,7 +129,8 @@ pub fn refuse_copied_keys(
     let is_allowed = match command {
         Command::Kv(command) => copied.may_write(kv, command),
         Command::Txn(txn) => {
-            // A transaction reports the position of its first refused operation, if it has one.
+            // If an operation would change a read-only key, the transaction fails with an error
+            // that gives the position of that operation.
             let refused_position = txn.ops.iter().position(|op| !copied.may_run(kv, op))?;
             let outcome = TxnOutcome {
                 errors: vec![(refused_position, copied_prefix_message(prefix, source))],
@@ -162,10 +167,12 @@ fn copied_prefix_message(prefix: &Key, source: &str) -> String {
     format!("{prefix} is copied from datacenter {source}: write it there (-datacenter={source})")
 }
 
-/// Decides which local writes are compatible with copying a prefix from another datacenter.
+/// A KV prefix that is replicated from another datacenter. Its methods decide which local writes
+/// are still allowed.
 struct CopiedPrefix<'a> {
     prefix: &'a Key,
-    /// True for a key that the source datacenter never had.
+    /// Tests whether a key exists only locally, and never existed in the datacenter from which the
+    /// prefix is replicated.
     is_only_here: &'a dyn Fn(&RowId) -> bool,
 }
 
@@ -193,8 +200,11 @@ impl CopiedPrefix<'_> {
         }
     }
 
-    /// Returns true if every copied key under `tree` may be deleted. Deleting an empty tree inside
-    /// the copied prefix is refused too.
+    /// Returns true if a recursive delete of `tree` is allowed, given that `tree` overlaps the
+    /// replicated prefix. Within that prefix, only keys that the other datacenter never had may be
+    /// deleted.
+    ///
+    /// If `tree` lies inside the prefix and has no keys, the result is false.
     fn may_delete_overlapping_tree(&self, kv: &KvTables, tree: &Key) -> bool {
         // Of two overlapping prefixes, the longer one sorts last.
         let longer_prefix = tree.max(self.prefix);
@@ -206,7 +216,8 @@ impl CopiedPrefix<'_> {
         rows.all(|row| self.may_delete(row.key()))
     }
 
-    /// Returns true if one operation of a transaction is allowed.
+    /// Returns false if the transaction operation `op` would change a key that is read-only because
+    /// it is replicated from another datacenter.
     fn may_run(&self, kv: &KvTables, op: &TxnOp) -> bool {
         match op {
             TxnOp::Kv(KvOp::Write(write)) => self.may_write(kv, write),

@@ -53,9 +53,12 @@ pub(crate) fn write_entries(
     outcome
 }
 
-/// Records the deletion of an intention that does not exist here, so that secondary datacenters
-/// that still have it delete it too. Returns false if the intention does exist here, or if this
-/// datacenter replicates its configuration entries from another one.
+/// Records the deletion of an intention that does not exist here. A restore may have removed it
+/// from this datacenter while secondary datacenters still have it. The record makes them delete it
+/// too.
+///
+/// Returns false if the intention does exist here, or if this datacenter replicates its
+/// configuration entries from another one.
 pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     if is_present(writer, id) || replicates_entries(writer) {
         return false;
@@ -63,8 +66,9 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     let is_own = true;
     note_deletion(writer, id, is_own);
 
-    // Mark the list of recent changes as incomplete, so that the secondary datacenters fetch all
-    // configuration entries. Only a reply with all entries lists the deleted intentions.
+    // Secondary datacenters learn of deleted intentions only when they fetch all configuration
+    // entries. Force them to do that, by marking the list of recently changed entries as
+    // incomplete.
     let copies = Arc::make_mut(&mut writer.tables.copies);
     let recent_changes = &mut copies.lines.of_mut(RowFamily::Entries).log;
     recent_changes.floor = writer.index;
@@ -73,9 +77,10 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     true
 }
 
-/// Removes the intentions that exist again from the list of recently deleted intentions. Call this
-/// before restoring a backup. The restore announces the listed deletions to other datacenters
-/// again, and must not include deletions that were undone.
+/// Forgets the recorded deletion of each intention that has since been created again.
+///
+/// Call this before restoring a backup. A restore sends all recorded deletions to the other
+/// datacenters once more, so an outdated record would delete a valid intention there.
 pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
     for id in recreated_intentions(writer) {
         Arc::make_mut(&mut writer.tables.copies)
@@ -86,9 +91,9 @@ pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
 
 /// Clears the list of recently deleted intentions after a backup has been restored.
 ///
-/// With `repeats_deletions`, the listed intentions that the backup also lacks are recorded again as
-/// new deletions. Otherwise, a secondary datacenter that has missed a deletion would conclude that
-/// the restore has lost the intention by accident.
+/// If `repeats_deletions` is true, each of those intentions is recorded as deleted at the current
+/// index, unless the backup has brought it back. Otherwise, a secondary datacenter that has missed
+/// the original deletion would keep the intention.
 pub(super) fn restore(writer: &mut Writer<'_>, repeats_deletions: bool) {
     let recreated = recreated_intentions(writer);
     let deleted = std::mem::take(&mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions);

@@ -33,11 +33,11 @@ impl EpochIndex {
     }
 }
 
-/// Selects the low 32 bits of an epoch id. An epoch is a stretch of the log, and an era is all
-/// epochs between two restores or recoveries. The low bits identify the era.
+/// Selects the low 32 bits of an epoch id, the id that a Raft leader attaches to its writes. These
+/// bits (the era) change only when the cluster is restored or recovered.
 ///
-/// The high 32 bits are random if an election began the epoch. They are all ones in the id under
-/// which old epochs are merged.
+/// The high 32 bits are random for each elected leader. To save space, they are later replaced with
+/// all ones, so that old leaders share one id.
 const ERA_MASK: u64 = 0xffff_ffff;
 
 /// A period in a cluster's history. It begins when the cluster is created, restored from a backup
@@ -50,15 +50,15 @@ impl Era {
         Era(epoch & ERA_MASK)
     }
 
-    /// Returns the id that the oldest stretches of the log (epochs) share once they have been
-    /// merged to save space. Each period between two restores or recoveries has one merged id.
+    /// Returns the id that the writes of old Raft leaders share. Each leader tags its writes with
+    /// an id of its own, but only the most recent ids are kept, to save space.
     pub(super) fn folded_epoch(self) -> u64 {
         let high_bits_all_ones = !ERA_MASK;
         high_bits_all_ones | self.0
     }
 
-    /// Builds the id for a new leader's stretch of the log (its epoch). The highest bit is zero, so
-    /// the id never equals the result of `folded_epoch`.
+    /// Builds the random id with which a new Raft leader tags its writes. The highest bit is zero,
+    /// so the id cannot collide with the one that is reserved for old leaders (`folded_epoch`).
     pub(super) fn leader_epoch(self, random: u64) -> u64 {
         let without_highest_bit = random >> 1;
         (without_highest_bit & !ERA_MASK) | self.0
@@ -72,16 +72,17 @@ pub struct RowVersion {
     pub created: EpochIndex,
     /// The most recent write to the row.
     pub changed: EpochIndex,
-    /// Zero, until a replicating datacenter rejects an incoming write and keeps its own row. It
-    /// then stores a random number here, which later changes of the row inherit.
+    /// A random number that is set when a datacenter rejects a replicated write and keeps its own
+    /// row. It is zero if that has never happened. Later versions of the row inherit it.
     ///
-    /// The rejected write is still marked as seen. Without this number, other datacenters would
-    /// assume that the kept row supersedes that write.
+    /// The rejected write still enters the datacenter's version vector, as if it had been applied.
+    /// This number warns other datacenters that the row does not include that write.
     pub branch: u64,
 }
 
-/// Summarizes which writes a datacenter has made or replicated. For each stretch of a Raft log
-/// between elections, restores or recoveries (an epoch), it stores the highest index seen.
+/// Summarizes which writes a datacenter has made or replicated. Every write carries an epoch id,
+/// which changes with each election, restore or recovery in the datacenter that made it. This maps
+/// each epoch id to the highest log index seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct VersionVector(pub SortedMap<u64, Index>);
@@ -89,30 +90,32 @@ pub struct VersionVector(pub SortedMap<u64, Index>);
 impl VersionVector {
     /// True if this version vector includes `write`.
     ///
-    /// A write is identified by its index and by an id for its leader's stretch of the log (the
-    /// epoch). Old epochs are later merged under one id, `folded_epoch`. Datacenters may thus use
-    /// either id for the same write, so both are checked.
+    /// A write is identified by its index and by the id of the Raft leader that made it. To save
+    /// space, the ids of old leaders are later replaced with one shared id, `folded_epoch`. Both
+    /// ids are therefore checked.
     fn has(&self, write: EpochIndex) -> bool {
         let folded_epoch = write.era().folded_epoch();
         if write.epoch == folded_epoch {
-            // The write is so old that the id of its leader's stretch of the log has been replaced
-            // by a shared one. So compare its index with every stretch from the same period between
-            // restores or recoveries.
+            // The write is so old that it is no longer known which Raft leader made it. So accept
+            // any leader that has reached the write's index, provided that no restore or recovery
+            // lies between that leader and the write.
             return self
                 .last_writes()
                 .any(|last| last.era() == write.era() && last.index >= write.index);
         }
-        // Having seen this index under a different leader does not prove that we have seen the
-        // write. That leader may have lost the write and reused its index.
+        // Look only under the id of the leader that made the write, and under the id that old
+        // leaders share (`folded_epoch`). Any other leader may have lost the write and reused its
+        // index.
         self.reaches(write.epoch, write.index) || self.reaches(folded_epoch, write.index)
     }
 
-    /// True if the vector has an entry for `epoch`, and that entry is at least `index`.
+    /// True if the highest log index that is recorded under the key `epoch` is at least `index`.
     fn reaches(&self, epoch: u64, index: Index) -> bool {
         self.0.get(&epoch).is_some_and(|last| *last >= index)
     }
 
-    /// Returns the entries of the vector: the last write seen in each stretch of a Raft log.
+    /// Returns the entries of this version vector. Each identifies the last write that was seen
+    /// from one Raft leader, or from several old leaders that share an id.
     fn last_writes(&self) -> impl Iterator<Item = EpochIndex> {
         self.0.iter().map(|(epoch, index)| EpochIndex {
             epoch: *epoch,
@@ -141,16 +144,16 @@ impl Lineage {
         self.0.is_empty()
     }
 
-    /// True if the datacenter that `self` describes has made or replicated `write` to the row `id`.
+    /// True if this datacenter has seen `write`, either by making it or through replication. `id`
+    /// is the row that the write changed.
     pub fn knows(&self, id: &RowId, write: EpochIndex) -> bool {
         self.0
             .iter()
             .any(|(scope, vector)| scope.has(id) && vector.has(write))
     }
 
-    /// Finds the writes that `self` includes and `other` lacks, and returns the ids of the
-    /// stretches of the log (epochs) that contain them. It does not matter for which kind of data a
-    /// write is recorded.
+    /// Returns the epoch ids of the writes that `self` has seen and `other` has not. A write counts
+    /// as seen if any of the version vectors in `other` includes it.
     pub fn epochs_beyond<'a>(&'a self, other: &'a Lineage) -> impl Iterator<Item = u64> {
         let last_writes = self.0.values().flat_map(VersionVector::last_writes);
         last_writes
@@ -158,21 +161,21 @@ impl Lineage {
             .map(|write| write.epoch)
     }
 
-    /// True if `self` and `other` both include writes from one cluster, with no restore or recovery
-    /// between those writes. The datacenters that they describe then belong to one federation.
+    /// True if the datacenters that `self` and `other` describe have a common history, and so
+    /// belong to one federation. That is the case if both have seen writes from the same cluster. A
+    /// cluster counts as a new one after each restore or recovery.
     pub fn is_related_to(&self, other: &Lineage) -> bool {
         let other_eras = other.eras();
         self.eras().iter().any(|era| other_eras.contains(era))
     }
 
-    /// True if `self` includes every write that `other` includes. It does not matter for which kind
-    /// of data a write is recorded.
+    /// True if every write in `other` is included in at least one of the version vectors of `self`.
     pub(super) fn covers(&self, other: &Lineage) -> bool {
         other.epochs_beyond(self).next().is_none()
     }
 
-    /// True if the datacenter has replicated ACL policies and roles further than it has replicated
-    /// tokens. This happens while token replication is off.
+    /// True if the replication of ACL tokens lags behind that of policies and roles. This happens
+    /// while token replication is off.
     pub(super) fn skips_tokens(&self) -> bool {
         let Some(policies) = self.0.get(&CopyScope::Policies) else {
             return false;
@@ -195,7 +198,8 @@ impl Lineage {
         part
     }
 
-    /// Adds all writes that `other` includes.
+    /// Merges the version vectors of `other` into `self`, by keeping the higher index for each
+    /// entry.
     pub fn merge(&mut self, other: &Lineage) {
         for (scope, vector) in &other.0 {
             self.learn(scope.clone(), vector);
@@ -211,9 +215,9 @@ impl Lineage {
         }
     }
 
-    /// Removes redundant entries from the version vectors. Old stretches of a log (epochs) are
-    /// merged under one id, and an epoch's own entry is redundant once the entry for the merged id
-    /// has reached the same index.
+    /// Removes redundant entries from the version vectors. A vector has one entry for each recent
+    /// Raft leader, and a shared entry for older leaders. A leader's own entry is redundant once
+    /// the shared entry has reached the same index.
     pub(super) fn forget_folded_epochs(&mut self) {
         for vector in self.0.values_mut() {
             vector.forget_folded_epochs();

@@ -23,15 +23,17 @@ use crate::table::Table;
 /// A datacenter remembers the deletion of this many auth methods, and forgets the oldest first.
 pub const DELETED_METHODS_MAX: usize = 1024;
 
-/// True for a global token that an auth method of this datacenter has issued, or may have issued.
+/// True if the global token `token` was issued by an auth method of this datacenter. Also true if
+/// it is unknown which datacenter issued the token.
 fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     let created = token.version.created;
-    // It is unknown which datacenter has created the token, so it may have been this one.
+    // If it is unknown which datacenter issued `token`, assume that this one did.
     if created.epoch == UNKNOWN_EPOCH {
         return true;
     }
-    // A secondary that was restored from a backup of the primary also has the primary's writes in
-    // its own history. So first rule out that the primary has created the token.
+    // A token counts as issued here if this datacenter's log includes its creation. But a secondary
+    // that was restored from the primary's backup also inherits the primary's log history. So first
+    // rule out that the primary issued `token`.
     let position_in_primary = copies
         .streams
         .get(&CopyScope::Access)
@@ -65,8 +67,8 @@ pub fn method_was_deleted_here(copies: &CopyTables, token: &VersionedRow) -> boo
     let Some(deleted_ms) = copies.deleted_methods.get(&details.method.to_lowercase()) else {
         return false;
     };
-    // If the clock was ahead at the login, the token seems to be newer than the deletion of its
-    // auth method. Deleting the method has revoked the token, so also check the list of revoked
+    // The timestamps alone can mislead: if the clock was ahead at the login, the token looks newer
+    // than the deletion of its auth method. In that case, the token is still on the list of revoked
     // tokens.
     let predates_deletion =
         details.created_ms <= *deleted_ms || copies.was_revoked(&token.row.id());
@@ -86,13 +88,15 @@ pub(crate) fn note_deleted_method(writer: &mut Writer<'_>, method: &str) {
         return;
     }
     remember_deletion(writer, method);
-    // A secondary datacenter may hold tokens of this method that the primary has lost. So the
-    // deletion of the method is replicated too, which makes the secondary drop those tokens.
+    // Tell the secondary datacenters that the auth method was deleted, so that they delete its
+    // tokens. They may hold tokens that the primary has lost, for example in a restore.
     writer.global_rows.push(RowId::acl(AclKind::Method, method));
 }
 
-/// In a secondary, queues the revocation of each global token that a deleted auth method has
-/// issued. Returns their accessors, and the caller must remove those tokens.
+/// Call this when the auth method `method` is deleted. In a secondary datacenter, it records that
+/// the primary must still revoke the global tokens that the method has issued.
+///
+/// Returns the accessor ids of those tokens. The caller must delete them locally.
 pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<String> {
     let is_secondary = writer.tables.copies.guarded(&CopyScope::Access).is_some();
     if !is_secondary || ignores_deleted_methods(writer) {
@@ -104,7 +108,8 @@ pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<St
         if let RowId::Acl(_, accessor) = &id {
             accessors.push(accessor.clone());
         }
-        // The token is about to be removed here, so only the primary will still have it.
+        // The caller deletes the token locally, because its auth method is gone. Record that the
+        // primary still has the token, so that the primary is later asked to delete it too.
         let conflict = Conflict {
             kind: ConflictKind::OnlyThere,
             other: Some(token),
@@ -116,8 +121,9 @@ pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<St
     accessors
 }
 
-/// True until all servers can record deleted auth methods, and the cluster has begun to track its
-/// writes for replication.
+/// Returns true if the deletion of an auth method cannot be recorded yet. Recording needs all
+/// servers to support it, and needs the tables for replication between datacenters to be
+/// initialized.
 fn ignores_deleted_methods(writer: &Writer<'_>) -> bool {
     writer.tables.system.level < LEVEL_EXPIRY || !writer.tables.copies.has_begun()
 }
@@ -135,9 +141,10 @@ fn remember_deletion(writer: &mut Writer<'_>, method: &str) {
     deleted.insert(method, now_ms);
 }
 
-/// Call this after the primary datacenter has taken over a row that only a secondary had. If the
-/// row is a token from a login, the datacenter that created it is recorded as unknown. Otherwise,
-/// it would look as if the login had happened in the primary.
+/// Call this after `row`, which only a secondary datacenter had, has been stored in the primary.
+///
+/// If the row is a token that an auth method has issued, this marks its datacenter of origin as
+/// unknown. Otherwise, the token would seem to come from one of the primary's own auth methods.
 pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
     let is_login = matches!(row, CopiedRow::Acl(token) if is_login_token(token));
     if !is_login || writer.tables.system.level < LEVEL_EXPIRY {
@@ -156,9 +163,10 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
     copies.versions.insert(row.id(), (version, index));
 }
 
-/// Preserves across a restore which datacenter has created each token from a login. If the backup
-/// does not record that for a token, the token would otherwise count as created in this datacenter.
-/// `before` is the `versions` table from before the restore.
+/// After a restore, fills in which datacenter issued each login token, if the backup does not say.
+/// Otherwise, those tokens would count as issued by this datacenter.
+///
+/// The information comes from `before`, the `versions` table from before the restore.
 pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVersion, Index)>) {
     if writer.tables.system.level < LEVEL_EXPIRY {
         return;

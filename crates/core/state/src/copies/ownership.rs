@@ -11,22 +11,22 @@ use tribune_positional::DeserializePositional;
 
 use crate::acl::digest;
 
-/// A datacenter's record of which datacenter is the primary. The record does not exist until the
-/// servers are configured with another primary, or the datacenter hears of a promotion.
+/// A datacenter's record of which datacenter is the primary. There is no record until
+/// `primary_datacenter` names a remote datacenter, or an operator promotes a datacenter to primary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Ownership {
     /// The name of the primary datacenter. It is the local datacenter's name if that is the
     /// primary.
     pub primary: String,
-    /// The value of the `primary_datacenter` setting that most recently took effect. The setting
-    /// takes effect again only when it differs from this value. So an outdated configuration file
-    /// does no harm after an operator has promoted another datacenter to primary.
+    /// The value of the `primary_datacenter` setting when it last took effect. It is kept to detect
+    /// edits of the setting. An unchanged setting is ignored, so an outdated configuration file
+    /// cannot undo the promotion of another datacenter to primary.
     pub configured: String,
-    /// The value of `Claim::term`, which counts promotions of a datacenter to primary, at the time
-    /// when `configured` took effect. It is not a Raft term.
+    /// How many times a datacenter had been promoted to primary when the `primary_datacenter`
+    /// setting last took effect. It is compared with `Claim::term`, the current count.
     pub configured_in: u64,
-    /// True if this cluster has taken over the role of primary datacenter, or has handed that role
-    /// to another datacenter. It is false for a new cluster that merely has the name of a former
+    /// True if this cluster has taken part in a change of the primary datacenter, as either the old
+    /// or the new primary. It is false for a new cluster that merely has the name of a former
     /// primary.
     pub was_primary: bool,
     /// The latest announcement known here that a datacenter has been promoted to primary.
@@ -48,7 +48,8 @@ pub struct Claim {
     /// The accessor id of an ACL token for replicating from the new primary. A datacenter uses this
     /// token if it has no replication token configured.
     pub token: Option<String>,
-    /// Hashes of token secrets, by which a receiver can tell that this announcement is genuine.
+    /// Hashes of ACL token secrets. They prove to other datacenters that the promotion of `primary`
+    /// is genuine.
     pub proofs: BTreeSet<SecretProof>,
 }
 
@@ -59,8 +60,9 @@ pub struct Claim {
 pub struct SecretProof([u8; 32]);
 
 impl Claim {
-    /// Hashes the secret of an ACL token together with this claim, so that the resulting proof is
-    /// valid for no other claim.
+    /// Hashes the secret of an ACL token together with `self`, the announcement of a new primary
+    /// datacenter. The hash proves knowledge of the secret, and cannot be reused for another
+    /// announcement.
     pub fn proof(&self, secret: &str) -> SecretProof {
         SecretProof(digest(&(
             self.term,

@@ -30,7 +30,8 @@ pub struct CopyQuery {
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
 pub enum CopyDetail {
-    /// Returns no rows, and only reports whether anything has changed since `CopyQuery::after`.
+    /// Returns no rows. The reply only says whether any replicated row has changed since the log
+    /// position in `CopyQuery::after`.
     Position,
     /// Returns the rows that have changed since `CopyQuery::after`. Returns all rows if the
     /// answering datacenter does not remember its changes that far back.
@@ -46,13 +47,14 @@ pub enum CopyDetail {
 pub struct SourceHead {
     /// The point in the answering datacenter's log at which the reply was read.
     pub position: EpochIndex,
-    /// The last index that the answering datacenter has seen in each epoch.
+    /// Version vectors that summarize which writes the sender of this reply has made or replicated.
     pub lineage: Lineage,
-    /// One id for the creation of the answering cluster, and one for each later restore or
-    /// recovery. Each is the id of the stretch of the log (the epoch) that began with that event.
+    /// Ids that identify the history of the cluster that sent this reply. The first id dates from
+    /// the cluster's creation. Each restore or recovery adds another.
     pub epochs: Vec<u64>,
-    /// The ids by which replication in older versions of Tribune recognizes the answering cluster,
-    /// such as its cluster id or the ids of its CA roots.
+    /// Ids that identify the cluster that sent this reply, such as its cluster id or the ids of its
+    /// CA roots. Older versions of Tribune used these ids to recognize the cluster that they
+    /// replicated from.
     pub origins: Vec<String>,
     /// The datacenters from which the answering datacenter itself replicates some of the requested
     /// data, directly or through others.
@@ -60,18 +62,20 @@ pub struct SourceHead {
 }
 
 impl SourceHead {
-    /// True if the answering cluster has ever been restored or recovered.
+    /// True if the cluster that sent this reply has ever been restored from a backup, or recovered
+    /// from the data of a single server.
     pub fn is_restored(&self) -> bool {
         self.epochs.len() > 1
     }
 
-    /// True if the answering datacenter has made `write` itself, and has not just replicated it.
+    /// True if `write` originated in the datacenter that sent this reply. False if that datacenter
+    /// received it through replication.
     pub fn is_own(&self, write: EpochIndex) -> bool {
         self.has_era(write.era())
     }
 
-    /// True if `era`, a period between two restores or recoveries of a cluster, is part of the
-    /// answering datacenter's own history.
+    /// True if `era` belongs to the cluster that sent this reply. An era is the part of one
+    /// cluster's log between two restores or recoveries.
     pub fn has_era(&self, era: Era) -> bool {
         self.epochs.iter().any(|epoch| Era::of(*epoch) == era)
     }
@@ -81,17 +85,18 @@ impl SourceHead {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SourceChanges {
     pub head: SourceHead,
-    /// False if the asking datacenter has already replicated everything.
+    /// False if none of the requested data has changed since the log position that the query gave.
     pub has_news: bool,
     /// True if the query asked only whether anything has changed, so that this reply has no rows.
     pub is_only_position: bool,
     /// True if `rows` contains all rows that the query covers, and not only the changed ones.
     pub is_complete: bool,
     pub rows: Vec<VersionedRow>,
-    /// The rows that were deleted recently. The answering datacenter also lists a deleted row that
-    /// it never had, because a datacenter that replicates from it may have that row.
+    /// The rows that were deleted recently. The list can include a row that the sender never had: a
+    /// client may have asked to delete it anyway, and the receiver may still have it.
     pub deleted: Vec<(RowId, EpochIndex)>,
-    /// The intentions that were deleted recently. The list is empty unless `is_complete` is true.
+    /// The intentions that were deleted recently. Only a reply with all rows (`is_complete`) lists
+    /// them. In a reply with only the changed rows, this is empty.
     pub deleted_intentions: Vec<(IntentionId, EpochIndex)>,
     /// The keys and prefixes whose old values were recently purged, each with the purging write.
     pub purges: Vec<(KeyOrPrefix, EpochIndex)>,

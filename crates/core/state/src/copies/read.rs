@@ -34,11 +34,11 @@ pub(crate) fn may_ask(permissions: &Permissions, query: &CopyQuery) -> Result<()
 }
 
 /// Answers the blocking query of a datacenter that replicates from this one. The body is empty
-/// while this cluster does not track the versions of replicated rows yet.
+/// until all servers of this cluster support this kind of replication.
 ///
 /// If anything has changed, the returned index is above the one in `query.after`, so that the
-/// blocking query returns. This holds even if a restore or lost writes have made the two indexes
-/// incomparable.
+/// blocking query returns. This holds even if this cluster's own index has gone backwards, for
+/// example because it has lost writes.
 pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) -> (Index, Body) {
     let asked_index = query.after.map_or(Index(0), |after| after.index);
     let next_index = Index(asked_index.0.saturating_add(1));
@@ -48,7 +48,8 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
 
     let head = head(view, &query.scope);
     let epochs = &view.copies().lines.of(query.scope.family()).epochs;
-    // A position from before a restore or lost writes is ignored, so that all rows are sent.
+    // `query.after` says how far the other datacenter has replicated. Ignore it and send all rows
+    // if this cluster has since been restored, or has lost the write at that position.
     let after = query.after.filter(|after| epochs.continues_from(*after));
     // Another server may have given the asking datacenter newer data than this server has applied
     // yet. In that case, the blocking query must keep waiting.
@@ -104,14 +105,16 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
     (index, Body::Copies(Some(changes.into())))
 }
 
-/// Describes how far this datacenter's rows in `scope` have advanced, and where they come from.
+/// Builds the metadata for a reply to a datacenter that replicates the rows in `scope`. It gives
+/// our log position, the writes that we have seen, and the datacenters from which we replicate
+/// those rows ourselves.
 fn head(view: &View, scope: &CopyScope) -> SourceHead {
     let tables = view.copies();
     let family = scope.family();
     let line = tables.lines.of(family);
-    // Report this datacenter's writes only up to the last write of these rows, and not up to the
-    // last log entry. That entry may be a new leader's empty entry, whose id (`EpochIndex`) still
-    // changes when the following `BeginEpoch` command is applied.
+    // The version vector in the reply ends at the last write to these rows, not at the last log
+    // entry. The last entry may be a new leader's empty entry, which has no stable id yet: the
+    // leader assigns that id with its next command, `BeginEpoch`.
     let last_write = match family {
         RowFamily::Keys => line
             .log
@@ -150,7 +153,8 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
     }
 }
 
-/// Returns the ids by which replication in older versions of Tribune recognizes this cluster.
+/// Returns ids that identify this cluster, such as its cluster id or the ids of its CA roots. Older
+/// versions of Tribune used these ids to recognize the cluster that they replicated from.
 fn origins(view: &View, family: RowFamily) -> Vec<String> {
     match family {
         RowFamily::Access => match view.acl().origin() {
@@ -167,8 +171,9 @@ fn origins(view: &View, family: RowFamily) -> Vec<String> {
     }
 }
 
-/// True if the replicating datacenter must update its record of how far it has replicated
-/// (`since`), although no row has changed. This happens after an election here, for example.
+/// True if a datacenter that replicates from us needs a new log position to continue from, even
+/// though no row has changed. `since` is its current position. For example, a position includes an
+/// id for our Raft leader, so each election makes it outdated.
 fn has_position_moved(
     view: &View,
     query: &CopyQuery,
@@ -180,7 +185,9 @@ fn has_position_moved(
     }
     match query.scope.family() {
         RowFamily::Keys => {
-            // Subscribers are woken before their index drops out of the list of recent changes.
+            // Only a limited buffer of recent KV changes is kept. Each time half of it is new
+            // (`turned`), send a newer position, so that the other datacenter's position never
+            // falls out of the buffer.
             let subscribers_woken_at = view.journal().turned;
             let replication_changed_at = view.copies().reconciled_at;
             subscribers_woken_at.max(replication_changed_at) > since.index
@@ -238,11 +245,11 @@ fn add_rows(view: &View, ids: SortedMap<RowId, Index>, changes: &mut SourceChang
     }
 }
 
-/// Adds all rows in `scope` to the reply, along with the recent deletions.
+/// Adds all rows in `scope` to the reply `changes`, along with the recent deletions.
 ///
-/// For keys, it also adds the recent purges of old values, and the prefixes that keep no old
-/// values. Incremental replies never need those two: a purge or a change of the history's limits
-/// clears the list of recent changes, so the next reply contains all rows.
+/// Tribune keeps old values of KV keys, unless an operator erases them or turns that off for a
+/// prefix. For keys, the reply lists those erasures and prefixes too. A reply with only the changed
+/// rows never needs to, because either action forces a reply with all rows.
 fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(scope.family());
     changes.is_complete = true;
@@ -270,13 +277,14 @@ fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     }
 }
 
-/// Adds the recent purges of old values under `prefix` to the reply.
+/// Adds to `changes` the keys under `prefix` whose old values an operator has recently erased. The
+/// datacenter that receives `changes` then erases them too.
 fn add_purges(view: &View, prefix: &Key, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(RowFamily::Keys);
     for (target, index) in view.copies().purges.iter() {
         if target.overlaps(prefix) {
-            // Report only the part of the purged range that lies within the replicated prefix. The
-            // two overlap, so that part is the longer of the two strings, which `max` returns.
+            // Report only the keys that are under both `prefix` and `target`. For `a/` and `a/b/`,
+            // that is `a/b/`: the longer string, which also sorts last.
             let key = prefix.max(&target.key).clone();
             let write = line.epochs.write_at(*index);
             changes.purges.push((KeyOrPrefix { key, ..*target }, write));
@@ -284,7 +292,8 @@ fn add_purges(view: &View, prefix: &Key, changes: &mut SourceChanges) {
     }
 }
 
-/// Adds the parts of `prefix` whose keys keep no old values to the reply.
+/// Tribune keeps old values of KV keys, but that can be turned off for a prefix. This adds to
+/// `changes` each prefix within `prefix` for which it is turned off.
 fn add_prefixes_without_history(view: &View, prefix: &Key, changes: &mut SourceChanges) {
     if view.history().is_off(&prefix.0) {
         changes.history_off.push(prefix.clone());

@@ -19,24 +19,30 @@ const BEFORE_FIRST_INDEX: Index = Index(0);
 /// One piece of `CopyTables` in a snapshot. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) enum CopyRecord {
-    /// A row of the bookkeeping of which writes this datacenter has made or seen.
+    /// One piece of the data that tracks which writes this datacenter has made, and which it has
+    /// replicated from others.
     Lineage(LineageRow),
-    /// The bounds of the list of recent changes to one kind of row. The list is complete after
-    /// `floor`, and `last` is the latest change that was not replicated from elsewhere.
+    /// Metadata for the list of recently changed rows, which other datacenters fetch. The list has
+    /// every change after the index `floor`. `last` is the index of the latest write that
+    /// originated in this datacenter.
     Log {
         family: RowFamily,
         floor: Index,
         last: Index,
     },
-    /// One entry of a list of recent changes: a row, and the index at which it changed.
+    /// A row that has changed recently, and the index of the change. Other datacenters use these
+    /// records to fetch only the changed rows.
     Changed(RowId, Index),
-    /// A row that differs from its source, and waits for an operator to settle the difference.
+    /// A row that differs between this datacenter and the one that it is replicated from. An
+    /// operator must choose which version to keep.
     Conflict(RowId, Conflict),
     /// The state of replicating one set of rows from another datacenter.
     Stream(CopyScope, Stream),
-    /// A replicated change that waits for the other changes with which it must take effect.
+    /// A replicated change that has been received but not applied yet. It belongs to an atomic
+    /// batch whose remaining changes are still to come.
     Staged(CopyScope, RowChange),
-    /// A key or prefix whose old values were purged, and the index of the purge.
+    /// A key or prefix whose old values were erased from the KV history, and the index at which
+    /// that happened.
     Purge(KeyOrPrefix, Index),
     /// Which datacenter is the primary. `configured` holds the `primary_datacenter` setting that
     /// each server has reported, by Raft id.
@@ -61,7 +67,8 @@ pub(crate) enum CopyRecord {
 /// support these records, because older versions of Tribune cannot decode them.
 pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
     if !tables.has_begun() {
-        // No sections, in the same type of iterator as the result below.
+        // Return an empty iterator. `flatten` only gives it the same type as the iterator at the
+        // end of this function.
         return Vec::new().into_iter().flatten();
     }
 

@@ -15,11 +15,12 @@ use crate::level::LEVEL_DELETIONS;
 use crate::store::Writer;
 use crate::{Event, Index};
 
-/// Call this after a restore has replaced the rows of `family`, such as all keys. It loads the
-/// backup's record of which writes to those rows the datacenter had made or replicated.
+/// Restores the replication metadata for the rows of `family`, such as all keys. Call this after
+/// the rows themselves have been restored from the backup.
 ///
-/// The backup was saved at the index `saved_at`. Later writes are tagged with the random
-/// `restore_id`, so that other datacenters can tell them from writes that the restore has undone.
+/// `saved_at` is the index at which the backup was saved. New writes are tagged with the random
+/// `restore_id`, so that other datacenters can tell them from the writes that the restore has
+/// undone.
 pub(crate) fn restore(
     writer: &mut Writer<'_>,
     backup: &CopyTables,
@@ -38,13 +39,15 @@ pub(crate) fn restore(
     // The backup does not record where its writes came from, so attribute them to a new id that no
     // other datacenter has seen.
     if line.epochs.0.is_empty() {
-        // Inverting the bits gives a second random id, which differs from `restore_id`.
+        // The writes in the backup need a random id that differs from `restore_id`, the id for new
+        // writes. Inverting the bits gives one.
         let unknown_origin_id = !restore_id;
         line.epochs.begin(unknown_origin_id, Index(0));
     }
     let first_index_after_backup = Index(saved_at.0 + 1);
     line.epochs.begin(restore_id, first_index_after_backup);
-    // The list of recently changed rows starts afresh at the restore.
+    // Clear the list of recently changed rows, because it describes the state before the restore.
+    // Other datacenters then fetch all rows again.
     line.log = ChangeLog::default();
     line.log.floor = index;
     line.log.last = index;
@@ -76,9 +79,9 @@ pub(crate) fn restore(
         logins::keep_issuers(writer, &versions_before);
     }
 
-    // Deletions from before the restore are announced to other datacenters again. This is done only
-    // if all servers support it, and if this datacenter does not itself replicate the rows from
-    // another one.
+    // Another datacenter may have missed a deletion of a token or an intention before the restore,
+    // so those deletions are sent once more. This needs all servers to support it. It is skipped if
+    // this datacenter replicates the rows from another one.
     let repeats_deletions = writer.tables.system.level >= LEVEL_DELETIONS
         && !writer.tables.copies.streams.contains_key(&family.scope());
     match family {
@@ -89,9 +92,9 @@ pub(crate) fn restore(
     writer.events.push(Event::Copies);
 }
 
-/// After a restore, announces the deletion of each revoked token to the secondary datacenters
-/// again, unless the backup contained that token. A secondary that has missed the revocation would
-/// otherwise conclude that the restore has lost the token by accident.
+/// After a restore, tells the secondary datacenters once more about each revoked token, unless the
+/// backup has brought that token back. Otherwise, a secondary that has missed the revocation would
+/// keep the token.
 fn repeat_revocations(writer: &mut Writer<'_>) {
     let copies = &writer.tables.copies;
     let still_revoked: Vec<_> = copies
@@ -109,10 +112,10 @@ fn repeat_revocations(writer: &mut Writer<'_>) {
 }
 
 /// Call this when a cluster is recovered from the data of one server, whose last index is `last`.
-/// The cluster resumes at `next`. Writes after `last` are tagged with the new id `epoch`.
+/// The cluster resumes at `next`.
 ///
-/// The lost servers may have sent later writes to other datacenters. The new id tells those apart
-/// from new writes that reuse their indexes.
+/// The lost servers may already have sent writes after `last` to other datacenters. New writes are
+/// therefore tagged with the new id `epoch`, so that they are not mistaken for the lost ones.
 pub(crate) fn recover(tables: &mut CopyTables, epoch: u64, last: Index, next: Index) {
     if !tables.has_begun() {
         return;

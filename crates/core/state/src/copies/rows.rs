@@ -41,13 +41,14 @@ impl RowFamily {
     }
 }
 
-/// A set of rows that a datacenter can copy. Variants are appended, never reordered.
+/// A set of rows that one datacenter can replicate from another. Variants are appended, never
+/// reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum CopyScope {
     /// ACL policies, roles and global tokens.
     Access,
-    /// ACL policies and roles, but no tokens. With token replication off, these are the only ACL
-    /// objects of which a datacenter has seen every change.
+    /// ACL policies and roles, but no tokens. This is what a datacenter replicates in full while
+    /// token replication is off.
     Policies,
     /// The configuration entries of the mesh.
     Entries,
@@ -85,8 +86,8 @@ impl CopyScope {
         if !overlaps {
             return None;
         }
-        // `max` returns the narrower of the two: the longer key prefix, or `Policies` over
-        // `Access`.
+        // Return the smaller of the two sets of rows, which is the one that sorts last. For
+        // example, the prefix `a/b/` sorts after `a/`, and `Policies` sorts after `Access`.
         Some(self.max(other).clone())
     }
 }
@@ -192,7 +193,10 @@ pub struct IntentionId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Deletion {
     pub index: Index,
-    /// False if the deletion was replicated from another datacenter. True if it was made here, or
-    /// was replicated from a cluster that has no past writes in common with this one.
+    /// True if the deletion was made in this datacenter, and false if it was replicated from
+    /// another one.
+    ///
+    /// A deletion that was replicated from an unrelated cluster counts as made here, because the
+    /// writes of that cluster are not tracked in our version vectors.
     pub is_own: bool,
 }

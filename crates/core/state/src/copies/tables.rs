@@ -22,12 +22,13 @@ use crate::Index;
 use crate::history::KeyOrPrefix;
 use crate::table::{Queue, Table};
 
-/// An index after all writes.
+/// The highest possible log index. As an upper bound, it includes all writes.
 const END_OF_LOG: Index = Index(u64::MAX);
 
 #[derive(Clone, Debug, Default)]
 pub struct CopyTables {
-    /// The history of this datacenter's own writes, for each kind of data.
+    /// Tracks this datacenter's own writes, so that other datacenters can replicate them. It
+    /// records which rows changed recently, and the index of each election, restore or recovery.
     pub(super) lines: Lines,
     /// Summarizes which writes this datacenter has seen through replication from other datacenters.
     pub(super) learned: Lineage,
@@ -49,15 +50,17 @@ pub struct CopyTables {
     /// When each auth method was last deleted here, in milliseconds since 1970, by its name in
     /// lower case. A restore leaves this table as it is.
     pub(super) deleted_methods: Table<String, u64>,
-    /// The index of the last command that purged the history of keys or limited it.
+    /// The index of the last command that erased old values of KV keys, or changed how many old
+    /// values are kept.
     pub(crate) erased_at: Index,
-    /// Which datacenter is the primary, and by which promotion, if any.
+    /// Which datacenter is the primary. If an operator has promoted a datacenter to primary, this
+    /// includes the details of that promotion.
     pub(super) ownership: Option<Ownership>,
-    /// The `primary_datacenter` setting that each server has reported, by Raft id. A server starts
-    /// to report when its setting differs from the value in effect, `Ownership::configured`.
+    /// The `primary_datacenter` setting of each server, by Raft id. A server first records its
+    /// setting here when it differs from the value that the cluster uses, `Ownership::configured`.
     pub(super) configured: SortedMap<u64, String>,
-    /// The index of the last change to which datacenter is the primary, or to what this datacenter
-    /// replicates from where.
+    /// The index at which the replication setup last changed. The setup says which datacenter is
+    /// the primary, and what this datacenter replicates from where.
     pub(super) reconciled_at: Index,
 }
 
@@ -70,8 +73,8 @@ pub(super) struct Lines {
     keys: Line,
 }
 
-/// The history of this datacenter's own writes to one kind of data, such as ACL objects. It records
-/// where each election, restore or recovery falls in the log, and which rows changed recently.
+/// Tracks this datacenter's own writes to one kind of data, such as ACL objects. `epochs` has the
+/// log index of each election, restore or recovery, and `log` lists the rows that changed recently.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Line {
     pub epochs: Epochs,
@@ -122,15 +125,17 @@ pub struct Stream {
     /// True while the datacenter from which we replicate has no past writes in common with this
     /// one, for example because it is an unrelated cluster.
     pub is_foreign: bool,
-    /// The datacenters from which `settings.source` itself replicates these rows, directly or
-    /// through others.
+    /// The datacenters further up the chain of replication. If we replicate from B, and B
+    /// replicates the same data from A, this lists A.
     pub upstream: Vec<String>,
 }
 
 impl Stream {
-    /// Forgets how far replication has got, so that all rows are fetched and compared again.
-    /// Changes that were computed before this call are then rejected. This is needed when the local
-    /// rows have changed in a way that `cursor` does not reflect.
+    /// Forgets how far replication has got, so that all rows are fetched from the other datacenter
+    /// and compared again. This is needed when the rows have been changed locally.
+    ///
+    /// Replicated changes that are still on their way are rejected, because they were computed for
+    /// the old rows.
     pub(super) fn lose_cursor(&mut self, index: Index) {
         self.cursor = None;
         self.next_part = None;
@@ -143,8 +148,8 @@ impl Stream {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Conflict {
     pub kind: ConflictKind,
-    /// The version of the row that lost. If this datacenter has kept its own version, this is the
-    /// other datacenter's. If the local version was overwritten, this is the old local one.
+    /// The version of the row that is not in use locally. Usually that is the other datacenter's
+    /// version. If replication has overwritten the local row, it is the old local version.
     pub other: Option<VersionedRow>,
 }
 
@@ -155,12 +160,13 @@ pub enum ConflictKind {
     /// The row exists only here. The datacenter from which we replicate never had it.
     OnlyHere,
     /// The row exists only in the datacenter from which we replicate. Either it was deleted here,
-    /// or it was not taken because the two datacenters have no past writes in common.
+    /// or we refused to replicate it because that datacenter turned out to be an unrelated cluster.
     OnlyThere,
-    /// Both datacenters have the row. This one keeps its own version, which the other never had.
+    /// Both datacenters have the row, but the local row has a change that the remote datacenter
+    /// never saw. The local row is kept.
     Differs,
-    /// Both datacenters have changed the row. The replicated version has overwritten the local one,
-    /// because it may revoke a permission.
+    /// Both datacenters have changed the row, and the remote version has overwritten the local one.
+    /// The remote change may revoke a permission, so ignoring it would be unsafe.
     Replaced,
 }
 
@@ -169,12 +175,13 @@ pub enum ConflictKind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum RowChange {
     Put(CopiedRow, RowVersion),
-    /// Stores a row that this datacenter has computed itself, for example by merging the local and
-    /// the replicated row. It gets the given `RowVersion`, except that its last change is recorded
-    /// as a local write.
+    /// Stores a row that this datacenter has computed itself, for example by merging a local and a
+    /// replicated row. The row counts as changed locally, so the `changed` field of the
+    /// `RowVersion` is ignored.
     Merge(CopiedRow, RowVersion),
     Delete(RowId),
-    /// Sets the `RowVersion` of a local row without changing the row's content.
+    /// Updates only the version metadata of a row, for example because the local row already has
+    /// the same content as the replicated one.
     Confirm(RowId, RowVersion),
     /// Records for the operator that the row differs from the one in the datacenter from which we
     /// replicate. `None` removes that record.
@@ -232,19 +239,20 @@ impl CopyTables {
             .any(|(learned_scope, _)| learned_scope.shared_with(scope).is_some())
     }
 
-    /// True if ACL tokens may be missing here because token replication was off for a time. It
-    /// becomes false once all ACL objects have been compared with those of the primary datacenter.
+    /// True if this datacenter may lack some of the primary datacenter's ACL tokens, because token
+    /// replication was off for a time. The result stays true until replication has fetched all ACL
+    /// objects again.
     pub fn has_skipped_tokens(&self) -> bool {
         let stream = self.streams.get(&CopyScope::Access);
         stream.is_some_and(|stream| stream.cursor.is_none()) && self.learned.skips_tokens()
     }
 
-    /// Returns the replication state of the rows in `scope` if those rows are read-only here, which
-    /// means that only replication may change them.
+    /// If the rows in `scope` are read-only because they are replicated from another datacenter,
+    /// returns the state of that replication.
     ///
-    /// Rows from a datacenter that runs an older version of Tribune arrive as ordinary writes, so
-    /// they stay writable. For ACL objects and configuration entries, that exception ends once any
-    /// datacenter has been promoted to primary.
+    /// Rows that are replicated from an older version of Tribune stay writable, because they are
+    /// stored with ordinary writes. However, replicated ACL objects and configuration entries are
+    /// always read-only once an operator has promoted a datacenter to primary.
     pub fn guarded(&self, scope: &CopyScope) -> Option<&Stream> {
         let stream = self.streams.get(scope)?;
         let was_any_promoted = self
@@ -264,8 +272,8 @@ impl CopyTables {
         self.lineage(scope, END_OF_LOG)
     }
 
-    /// Returns a version vector that summarizes this datacenter's own writes to the given set of
-    /// rows. Writes that were replicated from other datacenters are left out.
+    /// Returns a version vector of the writes that this datacenter has made itself to the rows in
+    /// `scope`. Replicated writes are left out.
     pub fn written(&self, scope: &CopyScope) -> Lineage {
         let mut lineage = Lineage::default();
         let epochs = &self.lines.of(scope.family()).epochs;
@@ -288,7 +296,7 @@ impl CopyTables {
         self.lines.of(RowFamily::Keys).epochs.since(index)
     }
 
-    /// Returns the id by which all datacenters know the write that this one made at `index`.
+    /// Returns the globally unique id of the write that this datacenter made at `index`.
     pub(crate) fn own_write(&self, family: RowFamily, index: Index) -> EpochIndex {
         self.lines.of(family).epochs.write_at(index)
     }
@@ -322,7 +330,7 @@ impl CopyTables {
     }
 
     /// True if the intention was deleted here, and the datacenter from which we replicate may not
-    /// have seen that deletion. `source` summarizes the writes that it has seen.
+    /// know that yet. `source` holds that datacenter's version vectors.
     pub fn has_unseen_deletion(&self, id: &IntentionId, source: &Lineage) -> bool {
         self.deleted_intentions.get(id).is_some_and(|deletion| {
             if deletion.is_own {

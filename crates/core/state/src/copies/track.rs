@@ -38,9 +38,10 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
         Arc::make_mut(&mut writer.tables.copies).erased_at = writer.index;
     }
 
-    // Two kinds of change stay out of the list of local changes that other datacenters fetch.
-    // Replicated changes are recorded by the code that stores them. Expired tokens are removed by
-    // each datacenter on its own.
+    // Decide whether to add this command's changes to the list that other datacenters fetch.
+    // Changes that came from another datacenter are left out, because the replication code tracks
+    // them itself. Removals of expired tokens are left out, because each datacenter removes those
+    // on its own.
     let removes_expired = matches!(command, Command::Acl(AclCommand::RemoveExpired));
     let is_for_change_log = match command {
         Command::Copies(command) => matches!(**command, CopyCommand::Adopt { .. }),
@@ -68,8 +69,8 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
     }
 }
 
-/// Starts to track this datacenter's writes for replication, once all servers support that. The
-/// first tracked stretch of the log (epoch) starts at index zero, so it covers all older writes.
+/// Starts to track this datacenter's writes for replication, once all servers support that. All
+/// earlier writes get one common id, which is derived from the cluster id.
 fn begin_lineage(writer: &mut Writer<'_>) {
     let system = &writer.tables.system;
     if system.level < LEVEL_COPIES || system.cluster_id.is_nil() {
@@ -148,7 +149,9 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     let log = &mut tables.lines.of_mut(family).log;
     let is_first_of_entry = log.last.max(log.floor) != index;
     if is_copied && !is_revocation {
-        // Leave the row out, and mark the change log as complete only after this index.
+        // A row that we replicate from another datacenter was changed locally. Do not list it as
+        // one of our own changes. Mark the list as incomplete instead, so that any datacenter that
+        // replicates from us fetches all rows again.
         log.floor = index;
     } else {
         log.add(id, index);

@@ -28,12 +28,14 @@ use crate::store::Writer;
 use crate::table::Queue;
 use crate::{Event, Index, Outcome, Permissions, Refusal, history, kv};
 
-/// A write that belongs to copying between datacenters. Its outcome is a flag that says whether its
-/// precondition held. Variants are appended, never reordered.
+/// A Raft command for replication between datacenters. Applying it returns a flag, which is false
+/// if the command was ignored, for example because it was outdated. Variants are appended, never
+/// reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum CopyCommand {
     SetOwnership(OwnershipUpdate),
-    /// A server reports its `primary_datacenter`.
+    /// Stores one server's `primary_datacenter` setting in the Raft state, where the other servers
+    /// can see it.
     Configured {
         raft_id: u64,
         primary: String,
@@ -43,14 +45,15 @@ pub enum CopyCommand {
     /// far the primary's log had got at that time. The command does nothing if replication has
     /// already passed that point, because the token may have been deleted since.
     Token(VersionedRow, EpochIndex),
-    /// Stores rows and deletions that were made in a replicating datacenter as new local writes. It
-    /// is applied in the datacenter that is the authority for those rows, such as the primary.
+    /// Accepts changes that were made in a secondary datacenter, and stores them as ordinary local
+    /// writes. It is applied in the datacenter that owns the rows, such as the primary.
     Adopt {
         put: Vec<CopiedRow>,
         delete: Vec<RowId>,
     },
-    /// Records that a client has deleted an intention that the primary datacenter does not have, so
-    /// that secondary datacenters that still have it delete it too.
+    /// Records a client's deletion of an intention that does not exist in the primary datacenter.
+    /// The primary may have lost the intention in a restore, and secondary datacenters that still
+    /// have it must delete it.
     DeleteIntention(IntentionId),
     /// A new leader's first write, which tags the log from `first_index` on with a random id (an
     /// epoch). Unlike a Raft term, the id is not reused if the servers restart from old disk
@@ -65,24 +68,28 @@ pub enum CopyCommand {
 /// change in one step, so that no write is applied while the two disagree.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct OwnershipUpdate {
-    /// The value of `CopyTables::reconciled_at` when this update was computed. The update is
-    /// ignored if that value has changed since.
+    /// The index of the last change to the replication setup (`CopyTables::reconciled_at`), as the
+    /// sender saw it. If the setup has changed again since, this command is outdated and is
+    /// ignored.
     pub checked_at: Index,
     pub ownership: Option<Ownership>,
     pub streams: BTreeMap<CopyScope, StreamSettings>,
 }
 
-/// One log entry's share of a list of changes that replication makes to the local rows.
+/// A batch of replicated changes may be too large for one Raft log entry, so it is split into
+/// parts. This is one part.
 ///
-/// The first part is accepted only if the rows have not changed since `revision`, at which the list
-/// was computed. Each later part is accepted only directly after its predecessor.
+/// The first part is rejected if the local rows have changed since the index `revision`, at which
+/// the batch was computed. Each later part is accepted only directly after its predecessor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PlanPart {
     pub scope: CopyScope,
     pub revision: Index,
-    /// A random id that all parts of one list of changes share.
+    /// A random id for the batch of replicated changes. A large batch is split over several log
+    /// entries, which all carry the same id.
     pub plan: u64,
-    /// The position of this part in its list of changes, from 0.
+    /// A batch of replicated changes is split over several log entries. This is the sequence number
+    /// of this entry within the batch, from 0.
     pub number: u64,
     pub changes: Vec<RowChange>,
     pub end: PartEnd,
@@ -92,11 +99,11 @@ pub struct PlanPart {
 /// a part is stored. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PartEnd {
-    /// The changes in this log entry are set aside, and take effect together with those of a later
-    /// entry.
+    /// The replicated changes in this log entry are buffered, because they belong to an atomic
+    /// update that is too large for one entry. They take effect with the next `Apply` or `Finish`.
     Hold,
-    /// The changes take effect, but replication does not record its progress yet. If no `Finish`
-    /// follows, it fetches and compares all rows again.
+    /// The replicated changes received so far take effect, but the progress of replication is not
+    /// recorded yet. If no `Finish` follows, this datacenter must fetch and compare all rows again.
     Apply,
     /// The changes take effect, and this datacenter records how far it has replicated.
     Finish(CopyProgress),
@@ -108,10 +115,11 @@ pub enum PartEnd {
 pub struct CopyProgress {
     /// The point in the other datacenter's log up to which its changes are now stored here.
     pub cursor: Option<EpochIndex>,
-    /// Summarizes the writes that the answering datacenter has seen, which then count as seen here
-    /// too. It is `None` if the two datacenters have no past writes in common.
+    /// The version vectors of the datacenter from which we replicate, which are merged into ours.
+    /// It is `None` if that datacenter is an unrelated cluster.
     pub learned: Option<Lineage>,
-    /// The datacenters from which the answering one itself replicates these rows.
+    /// The datacenters further up the chain of replication. If we replicate from B, and B
+    /// replicates the same data from A, this lists A.
     pub upstream: Vec<String>,
 }
 
@@ -173,7 +181,8 @@ fn copy_tables<'a>(writer: &'a mut Writer<'_>) -> &'a mut CopyTables {
     Arc::make_mut(&mut writer.tables.copies)
 }
 
-/// Records one server's `primary_datacenter` setting, and forgets those of former servers.
+/// Records one server's `primary_datacenter` setting. Also removes the recorded settings of servers
+/// that have left the cluster.
 fn record_configured_primary(writer: &mut Writer<'_>, raft_id: u64, primary: &str) {
     let servers = writer.tables.members.servers.clone();
     let configured = &mut copy_tables(writer).configured;
@@ -225,9 +234,9 @@ fn remove_outdated_streams(
                 continue;
             }
             Some(_) => {}
-            // This datacenter stops replicating these rows and becomes the authority for them. From
-            // here on, the writes that it reports to other datacenters must include those that it
-            // made locally while it was replicating.
+            // This datacenter stops replicating these rows and becomes their owner. The version
+            // vector that it sends to other datacenters ends at `log.last`. Advance that index, so
+            // that the vector includes the local writes from the time of replication.
             None => {
                 tables.lines.of_mut(scope.family()).log.last = index;
                 tables.forget_conflicts(&scope);
@@ -258,7 +267,8 @@ fn add_missing_streams(
     }
 }
 
-/// Stores one part of a list of replicated changes. Returns false if another part is expected.
+/// Stores one part of a batch of replicated changes that is split over several log entries. Returns
+/// false, and stores nothing, if the part is outdated or out of order.
 fn store_part(writer: &mut Writer<'_>, part: &PlanPart) -> bool {
     let PlanPart {
         scope,
@@ -281,7 +291,8 @@ fn store_part(writer: &mut Writer<'_>, part: &PlanPart) -> bool {
         return false;
     }
 
-    // The first part of a new list of changes discards any parts of an unfinished earlier list.
+    // `staged` buffers the changes of a batch that spans several log entries. When a new batch
+    // begins, discard whatever an unfinished batch has left there.
     let mut staged = match copy_tables(writer).staged.remove(scope) {
         Some(staged) if !is_first_part => staged,
         _ => Queue::default(),
@@ -307,8 +318,8 @@ fn store_part(writer: &mut Writer<'_>, part: &PlanPart) -> bool {
     true
 }
 
-/// Applies replicated changes to the local rows. `progress` is given only with the last changes of
-/// a list, and is then recorded.
+/// Applies changes from another datacenter to the local rows. If `progress` is given, this also
+/// records how far replication has got.
 fn apply_changes<'a>(
     writer: &mut Writer<'_>,
     scope: &CopyScope,
@@ -332,9 +343,9 @@ fn apply_changes<'a>(
         change_row(writer, change);
     }
 
-    // Mark the ACL tables as replicated only if the other datacenter has reported writes that it
-    // has seen. The mark without any recorded writes means that an older version of Tribune has
-    // replicated the tables, so this datacenter's own rows would be mistaken for replicated ones.
+    // Flag the ACL tables as replicated only if the other datacenter's version vector is not empty.
+    // The flag together with an empty vector means "replicated by an older version of Tribune". Our
+    // own ACL objects would then be mistaken for replicated ones.
     let needs_lineage = writer.tables.system.level >= LEVEL_DELETIONS;
     let may_mark = learned.is_some_and(|lineage| !needs_lineage || !lineage.is_empty());
     if *scope == CopyScope::Access && may_mark {
@@ -354,23 +365,27 @@ fn apply_changes<'a>(
     if scope.family() == RowFamily::Keys {
         return;
     }
-    // The list of recent changes omits replicated ones, so mark it as incomplete. Any datacenter
-    // that replicates from this one then fetches all rows.
+    // Other datacenters may in turn replicate from this one, but our list of recently changed rows
+    // has only local writes. Mark that list as incomplete, so that they fetch all rows and get
+    // these changes too.
     if has_changed || learned_before != tables.learned {
         tables.lines.of_mut(scope.family()).log.floor = index;
         writer.events.push(Event::Copies);
     }
 }
 
-/// Stores a token that was fetched from the primary. Returns false if that would be unsafe.
+/// Stores a token that was fetched from the primary datacenter. Returns false, and stores nothing,
+/// if the token's policies may not have been replicated yet, or if the token may have been deleted
+/// since it was fetched.
 fn store_token(writer: &mut Writer<'_>, token: &VersionedRow, position: EpochIndex) -> bool {
     let index = writer.index;
     let Some(stream) = copy_tables(writer).streams.get_mut(&CopyScope::Access) else {
         return false;
     };
-    // Replication must be under way, so that the token's policies are here already. It must not
-    // have passed `position`, the point in the primary's log at which the token was read.
-    // Otherwise, it may already have gone past a deletion of the token.
+    // Accept the fetched token only if both of these hold:
+    // - ACL replication has started, so the token's policies are already here.
+    // - ACL replication has not passed `position`, the point in the primary's log at which the
+    //   token was read. Beyond that point, the token may have been deleted.
     let is_cursor_usable = stream
         .cursor
         .is_some_and(|cursor| cursor.epoch == position.epoch && cursor <= position);
@@ -423,7 +438,8 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
     };
 
     let tables = copy_tables(writer);
-    // The list of recently changed rows omits replicated changes.
+    // `log.rows` lists the rows whose latest change was made in this datacenter. This row's latest
+    // change came from another datacenter, so remove it.
     tables.lines.of_mut(id.family()).log.rows.remove(&id);
     match version {
         Some(version) => tables.versions.insert(id, (version, index)),
@@ -501,8 +517,8 @@ fn delete(writer: &mut Writer<'_>, id: &RowId) {
 
 fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
     let checked_at = writer.tables.connect.mesh.entries.indexes.all;
-    // If the other datacenter has no past writes in common with this one, its writes are not
-    // recorded as seen here. So its deletions of intentions are tracked as local ones.
+    // Our version vectors do not track the writes of an unrelated cluster. If we replicate from
+    // one, record the intentions that it deletes as if they had been deleted in this datacenter.
     let stream = writer.tables.copies.streams.get(&CopyScope::Entries);
     let is_own = stream.is_some_and(|stream| stream.is_foreign);
     super::write_entries(

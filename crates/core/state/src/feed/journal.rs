@@ -22,34 +22,36 @@ use crate::session::RecentDeletions;
 use crate::store::Tables;
 use crate::table::Queue;
 
-/// The limit on the size of the old and new rows of all changes in the journal. Many of these rows
-/// share their memory with the state.
+/// The size limit for the buffer of recent row changes, counting the old and the new row of each
+/// change. The buffer usually needs less extra memory than this, because it shares many rows with
+/// the current state.
 pub const JOURNAL_BYTES_MAX: usize = 16 << 20;
 
 /// Recent row changes are stored in pages of at most this many changes. Memory is allocated and
 /// freed by whole pages.
 const PAGE_CHANGES: usize = 256;
-/// The size at which a page is full, even if it holds fewer than `PAGE_CHANGES` changes.
+/// Recent row changes are stored in blocks, called pages. A page counts as full once its rows take
+/// this many bytes, even if it holds fewer than `PAGE_CHANGES` changes.
 const PAGE_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FeedJournal {
     full_pages: Queue<Page>,
-    /// The page to which new changes are added.
+    /// The newest block of row changes. New changes are appended to it until it is full.
     last_page: Page,
-    /// The size of the rows in all pages.
+    /// The total size of the rows in `full_pages` and `last_page`, in bytes.
     bytes: usize,
     /// Every row change after this index is still stored here. `None` until the first log entry is
     /// applied.
     complete_after: Option<Index>,
-    /// The index at which all subscribers were last woken, so that idle ones catch up before their
-    /// last index drops out of the journal. That happens whenever the journal is cleared, or half
-    /// of it has been filled with new changes.
+    /// The index at which all subscribers were last woken. They are woken whenever this buffer of
+    /// changes is cleared, or half of it is new. That keeps idle subscribers from falling behind
+    /// the oldest buffered change.
     pub turned: Index,
-    /// The index at which tombstones were last reaped. Reaping may raise the index of a prefix
-    /// without changing any row.
+    /// The index at which KV tombstones were last reaped. Reaping changes no row, but can raise the
+    /// `X-Consul-Index` of a prefix query, so subscribers may need to be told.
     pub reaped: Index,
-    /// The size of the changes that were recorded after the index `turned`.
+    /// The size in bytes of the changes that were recorded since all subscribers were last woken.
     bytes_since_turn: usize,
     pub session_deletions: RecentDeletions,
 }
@@ -80,8 +82,9 @@ impl Page {
         self.bytes += bytes;
     }
 
-    /// Stores `slot` in the element after the first `len`. Gives `slot` back if the array is not
-    /// allocated yet, or if a clone that shares the array has already filled that element.
+    /// Tries to append `slot` at position `len` of the shared array. Returns `Some(slot)` on
+    /// failure: either the array is not allocated yet, or a clone of `self` has already filled that
+    /// position.
     fn try_fill_next(&self, slot: Slot) -> Option<Slot> {
         match self.slots.get(self.len) {
             Some(element) => element.set(slot).err(),
@@ -98,8 +101,9 @@ impl Page {
             .collect();
     }
 
-    /// False if this page certainly contains no change to the kind of row that `class` describes.
-    /// The result is always true unless `class` stands for one particular service.
+    /// Returns true if this block of changes may contain a change that matches `class`. Only a
+    /// search for one particular service can be ruled out. For any other `class`, the result is
+    /// always true.
     fn may_have(&self, class: RowClass) -> bool {
         if !matches!(class, RowClass::Instance { .. }) {
             return true;
@@ -149,8 +153,8 @@ enum RowClass {
     Instance {
         service_hash: u16,
     },
-    /// An instance of any service. It is used for a subscription to all services, and for a change
-    /// that moves an instance from one service to another.
+    /// Matches the instances of every service. This tags a subscription to all services, or a
+    /// change that moves an instance from one service to another.
     AnyInstance,
     /// A configuration entry or a CA root.
     Mesh,
@@ -184,8 +188,9 @@ impl RowClass {
         }
     }
 
-    /// Returns where this value's bit is in [`Page::class_bits`], as an array index and a mask. The
-    /// hashes of service names are spread over elements 1 to 15. All other values use element 0.
+    /// Returns the array index and the mask of the bit that represents `self` in the bit set
+    /// [`Page::class_bits`]. Services are spread over elements 1 to 15 by the hash of their name.
+    /// All other variants use element 0.
     fn bit_position(self) -> (usize, u64) {
         match self {
             RowClass::Instance { service_hash } => {
@@ -223,11 +228,12 @@ impl FeedJournal {
         self.complete_after.get_or_insert(index);
     }
 
-    /// Records the row changes of a log entry. `catalogs` holds the catalog before and after the
-    /// entry, if the entry may have changed it.
+    /// Adds the row changes of a log entry to this buffer of recent changes. `catalogs` holds the
+    /// catalog before and after the entry, if the entry may have changed it.
     ///
-    /// Returns true if all subscribers must be woken to catch up. That is the case if the journal
-    /// was cleared, or if half of it has been filled since they were last woken.
+    /// Returns true if the buffer was cleared, or if half of it is new since the last `true`. The
+    /// caller must then wake all subscribers, so that idle ones do not fall behind the oldest
+    /// buffered change.
     pub fn record(
         &mut self,
         index: Index,
@@ -243,8 +249,9 @@ impl FeedJournal {
             .into_iter()
             .flat_map(|catalogs| catalog_changes(catalogs, events));
 
-        // Clear the journal if the log entry has replaced the whole state, or if
-        // its changes would fill more than half of the journal.
+        // The buffered changes are useless if the log entry has replaced the whole state, so clear
+        // them. Also clear them, instead of recording the entry, if its changes alone would fill
+        // more than half of the buffer.
         let mut must_clear = events.contains(&Event::Reset);
         let mut entry_bytes = 0;
         let changed_rows = key_rows.chain(catalog_rows).chain(mesh_rows);
@@ -276,8 +283,7 @@ impl FeedJournal {
         must_wake_all
     }
 
-    /// Forgets all changes up to `index`. It also sets `turned`, so that the blocking queries of
-    /// all subscribers return.
+    /// Forgets all changes up to `index`, and makes the blocking queries of all subscribers return.
     pub fn clear(&mut self, index: Index) {
         let session_deletions = std::mem::take(&mut self.session_deletions);
         *self = FeedJournal {
@@ -292,8 +298,8 @@ impl FeedJournal {
         let before = change.before.as_ref().map(RowClass::of_row);
         let after = change.after.as_ref().map(RowClass::of_row);
         let class = match (before, after) {
-            // The old and new row differ in `RowClass` only if an instance has moved to another
-            // service. Tag that change as relevant to every service.
+            // The old and the new row get different tags only if an instance has moved from one
+            // service to another. Tag that change as relevant to every service.
             (Some(before), Some(after)) if before != after => RowClass::AnyInstance,
             (Some(class), _) | (None, Some(class)) => class,
             (None, None) => return,
@@ -319,7 +325,8 @@ impl FeedJournal {
     }
 
     /// True if every change after `position` is still stored here. `newest` is the index of the
-    /// present state. If recording has not started yet, `position` must be at least that index.
+    /// current state. If no log entry has been recorded yet, the result is true only if `position`
+    /// has reached `newest`.
     pub fn reaches(&self, position: Position, newest: Index) -> bool {
         self.complete_after.unwrap_or(newest) <= position.whole_index()
     }
@@ -327,7 +334,7 @@ impl FeedJournal {
     /// Returns the changes after `position` that may belong to these topics, newest first.
     pub fn after(&self, position: Position, topics: &[FeedTopic]) -> impl Iterator<Item = &Change> {
         let slot_classes: Vec<_> = topics.iter().map(RowClass::of_topic).collect();
-        // The filter for pages and the filter for slots each own a copy of the classes.
+        // Two `move` closures below need this list, so each gets its own copy.
         let page_classes = slot_classes.clone();
         let is_new = move |slot: &Slot| slot.change.index > position.whole_index();
 
@@ -436,7 +443,8 @@ fn add_affected_instances(
         }
     }
     for node in nodes_with_changed_checks.union(nodes) {
-        // Instances that were removed from the node have events of their own.
+        // Add only the instances that the node still has. Each removed instance has an event of its
+        // own, and is found through that event.
         let [_, after] = catalogs;
         instances.extend(
             after

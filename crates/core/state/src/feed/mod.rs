@@ -43,9 +43,12 @@ pub struct FeedQuery {
     pub topics: Vec<FeedTopic>,
     /// How far the subscriber has already received changes, or `None` to ask for all current rows.
     pub after: Option<Position>,
-    /// True if the subscriber is a client agent's cache of the one item in `topics`. The reply then
-    /// includes the [`TopicIndex`], and includes the old row of a change only if the change removes
-    /// that row.
+    /// True if the subscriber is a client agent that caches the data. `topics` then has a single
+    /// element.
+    ///
+    /// The reply to a cache differs in two ways. It includes the index to report to blocking
+    /// queries ([`TopicIndex`]). And it omits the previous contents of an updated row, which a
+    /// cache does not need.
     pub is_for_view: bool,
 }
 
@@ -70,9 +73,9 @@ pub enum FeedTopic {
 }
 
 impl FeedTopic {
-    /// Returns the subscription with which a cache can answer `query`, if there is one. The
-    /// subscription must deliver all rows that `query` needs, and must report the same
-    /// `X-Consul-Index` as `query` would.
+    /// Returns the data that a client agent must subscribe to in order to answer `query` from its
+    /// cache. Returns `None` if no subscription provides both the rows and the `X-Consul-Index`
+    /// that a server would return.
     pub fn of(query: &Query) -> Option<FeedTopic> {
         match query {
             Query::Kv(KvQuery::Get(key)) => Some(FeedTopic::Key(key.clone())),
@@ -200,7 +203,8 @@ impl Batch {
         self.snapshot.is_none() && self.changes.is_empty() && self.topic_index.is_none()
     }
 
-    /// Returns every row in this reply: the full set, if any, and both sides of each change.
+    /// Returns every row in this reply: the rows of the snapshot, if there is one, and the old and
+    /// new row of each change.
     pub fn rows(&self) -> impl Iterator<Item = &Row> {
         let changed = self
             .changes
@@ -212,9 +216,10 @@ impl Batch {
             .chain(changed.flatten())
     }
 
-    /// True if a subscriber that has read up to `reader` must accept the full set of rows in this
-    /// reply, even if they have a lower index than its own rows. That is the case when the servers
-    /// may have lost writes that the subscriber has seen.
+    /// True if this reply holds a snapshot that must replace the subscriber's data, even if the
+    /// snapshot has a lower index. That is necessary when the servers may have lost writes that the
+    /// subscriber has already received. `reader` is the subscriber's position in the stream of
+    /// changes.
     pub fn rewinds(&self, reader: Position) -> bool {
         match self.snapshot {
             Some((ResetCause::UnknownPosition, _)) => true,
@@ -230,8 +235,9 @@ impl Batch {
         self.snapshot.is_none() && answer_index > self.end.index
     }
 
-    /// Decides whether this reply can be reused for a subscriber that has received all changes up
-    /// to `reader`. The reply was requested for the changes after `from`.
+    /// Decides whether `self`, a reply that was fetched for one subscriber, can be reused for a
+    /// second one. `from` is the position that the first subscriber asked to continue from.
+    /// `reader` is the position that the second subscriber has reached.
     pub fn fit(&self, from: Position, reader: Position) -> BatchReuse {
         let reader_has_first_change = self
             .changes
@@ -264,10 +270,12 @@ impl Batch {
 pub enum BatchReuse {
     /// The subscriber has already received all of these changes.
     Known,
-    /// The changes continue where the subscriber has stopped, so it can apply them.
+    /// The batch directly follows the last change that the subscriber has received, so the
+    /// subscriber can apply it.
     Next,
-    /// The changes do not continue where the subscriber has stopped, or were read from another
-    /// cluster or with other permissions. The subscriber must send a request of its own.
+    /// The batch cannot be reused, so the subscriber must ask a server itself. Either the batch
+    /// does not directly follow the subscriber's last change, or it was read from another cluster
+    /// or with other permissions.
     Gap,
 }
 

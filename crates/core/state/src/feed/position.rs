@@ -23,10 +23,11 @@ pub struct Position {
     /// those changes that the subscriber has received, or `None` if it has received them all.
     pub place: Option<u32>,
     /// The cluster from which the subscriber got its data, and its ACL permissions at that time. It
-    /// is `None` if the subscriber took `index` from an ordinary query.
+    /// is `None` if the subscriber knows only an index, such as the `X-Consul-Index` of an earlier
+    /// HTTP response.
     pub scope: Option<Scope>,
-    /// A hash that identifies the stretch of the Raft log in which the server answered. It changes
-    /// with each election, restore or recovery, which makes lost writes detectable. It is
+    /// A hash that changes with each election, restore or recovery of the cluster. The server uses
+    /// it to detect that writes which the subscriber has received were later lost. It is
     /// meaningless if `scope` is `None`.
     pub epoch: u16,
 }
@@ -64,8 +65,8 @@ impl Position {
     }
 }
 
-/// The cluster and the permissions with which rows were read. Readers with the same scope get the
-/// same rows, whatever their tokens.
+/// Identifies which cluster a subscriber reads from, and with which ACL permissions. Subscribers
+/// with equal values get the same rows, even if they use different tokens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Scope {
     /// The first 16 bits of the cluster's id.
@@ -74,9 +75,9 @@ pub struct Scope {
     pub permissions: u64,
 }
 
-/// The form in which a `Position` is sent, saved and shown. Older versions of Tribune use the same
-/// form, but read the bits of `Position::epoch` as part of the cluster's id. So they take a change
-/// of that field for a change of cluster.
+/// The form in which a `Position` is sent, saved and shown. It is compatible with older versions of
+/// Tribune, which have no `Position::epoch`. That field is therefore packed into the cluster id.
+/// When it changes, an older version believes that it has reached a different cluster.
 #[derive(Serialize, DeserializePositional)]
 pub struct EncodedPosition {
     pub index: Index,
@@ -86,8 +87,8 @@ pub struct EncodedPosition {
 
 #[derive(Default, Serialize, DeserializePositional)]
 pub struct EncodedScope {
-    /// Packs two 16-bit values: the start of the cluster's id ([`Scope::cluster`]) in the high
-    /// half, and the hash [`Position::epoch`] in the low half.
+    /// Packs two 16-bit values: [`Scope::cluster`] in the high half, and [`Position::epoch`] in the
+    /// low half.
     pub origin: u32,
     pub permissions: u64,
 }

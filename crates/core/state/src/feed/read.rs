@@ -59,9 +59,9 @@ pub(crate) fn answer(
     };
     let waking_index = Index(after.index.0.saturating_add(1));
 
-    // The subscriber has seen a higher index than this server has, but this server may only be
-    // lagging. So the subscriber keeps its data and its index, instead of being reset to this
-    // server's older state.
+    // The subscriber has seen a higher index than this server has. This server may simply be
+    // lagging behind the leader, so let the subscriber keep its data instead of sending it older
+    // rows.
     let may_be_same_cluster = after
         .scope
         .is_some_and(|old_scope| old_scope.cluster == scope.cluster || cluster_id.is_nil());
@@ -78,8 +78,8 @@ pub(crate) fn answer(
         None if view.journal().reaches(after, end.index) => {
             return Some(read.changes(after, batch));
         }
-        // The server does not remember changes as far back as the subscriber's index. But none of
-        // the subscribed data has changed since then, so there is no need to resend all rows.
+        // The subscriber is further behind than the server's buffer of recent changes reaches.
+        // Normally it would need a full snapshot, but none of its data has changed in the meantime.
         None if read.are_topics_unchanged(after.whole_index()) => {
             let topic_index = read.view_topic().map(|topic| read.index(topic));
             let unchanged = Batch {
@@ -98,7 +98,8 @@ pub(crate) fn answer(
 /// if they can. `scope` identifies this cluster and the subscriber's present permissions.
 fn reason_to_reset(view: &View, after: Position, scope: Scope) -> Option<ResetCause> {
     let Some(old_scope) = after.scope else {
-        // The position comes from an ordinary query, so only its index can be checked.
+        // The subscriber sent only an index, without a cluster id or permissions to compare. So
+        // just check that the index is not in the future.
         return (after.index > view.index()).then_some(ResetCause::UnknownPosition);
     };
     if old_scope.cluster != scope.cluster {
@@ -112,11 +113,12 @@ fn reason_to_reset(view: &View, after: Position, scope: Scope) -> Option<ResetCa
     }
 }
 
-/// Returns the newest index that can be given to a subscriber to continue from. That excludes a new
-/// leader's empty entry while it is the last one in the log.
+/// Returns the newest index from which a subscriber can safely continue later. That is the current
+/// index, unless the last log entry is a new leader's empty entry.
 ///
-/// A subscriber gets each index with an id for its stretch of the log (its epoch). The empty
-/// entry's id changes when the next entry is applied, which would later look like a lost write.
+/// To detect lost writes, each index is sent with an id for the leader that wrote it. A new leader
+/// gets its id only in the entry after the empty one. So the empty entry would be sent with the
+/// wrong id, and would later look like a lost write.
 fn settled_index(view: &View) -> Index {
     let is_last_empty = view
         .system()
@@ -130,26 +132,27 @@ fn settled_index(view: &View) -> Index {
     }
 }
 
-/// True if no write that a subscriber at `position` has seen was lost since.
+/// True if the cluster still has every write that a subscriber at `position` has received. Writes
+/// can be lost in a restore, or when servers restart from old disk images.
 ///
-/// `position.epoch` identifies the stretch of the log in which the server sent its reply. That
-/// stretch may have begun after `position.index`, so every stretch from that index on is tried.
+/// `position.epoch` identifies the Raft leader at the time of the subscriber's last reply. That
+/// leader may have been elected after `position.index`, so later leaders are accepted too.
 fn has_passed_through(view: &View, position: Position) -> bool {
     epoch_hashes(view, position.index).any(|epoch| epoch == position.epoch)
 }
 
-/// Returns a 16-bit hash for each stretch of the log (epoch) from `since` on, newest first. Each
-/// election, restore or recovery begins a new stretch.
+/// Returns a 16-bit hash for each epoch from the index `since` on, newest first. An epoch is the
+/// part of the log between two elections, restores or recoveries.
 ///
-/// For compatibility, the cluster's first stretch hashes to the bits of the cluster id that older
-/// versions of Tribune send in place of this hash.
+/// Older versions of Tribune send 16 bits of the cluster id instead of a hash. For compatibility,
+/// the hash of the cluster's first epoch equals those bits.
 fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     let cluster_id = view.system().cluster_id;
     let (first_id_bits, ..) = cluster_id.as_fields();
     let [_, first_hash] = halves(first_id_bits);
     let (_, first_epoch) = cluster_id.as_u64_pair();
-    // Until the cluster records where elections and restores fall in its log, the whole log counts
-    // as one stretch, whose id is `first_epoch`.
+    // Normally each election or restore gives the following log entries a new id. Until all servers
+    // support that, the whole log has the id `first_epoch`.
     let implied_epoch = if view.copies().has_begun() {
         None
     } else {
@@ -186,8 +189,8 @@ pub(crate) fn topics(view: &View, query: &FeedQuery) -> Vec<Topic> {
     watched
 }
 
-/// A subscriber's request for row changes, with the state that answers it and the subscriber's ACL
-/// permissions.
+/// Everything that is needed to answer a subscriber's request for row changes: the current state,
+/// the request, and the subscriber's ACL permissions.
 struct FeedRead<'a> {
     view: &'a View,
     query: &'a FeedQuery,
@@ -195,8 +198,8 @@ struct FeedRead<'a> {
 }
 
 impl FeedRead<'_> {
-    /// If the subscriber is a client agent's cache, returns the one item that it subscribes to.
-    /// Other subscribers get no `TopicIndex` in their reply, so the result is `None` for them.
+    /// If the subscriber is a client agent's cache, returns the data that it caches, such as one
+    /// service or key prefix. Returns `None` for all other subscribers.
     fn view_topic(&self) -> Option<&FeedTopic> {
         if self.query.is_for_view {
             self.query.topics.first()
@@ -249,9 +252,9 @@ impl FeedRead<'_> {
         let journal = self.view.journal();
         let since = after.whole_index();
 
-        // The shortcut below skips the reply if no index is above `since`. Reaping tombstones may
-        // raise the index of a prefix while leaving it at or below `since`. A client agent's cache
-        // must still learn that new index, so it cannot take the shortcut then.
+        // Return early if none of the subscribed data has changed after `since`. The exception is a
+        // client agent's cache after tombstones were reaped. Reaping can change the
+        // `X-Consul-Index` of a prefix without any write, and the cache must learn the new value.
         let is_reaped = is_for_view && journal.reaped > since;
         if !is_reaped && topics.iter().all(|topic| self.is_quiet(topic, since)) {
             return (journal.turned, batch);
@@ -271,7 +274,8 @@ impl FeedRead<'_> {
             if old_row.is_none() && new_row.is_none() {
                 continue;
             }
-            // A client agent's cache needs the old row only if the change removes it.
+            // A client agent's cache simply overwrites an updated row, so it does not need the old
+            // one. It needs the old row only for a deletion, to know what to remove.
             if is_for_view && new_row.is_some() {
                 old_row = None;
             }
@@ -284,7 +288,7 @@ impl FeedRead<'_> {
                 changes.push(visible);
             }
         }
-        // The journal lists the newest change first.
+        // The loop collected the changes newest first, but the subscriber needs them oldest first.
         changes.reverse();
 
         let topic_index = match self.view_topic() {
@@ -313,18 +317,20 @@ impl FeedRead<'_> {
         self.query.topics.iter().any(|topic| topic.has(row))
     }
 
-    /// True if the state's indexes alone show that `topic` has not changed after `since`.
+    /// True if `topic` has certainly not changed after `since`. This is a cheap check that reads no
+    /// rows, so it may return false for unchanged data.
     fn is_quiet(&self, topic: &FeedTopic, since: Index) -> bool {
         self.view
             .indexes(&topic.query())
             .is_some_and(|indexes| indexes.answer <= since)
     }
 
-    /// Keeps old values from reaching a subscriber if the key is configured to keep no history. The
-    /// previous value is removed from `change`.
+    /// Hides outdated values from a subscriber if the key is configured to keep no history. Returns
+    /// `change` without the key's previous value.
     ///
-    /// Returns `None` if the value that `change` wrote has itself been overwritten or deleted. The
-    /// subscriber loses nothing, because the same reply contains the later change.
+    /// Returns `None` if even the new value in `change` is outdated, because the key has since been
+    /// overwritten or deleted. The subscriber loses nothing, because the same reply contains that
+    /// later change.
     fn without_old_value(&self, mut change: Change) -> Option<Change> {
         let history = self.view.history();
         if let Some(Row::Key(row)) = &change.after
@@ -350,8 +356,8 @@ impl FeedRead<'_> {
         match topic {
             FeedTopic::Key(key) => kv.index > since && kv.get(key).is_none(),
             FeedTopic::Prefix(prefix) => {
-                // A query for the empty prefix, or for a prefix without keys, may return the index
-                // of the whole KV table.
+                // A query for the empty prefix, or for a prefix without keys, may report the index
+                // of the whole KV table. A write to any other key can then raise its index.
                 let may_have_table_index = prefix.is_empty() || kv.under(prefix).next().is_none();
                 let has_table_moved = may_have_table_index && kv.index > since;
                 self.view.journal().reaped > since || has_table_moved
@@ -363,7 +369,8 @@ impl FeedRead<'_> {
     /// Returns the index that a blocking query for `topic` would report.
     fn index(&self, topic: &FeedTopic) -> TopicIndex {
         let query = topic.query();
-        // A client agent's cache must learn whether ACLs hide rows, which takes the full answer.
+        // Looking up just the index is cheaper than running the query. But a client agent's cache
+        // must also learn whether ACLs hide any rows, and only running the query shows that.
         match self.view.indexes(&query) {
             Some(indexes) if *self.permissions == Permissions::All || !self.query.is_for_view => {
                 TopicIndex {
@@ -382,7 +389,8 @@ impl FeedRead<'_> {
     }
 }
 
-/// Converts the answer to a query into rows of the feed. Returns `None` if it holds no such rows.
+/// Converts the answer to a query into the `Row` values that are sent to subscribers. Returns
+/// `None` for a kind of answer that cannot be subscribed to.
 pub(super) fn rows_of(body: Body) -> Option<Vec<Row>> {
     Some(match body {
         Body::Kv(KvBody::Rows(rows)) => rows.into_iter().map(Row::Key).collect(),

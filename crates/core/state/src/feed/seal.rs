@@ -12,11 +12,13 @@ use crate::view::View;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Seal {
-    /// The name of the service whose instances this statement describes, in lower case.
+    /// The name of the service, in lower case.
     pub service: ServiceName,
-    /// The index that a query for the service's instances returned when this statement was made.
+    /// The index that a query for the service's instances returned when the server computed
+    /// `digest`.
     pub index: Index,
-    /// The time at which the list of instances was known to be current, in milliseconds since 1970.
+    /// The time at which the server knew its list of the service's instances to be current, in
+    /// milliseconds since 1970.
     pub at_ms: u64,
     /// The SHA-256 hash of the encoded list of instances.
     digest: [u8; 32],
@@ -40,8 +42,7 @@ impl Seal {
         })
     }
 
-    /// Returns true if the name `service` and the instances in `rows` match the name and the digest
-    /// that are recorded in `self`.
+    /// Returns true if `self` was made for `service`, and for exactly the instances in `rows`.
     pub fn covers(&self, service: &ServiceName, rows: &[Row]) -> bool {
         self.service == service.folded() && self.digest == digest(&rows)
     }

@@ -189,7 +189,8 @@ fn resolve(
         };
         let (field_name, field) = model.field(object, name).ok_or_else(unknown)?;
         if depth == 0 {
-            // A top-level field of the API type may be nested more deeply in the row.
+            // Filters use the field names of the HTTP API, but the stored row may be nested
+            // differently. For example, `NodeMeta` is stored as `Node.Meta`.
             steps.extend((model.path)(field_name).into_iter().map(Step::Field));
         } else {
             steps.push(Step::Field(field_name));

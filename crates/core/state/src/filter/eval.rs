@@ -20,9 +20,9 @@ use crate::shared_strings::OTHER_FIELDS;
 
 /// Returns true if a row passes the compiled filter `program`.
 ///
-/// For each comparison, `row` is called with the length of the field's path (2 for `Meta.env`), and
-/// returns the row to examine. This lets the caller supply different data for a whole map than for
-/// one of its entries.
+/// `row` is a callback that supplies the row for each comparison. Its argument is the number of
+/// segments in the compared field's path: 1 for `Meta`, and 2 for `Meta.env`. Most callers ignore
+/// the argument.
 pub(super) fn matches<'a, R: Serialize + ?Sized + 'a>(
     program: &Program,
     row: &impl Fn(usize) -> &'a R,
@@ -420,8 +420,8 @@ impl ser::SerializeStruct for Container<'_> {
             ([Step::Field(wanted), rest @ ..], _) if *wanted == name => {
                 Err(EarlyAnswer(self.test.evaluate_nested(rest, value)))
             }
-            // A row keeps its remaining fields as a JSON string, which is serialised last. No
-            // earlier field had the wanted name, so look for it in that JSON.
+            // Some of a row's fields are stored together in one JSON string, which is serialised
+            // last. None of the regular fields had the wanted name, so look for it in that JSON.
             (_, Condition::Check(check)) if name == OTHER_FIELDS => {
                 let test = ValueTest {
                     condition: Condition::Json(check),

@@ -22,8 +22,9 @@ const BATCH_GROUPS: usize = 64;
 pub struct Groups<'a> {
     source: String,
     text: &'a str,
-    /// The byte ranges of `source` that open each group, such as `(` or `(?P<name>`. The list is
-    /// empty if there are at most `BATCH_GROUPS` groups, because one run then captures them all.
+    /// The byte ranges of `source` that open each capture group, such as `(` or `(?P<name>`. They
+    /// are needed to extract the groups a few at a time, which limits memory use. The list is empty
+    /// if there are at most `BATCH_GROUPS` groups, which are extracted all at once.
     openings: Vec<Range<usize>>,
     /// The captures found so far. Groups are extracted in batches of `BATCH_GROUPS`, and the key is
     /// the batch's number. Each list holds the whole match followed by the batch's groups, or is
@@ -32,7 +33,8 @@ pub struct Groups<'a> {
 }
 
 impl<'a> Groups<'a> {
-    /// Compiles `expression`. If its groups fit in one batch, it is run on `text` at once.
+    /// Compiles `expression`. If it has at most `BATCH_GROUPS` capture groups, it is matched
+    /// against `text` immediately. Otherwise, matching waits until a group is requested.
     ///
     /// # Errors
     /// Fails if the expression is invalid, or too large when compiled.
@@ -69,7 +71,8 @@ impl<'a> Groups<'a> {
     /// # Errors
     /// Fails if the expression is too large when compiled, which does not depend on the string.
     pub fn get(&mut self, number: usize) -> Result<&'a str, FilterError> {
-        // Groups 1 to `BATCH_GROUPS` form batch 0, which also provides the whole match.
+        // To limit memory use, capture groups are extracted `BATCH_GROUPS` at a time. The first
+        // batch starts at group 1, and also provides group 0, the whole match.
         let batch = number.saturating_sub(1) / BATCH_GROUPS;
         let groups_before_batch = batch * BATCH_GROUPS;
         let batch_has_openings = groups_before_batch < self.openings.len();

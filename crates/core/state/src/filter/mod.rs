@@ -108,10 +108,12 @@ impl Filter {
         self.matches_by_depth(|_depth| row, budget)
     }
 
-    /// Works like `matches`, but calls `row` before each comparison to get the data to examine. The
-    /// argument is the length of the field's path: 1 for `value`, and 2 for `value.name`. ACL
-    /// binding rules use this to treat a missing claim as absent in `name in value`, but as empty
-    /// in `value.name`.
+    /// Works like `matches`, but gets the row from the callback `row` before each comparison. The
+    /// callback receives the number of segments in the compared field's path: 1 for `value`, and 2
+    /// for `value.name`.
+    ///
+    /// ACL binding rules need this for a claim that is missing. The claim must be absent in the
+    /// test `name in value`, but `value.name` must read as empty.
     pub fn matches_by_depth<'a, R: Serialize + 'a>(
         &self,
         row: impl Fn(usize) -> &'a R,

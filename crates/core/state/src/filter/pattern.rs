@@ -14,9 +14,9 @@ use regex_syntax::hir::{Class, Hir, HirKind};
 use super::error::FILTER_STEPS_MAX;
 use super::{FILTER_DEPTH_MAX, FILTER_REGEX_BYTES_MAX, FilterError};
 
-/// The maximum number of character classes in one expression. The regex parser needs kilobytes for
-/// a class such as `\pL` before the compiler's size limit applies. A longer sequence of classes
-/// would exceed that size limit anyway.
+/// The maximum number of character classes in one regular expression. Parsing a class such as `\pL`
+/// takes kilobytes of memory, and the regex crate checks its size limit only after parsing. A
+/// longer sequence of classes would exceed that limit anyway.
 const CLASSES_MAX: usize = 8192;
 
 /// The number of steps that one read may still spend on filtering.
@@ -104,7 +104,8 @@ impl Pattern {
     /// Estimates the memory of a compiled expression without compiling it.
     pub fn estimate_bytes(text: &str) -> usize {
         const FIXED_BYTES: usize = 8 << 10;
-        /// The memory of one state of the automaton, including its share of what a match needs.
+        /// The estimated bytes for each state of the regex automaton, including the scratch space
+        /// that is used while matching.
         const STATE_BYTES: u64 = 96;
         let states_of_class = |class: &Class| match class {
             Class::Unicode(class) => class.ranges().len() as u64,

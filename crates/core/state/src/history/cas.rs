@@ -6,9 +6,11 @@ use crate::ids::Index;
 use crate::outcome::Refusal;
 use crate::store::Tables;
 
-/// Returns each key of `target` with the index of its last change. A key may appear more than once.
-/// Besides current rows and tombstones, this reads the log of past KV changes (`tables.history`),
-/// which still records deletions after their tombstones have been reaped.
+/// Returns each key that matches `target` (a key or a prefix), with the index of its last change. A
+/// key may appear more than once.
+///
+/// Deleted keys are included. They are found in the tombstones, and in the KV history, which still
+/// records a deletion after its tombstone has been reaped.
 pub(crate) fn last_changes<'a>(
     target: &'a KeyOrPrefix,
     tables: &'a Tables,

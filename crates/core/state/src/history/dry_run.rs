@@ -15,8 +15,9 @@ use crate::{Index, Key, Outcome, Refusal, push};
 /// keys at one index). New variants go at the end, because the order is part of the encoding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum DryRunRequest {
-    /// Resets keys to their values at `index`, or without an index undoes the last change. With
-    /// `cas`, it is refused if a key has changed after that index.
+    /// Resets keys to the values that they had at `index`. If `index` is `None`, it undoes the last
+    /// change. If `cas` is given, the undo is refused if a key has changed after the index in
+    /// `cas`.
     Undo {
         target: KeyOrPrefix,
         index: Option<Index>,

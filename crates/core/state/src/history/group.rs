@@ -16,18 +16,20 @@ use super::rows::{Change, PreviousState, Rule};
 use crate::ids::Index;
 use crate::kv::KvRow;
 
-/// The estimated overhead of tracking one key. It is added to the size of the key's name and
-/// changes when the KV history's size limit is checked.
+/// The estimated fixed overhead, in bytes, of keeping the history of one key. It counts towards the
+/// size limit of the KV history.
 const KEY_BYTES: u64 = 96;
 
-/// The histories of the keys that one rule covers.
+/// The past changes of all KV keys to which one retention rule applies. A rule limits how much
+/// history is kept under a key prefix.
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub rule: Rule,
-    /// The total size of the changes recorded for these keys. It is compared with
-    /// `rule.limits.bytes`.
+    /// The estimated size of the key histories in `changed` and `created`. It is checked against
+    /// the size limit `rule.limits.bytes`.
     pub bytes: u64,
-    /// The histories that are stored as lists of changes.
+    /// The past changes of each key, as one list per key. Keys that were written only once are
+    /// usually in `created` instead.
     changed: OldestFirst<ChangeList>,
     /// The rows of keys that were written only once. They need no list of changes, because each row
     /// stores the time and the author of its own creation.
@@ -98,21 +100,22 @@ impl Group {
         }
     }
 
-    /// Switches from ordering the keys by the date of their oldest change to ordering by its index.
+    /// Sorts the keys by the log index of their oldest change, instead of by its wall-clock time. A
+    /// wrong clock then cannot affect which changes are dropped first.
     pub fn order_by_index(&mut self) {
         self.changed.order_by_index();
         self.created.order_by_index();
     }
 
-    /// Returns the age of the oldest recorded change in this group.
+    /// Returns the time, the index and the key of the oldest KV change that `self` holds.
     pub fn oldest(&self) -> Option<Age<'_>> {
         let changed = self.changed.first().map(|(age, _)| age);
         let created = self.created.first().map(|(age, _)| age);
         changed.into_iter().chain(created).min()
     }
 
-    /// Finds the key with the oldest recorded change in `self`, and returns its row if the key was
-    /// written only once.
+    /// If the oldest change in `self` created a key that has not been written since, returns that
+    /// key's row. Returns `None` otherwise.
     pub fn oldest_created(&self) -> Option<Arc<KvRow>> {
         let (age, row) = self.created.first()?;
         if Some(age) == self.oldest() {
@@ -126,7 +129,9 @@ impl Group {
     pub fn put(&mut self, new: Arc<ChangeList>, old: Option<Arc<ChangeList>>) {
         self.bytes += new.bytes();
         match old {
-            // The set is keyed by age, so the insert below replaces a list of the same age.
+            // `self.changed` is keyed by the oldest change in each key's history. If `old` and
+            // `new` have the same oldest change, the insert below overwrites `old`, so only its
+            // size must be subtracted.
             Some(old) if old.age() == new.age() => self.bytes -= old.bytes(),
             Some(old) => self.remove(old),
             None => {}
@@ -169,7 +174,8 @@ fn history_bytes(key: &[u8], changes: &[Change]) -> u64 {
     KEY_BYTES + key.len() as u64 + changes.iter().map(Change::bytes).sum::<u64>()
 }
 
-/// Returns the size that a key which was written only once counts against the limits.
+/// Returns the estimated size of the history of a key that was written only once. The size counts
+/// towards the byte limit of the KV history.
 fn creation_bytes(row: &KvRow) -> u64 {
     history_bytes(row.key(), first_change(row).as_slice())
 }

@@ -47,8 +47,8 @@ impl<T: HasAge> OldestFirst<T> {
         *self = OldestFirst::ByIndex(by_index);
     }
 
-    /// Returns the element with the oldest recorded change, and its `Age`. If the set is sorted by
-    /// index, the date in the returned `Age` is 0.
+    /// Returns the key history with the oldest change, together with its sort key: the time, index
+    /// and key name of that change. If the set is sorted by index, the time is reported as 0.
     pub fn first(&self) -> Option<(Age<'_>, &Arc<T>)> {
         match self {
             OldestFirst::ByDate(rows) => rows.first().map(|row| (row.age(), row)),

@@ -66,8 +66,8 @@ pub(super) fn diff(
     let mut differences = Vec::new();
     for name in keys {
         let key = Key::from(*name);
-        // A key that is missing from one of the two maps has not changed since that map's
-        // index, so its current row is used.
+        // `rows_at_from` and `rows_at_to` hold only the keys that have changed since `from` and
+        // `to` respectively. For any other key, the current row is still the right one.
         let present = || tables.kv.get(&key).cloned();
         let before = rows_at_from.get(name).cloned().unwrap_or_else(present);
         let after = rows_at_to.get(name).cloned().unwrap_or_else(present);
@@ -110,7 +110,8 @@ fn changed_after<'a>(
             target: target.key.clone(),
         });
     }
-    // The state between a backup and its restore is unknown.
+    // A restore discards the changes that were made after the backup was taken. So fail if `index`
+    // lies between a backup and its restore.
     if let Some((_, restored_at)) = history
         .restores
         .iter()
@@ -144,9 +145,11 @@ fn changed_after<'a>(
         // `next.previous` is the index of the key's change before `next`, or 0 if that is unknown.
         let is_previous_unknown = next.previous.0 == 0;
         let row = match &next.before {
-            // The row that `next` replaced already existed at `index`.
+            // `next` is the key's first change after `index`. The value that it overwrote was
+            // written at or before `index`, so that is the value we want.
             PreviousState::Row(row) if row.modify_index <= index => Some(row.clone()),
-            // The history has dropped a change between `index` and `next`.
+            // The key also changed between `index` and the change `next`, but that record has been
+            // dropped. So its value at `index` is unknown.
             _ if next.previous > index => {
                 return Err(HistoryError::ValueDropped {
                     key: key_history.key.into(),
@@ -178,8 +181,8 @@ fn changed_after<'a>(
     Ok(changed)
 }
 
-/// Returns the index after which the KV history is complete for `target`. Every key of `target`
-/// that changed after this index still has at least its last change recorded.
+/// Returns the index after which no key under `target` is missing from the KV history. If a key has
+/// changed after this index, at least its last change is still recorded.
 fn floor_of(history: &HistoryTables, target: &KeyOrPrefix) -> Index {
     let rules = history.groups.iter().map(|group| &group.rule);
     let nested_rules = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);

@@ -25,7 +25,7 @@ pub enum HistoryQuery {
         /// Whether the answer includes the value of each version.
         has_values: bool,
     },
-    /// Returns the rows of the target as they were at an index.
+    /// Returns a key, or all keys under a prefix, as they were at the given index.
     At(KeyOrPrefix, Index),
     /// Returns the keys of `target` that differ between the indexes `from` and `to`. By default,
     /// `from` is just before the newest change to any of these keys, and `to` is the present.
@@ -34,7 +34,8 @@ pub enum HistoryQuery {
         from: Option<Index>,
         to: Option<Index>,
     },
-    /// Returns the limits of the history for each prefix that has a rule.
+    /// Returns the limits on how many old values of keys are kept, for each key prefix that has its
+    /// own limits.
     Rules,
     /// Returns what a write of keys would change, without applying it.
     DryRun(KvCommand),
@@ -67,7 +68,9 @@ pub enum HistoryBody {
     /// The retention limits of each configured key prefix, with the number of bytes that its
     /// recorded changes occupy.
     Rules(Vec<(Rule, u64)>),
-    /// The keys that an undo would change, or the reason why the undo or push would be refused.
+    /// The reply to `HistoryQuery::Trial`, which simulates a write. The error says why the write
+    /// would be refused. If the write resets keys to earlier values, the list has the keys that
+    /// would change.
     Trial(Result<Vec<KeyDiff>, Refusal>),
     SessionDeletions(Vec<SessionDeletion>),
 }

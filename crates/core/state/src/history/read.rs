@@ -118,9 +118,9 @@ fn require_past(index: Index, now: Index) -> Result<(), HistoryError> {
     Ok(())
 }
 
-/// Returns the retention limits of each configured key prefix, with the number of bytes that its
-/// recorded changes occupy. The size limit of the empty prefix applies to the whole KV history, so
-/// its entry reports the total.
+/// Returns the retention limits of each configured key prefix, with the size in bytes of the
+/// history under it. For the empty prefix, the size is that of the whole KV history, because its
+/// size limit applies to the total.
 fn rules_with_usage(tables: &Tables) -> Vec<(Rule, u64)> {
     let mut rules = Vec::with_capacity(tables.history.groups.len());
     for group in tables.history.groups.iter() {

@@ -59,7 +59,8 @@ impl KeyOrPrefix {
         }
     }
 
-    /// Iterates over the existing keys that the target covers.
+    /// Iterates over the current KV rows that match `self`: either the one key, or all keys under
+    /// the prefix.
     pub(crate) fn rows<'a>(&self, kv: &'a KvTables) -> impl Iterator<Item = &'a Arc<KvRow>> {
         kv.under(&self.key).take_while(|row| self.has(row.key()))
     }
@@ -80,7 +81,8 @@ pub struct Change {
     pub is_quick: bool,
 }
 
-/// An estimate of the memory that a change needs, apart from its reason and its row.
+/// The estimated fixed size of one `Change` in memory. The key's old value and the author's
+/// explanation of the change are counted separately.
 const CHANGE_BYTES: u64 = 64;
 /// An estimate of the memory that a row needs, apart from its key and its value.
 const ROW_BYTES: u64 = 96;
@@ -146,7 +148,8 @@ impl Default for Limits {
 pub struct Rule {
     pub prefix: Key,
     pub limits: Limits,
-    /// For each key that has changed after this index, the history holds at least the last change.
+    /// Keys that last changed at or before this index may be missing from the KV history. For any
+    /// key that changed later, at least the last change is still recorded.
     pub floor: Index,
 }
 
@@ -156,8 +159,8 @@ pub struct Rule {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum HistoryRow {
     Rule(Rule),
-    /// A key prefix whose retention limits were removed, and the index up to which the history of
-    /// its keys may be incomplete.
+    /// A key prefix that once had its own retention limits, and the index up to which those limits
+    /// may have dropped changes.
     Gap(Key, Index),
     Change(Key, Change),
     /// `Restored(from, to)` records that a backup taken at index `from` was restored at index `to`,

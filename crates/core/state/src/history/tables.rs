@@ -33,35 +33,39 @@ const QUICK_MS: u64 = 1000;
 const QUICK_KEPT: usize = 5;
 /// The most expired changes that are removed from the KV history while one log entry is applied.
 const EXPIRED_MAX: usize = 256;
-/// A writer can attach a text that explains its change. For a new key, a text up to this length is
-/// stored in the key's row. It must be short, because it then stays in memory as long as the row,
-/// regardless of the history's limits.
+/// A client can attach a reason to a KV write. If the write creates a key and the reason has at
+/// most this many bytes, it is stored in the key's row instead of in a separate history record.
+///
+/// The limit is low because a reason in a row stays in memory as long as the row does, regardless
+/// of the retention limits.
 const NOTE_REASON_BYTES_MAX: usize = 32;
 
 /// The recorded changes of all KV keys. Recording begins only when all servers support it
 /// (`LEVEL_HISTORY`).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HistoryTables {
-    /// The lists of changes, by key. A key that was written only once usually has no list, because
-    /// its row stores the time and the author of its creation: see the module `group`.
+    /// The past changes of each KV key. To save memory, a key that was written only once usually
+    /// has no entry here. Its own row stores who created it and when (see the module `group`).
     keys: Tree<ByKey>,
     /// One element for each key prefix that has its own retention limits, holding the changes to
     /// which those limits apply. Sorted by prefix, so the empty prefix comes first.
     pub(super) groups: Arc<Vec<Group>>,
-    /// The key prefixes whose retention limits were removed, each with the index up to which the
-    /// history of its keys may be incomplete.
+    /// The key prefixes that once had their own retention limits, each with the index up to which
+    /// those limits may have dropped changes.
     pub(super) gaps: Arc<Vec<(Key, Index)>>,
     /// One pair for each restore: the index at which the backup was taken, and the index at which
     /// it was restored. The state of the keys between these two indexes is unknown.
     pub(super) restores: Arc<Vec<(Index, Index)>>,
     /// The authorship of the last change. Consecutive changes by one author share this allocation.
     last_by: Option<Arc<Authorship>>,
-    /// The row of a new key stores who created it and when, even after the history has dropped that
-    /// change. No creation of a current row above this index has been dropped, so a scan can trust
-    /// these newer rows without a lookup in `groups`.
+    /// Speeds up scans of the history. The row of a new key stores who created it and when, and
+    /// keeps that data even after the history has dropped the event. So a scan must normally check
+    /// in `groups` whether the event was dropped.
+    ///
+    /// For rows written after this index, no such event has been dropped, so the check is skipped.
     notes_dropped_through: Index,
-    /// True if the oldest changes are chosen for removal by their index instead of their date. It
-    /// is set when the cluster reaches `LEVEL_EXPIRY`.
+    /// True if old changes are dropped in the order of their log indexes, and false if in the order
+    /// of their wall-clock times. It becomes true once all servers support that (`LEVEL_EXPIRY`).
     is_ordered_by_index: bool,
 }
 
@@ -70,8 +74,8 @@ impl HistoryTables {
         !self.groups.is_empty()
     }
 
-    /// Returns a history with the same retention limits but no recorded changes. It is marked as
-    /// complete only after the index `floor`.
+    /// Returns an empty KV history with the same retention limits. The result notes that changes up
+    /// to the index `floor` may be missing.
     pub fn emptied(&self, floor: Index) -> HistoryTables {
         let mut new = HistoryTables {
             notes_dropped_through: floor,
@@ -91,8 +95,8 @@ impl HistoryTables {
         new
     }
 
-    /// Makes the history drop changes in the order of their indexes instead of their dates when it
-    /// exceeds a limit.
+    /// Changes which old KV changes are dropped first when a retention limit is exceeded. After
+    /// this call, the lowest log index goes first, rather than the earliest wall-clock time.
     pub fn order_by_index(&mut self) {
         if !self.is_ordered_by_index {
             self.is_ordered_by_index = true;
@@ -117,8 +121,8 @@ impl HistoryTables {
         by: Authorship,
         keys: &KeyChanges,
     ) {
-        // `by` (the author and reason of this write) is stored in `last_by` only when the loop
-        // first records a change.
+        // `by` is the author and the reason of this write. The loop moves it into `self.last_by`
+        // when it records its first change, so that all changes of the write share one allocation.
         let mut pending_by = Some(by);
         let has_age_clock = ages.is_some();
         for (before, after) in keys {
@@ -233,8 +237,9 @@ impl HistoryTables {
             let mut list = ChangeList::clone(list);
             list.changes.remove(0);
             self.put(list);
-            // The key's newest change is still recorded. So there is no need to raise `floor`, the
-            // index up to which whole keys may be missing from the history.
+            // Only an older change of the key was dropped, and its newest change is still recorded.
+            // So skip the update of `floor` below, which is needed only when a key disappears from
+            // the history entirely.
             return;
         } else if let Some(ByKey(list)) = self.keys.remove(key) {
             group.remove(list);
@@ -242,7 +247,8 @@ impl HistoryTables {
         group.rule.floor = group.rule.floor.max(index);
     }
 
-    /// Stores a key's list of changes, in place of any earlier one, in `keys` and in its group.
+    /// Stores the past changes of one key, replacing any that were stored before. This updates both
+    /// `keys` and the per-prefix bookkeeping in `groups`.
     fn put(&mut self, list: ChangeList) {
         let Some(group) = group_of(&mut self.groups, &list.key) else {
             return;
@@ -275,8 +281,11 @@ impl HistoryTables {
     }
 
     /// Tries to store the time and the author of `change` in `row` itself, and returns true on
-    /// success. This works only if the change created this very row, and the author's explanation
-    /// is at most `NOTE_REASON_BYTES_MAX` bytes long.
+    /// success.
+    ///
+    /// This requires that `change` created the key, and that the key has not been written since.
+    /// The reason that the client gave for the write must also fit in `NOTE_REASON_BYTES_MAX`
+    /// bytes.
     fn try_note_creation(row: &KvRow, change: &Change) -> bool {
         let Change {
             index,
@@ -295,13 +304,15 @@ impl HistoryTables {
             wall_ms: change.wall_ms,
             by: change.by.clone(),
         };
-        // A row's note can be set only once, so the row may already hold a different one.
+        // `row.creation` can be set only once, so this fails if it already holds a different time
+        // or author.
         let stored = row.creation.0.get_or_init(|| creation.clone());
         *stored == creation
     }
 
-    /// If the history of a key consists only of the creation time and author stored in `row`,
-    /// copies them into a separate list, to which further changes can be added.
+    /// Prepares a key's history for recording a second change. A key that was written only once has
+    /// no list of changes, because `row` itself stores who created it and when. This builds the
+    /// list from that data. It does nothing for other keys.
     pub fn convert_to_list(&mut self, row: &Arc<KvRow>) {
         if self.has_live_note(row)
             && let Some(group) = group_of(&mut self.groups, row.key())
@@ -311,8 +322,9 @@ impl HistoryTables {
         }
     }
 
-    /// Returns true if `row` stores the time and the author of its key's creation, and the history
-    /// has not dropped that change or moved it into a list.
+    /// Returns true if the history of this key is stored in `row` itself, as it is for a key that
+    /// was written only once. Returns false once that record has been dropped, or has been replaced
+    /// by a separate list of changes.
     fn has_live_note(&self, row: &Arc<KvRow>) -> bool {
         has_creation_note(row)
             && self
@@ -354,8 +366,8 @@ impl HistoryTables {
         })
     }
 
-    /// Returns the lists of changes for the keys of `target`, sorted by key. This skips keys that
-    /// were written only once and record that write in their own row.
+    /// Returns the list of past changes of each key that matches `target`, sorted by key. Keys that
+    /// were written only once usually have no list, and are then skipped.
     pub(super) fn lists<'a>(
         &'a self,
         target: &'a KeyOrPrefix,
@@ -386,7 +398,7 @@ impl HistoryTables {
         self.group(key).map_or(&NONE, |group| &group.rule)
     }
 
-    /// True if a rule turns the history off for this key.
+    /// True if this key is under a prefix that is configured to keep no old values.
     pub fn is_off(&self, key: &[u8]) -> bool {
         self.has_begun() && self.rule_of(key).limits.changes == 0
     }
@@ -399,16 +411,17 @@ impl HistoryTables {
             .map(|group| &group.rule.prefix)
     }
 
-    /// Disables the recording of changes for all keys for which `earlier` has it disabled. A
-    /// restore calls this, so that the settings in a backup do not enable recording again.
+    /// Turns the KV history off for every key for which it is off in `earlier`, the state from
+    /// before a restore. This keeps the settings in a backup from turning the history back on.
     pub fn keep_off(&mut self, index: Index, earlier: &Self) {
         let rule_prefixes: Vec<_> = self
             .groups
             .iter()
             .map(|group| group.rule.prefix.clone())
             .collect();
-        // The longest matching prefix decides. If `earlier` disables `a/` and `self` has limits for
-        // `a/b/`, then `a/b/` must be disabled too.
+        // Suppose that the history was off for `a/` before the restore, and the backup has limits
+        // for `a/b/`. Turning off `a/` alone would not affect `a/b/`, because the longer prefix
+        // wins. So turn off `a/b/` as well.
         let overriding = rule_prefixes
             .iter()
             .filter(|prefix| earlier.is_off(&prefix.0));
@@ -430,7 +443,8 @@ impl HistoryTables {
         }
     }
 
-    /// True if `prefix` already has its own limits, or one more prefix may get its own.
+    /// True if limits on the KV history can be set for `prefix`. That is the case if it already has
+    /// limits, or if fewer than `RULES_MAX` prefixes do.
     pub(super) fn has_room_for(&self, prefix: &Key) -> bool {
         self.groups.len() < RULES_MAX || self.rule_of(&prefix.0).prefix == *prefix
     }
@@ -464,15 +478,16 @@ impl HistoryTables {
         count
     }
 
-    /// Sets the rule of a prefix, or removes it if `limits` is `None`. The rule of the empty prefix
-    /// cannot be removed, and returns to the default limits instead.
+    /// Sets the limits on how much KV history is kept under `prefix`, or removes them if `limits`
+    /// is `None`. For the empty prefix, `None` restores the default limits.
     pub(super) fn set_rule(&mut self, index: Index, prefix: &Key, limits: Option<Limits>) {
         let earlier = self.rule_of(&prefix.0).clone();
         let was_off = earlier.limits.changes == 0;
         let floor = if was_off { index } else { earlier.floor };
 
-        // Changes are stored with the prefix whose limits apply to them. Take out those for which
-        // that prefix may change, so that they can be inserted again below.
+        // Each key's history is filed in `groups` under the longest configured prefix that matches
+        // the key. Adding or removing a prefix can change where it belongs. So remove the affected
+        // histories here, and insert them again below.
         let target = KeyOrPrefix::prefix(prefix.clone());
         let moved_lists = self.take_lists(&target, &earlier.prefix);
         let moved_rows = self.take_noted_rows(&target, prefix);
@@ -494,8 +509,8 @@ impl HistoryTables {
             None => {}
         }
 
-        // Insert the changes that were taken out above, under the limits that apply after this
-        // update. If those limits allow no changes, discard them.
+        // Insert the key histories in `moved_rows` and `moved_lists` again, trimmed to the new
+        // limits. If the history is turned off for this prefix, discard them instead.
         let changes_max = self.rule_of(&prefix.0).limits.changes as usize;
         if changes_max == 0 {
             for row in &moved_rows {
@@ -514,8 +529,8 @@ impl HistoryTables {
         }
     }
 
-    /// Removes and returns the lists of changes of those keys of `target` to which the limits of
-    /// `rule_prefix` apply.
+    /// Removes and returns the lists of past changes for the keys that match `target`. A key is
+    /// included only if its retention limits come from the prefix `rule_prefix`.
     fn take_lists(&mut self, target: &KeyOrPrefix, rule_prefix: &Key) -> Vec<ChangeList> {
         let lists: Vec<ChangeList> = self
             .lists(target)
@@ -531,8 +546,9 @@ impl HistoryTables {
         lists
     }
 
-    /// Removes and returns the rows of those keys of `target` that were written only once. Only the
-    /// group whose limits apply to `prefix` is searched.
+    /// Removes from the history the keys that match `target` and were written only once, and
+    /// returns their rows. A key is included only if it gets its retention limits from the same
+    /// configured prefix as `prefix` does.
     fn take_noted_rows(&mut self, target: &KeyOrPrefix, prefix: &Key) -> Vec<Arc<KvRow>> {
         let mut rows: Vec<Arc<KvRow>> = Vec::new();
         if let Some(group) = group_of(&mut self.groups, &prefix.0) {
@@ -544,9 +560,12 @@ impl HistoryTables {
         rows
     }
 
-    /// Remembers that the history under `prefix` may be incomplete up to the index `floor`, after
-    /// the prefix's retention limits are removed. If there are too many of these records, the two
-    /// oldest are merged into one that applies to all keys.
+    /// Remembers that changes under `prefix` may have been dropped up to the index `floor`. Call
+    /// this when removing the prefix's retention limits, because that index is stored with them and
+    /// would be lost.
+    ///
+    /// If there are too many of these records, the two oldest are merged into one that applies to
+    /// all keys.
     fn add_gap(&mut self, prefix: Key, floor: Index) {
         let gaps = Arc::make_mut(&mut self.gaps);
         gaps.push((prefix, floor));
@@ -569,7 +588,8 @@ impl HistoryTables {
         }
     }
 
-    /// Inserts or replaces the rule of a prefix, without moving any changes between groups.
+    /// Inserts or replaces the retention limits for a key prefix. Unlike `set_rule`, this does not
+    /// apply the limits to the history that is already recorded.
     fn load_rule(&mut self, rule: Rule) {
         let groups = Arc::make_mut(&mut self.groups);
         match groups.binary_search_by(|group| group.rule.prefix.cmp(&rule.prefix)) {
@@ -643,7 +663,8 @@ impl HistoryTables {
                 let is_next = self.groups.last().map_or(rule.prefix.is_empty(), |last| {
                     last.rule.prefix < rule.prefix && self.groups.len() < RULES_MAX
                 });
-                // All rules must precede the first change.
+                // A snapshot must list all retention limits before the first recorded change of a
+                // key.
                 let has_changes = self.bytes() > 0;
                 if !is_next || has_changes || rule.limits.changes > CHANGES_MAX {
                     return false;
@@ -699,9 +720,10 @@ fn pause_ms(last_ms: u64, now_ms: u64, has_age_clock: bool) -> u64 {
     }
 }
 
-/// Removes changes from a key's list after a new one was added. If the list ends with more than
-/// `QUICK_KEPT` changes that each came within `QUICK_MS` of the one before, the oldest of those is
-/// removed. Then only the newest `changes_max` changes are kept.
+/// Trims a key's history, after a change was appended, to its newest `changes_max` changes.
+///
+/// Before that, it thins out a burst of changes that came less than `QUICK_MS` apart. Only the
+/// first change of the burst and the newest `QUICK_KEPT` are kept.
 fn trim_changes(changes: &mut Changes, changes_max: usize) {
     let quick_count = changes
         .iter()
@@ -724,7 +746,8 @@ fn has_creation_note(row: &KvRow) -> bool {
     row.creation.0.get().is_some()
 }
 
-/// Returns the group of the longest configured prefix that matches `key`, for modification.
+/// Returns the element of `groups` whose retention limits apply to `key`. That is the one with the
+/// longest matching prefix.
 fn group_of<'a>(groups: &'a mut Arc<Vec<Group>>, key: &[u8]) -> Option<&'a mut Group> {
     Arc::make_mut(groups)
         .iter_mut()

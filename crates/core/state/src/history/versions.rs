@@ -72,12 +72,14 @@ impl<'a> Search<'a> {
         versions
     }
 
-    /// Finds the recently changed keys in `journal`, the server's buffer of its latest changes,
-    /// which avoids scanning the history of every key.
+    /// Finds the recently changed keys in `journal`, the server's buffer of its latest changes.
+    /// This avoids scanning the history of every key.
     ///
-    /// Returns `None` if the buffer does not reach back far enough. It also returns `None` unless
-    /// the search is for the newest versions under a prefix, and either covers all keys or sets
-    /// `after`.
+    /// Returns `None` if the buffer does not reach back far enough, or if the search is one of
+    /// these:
+    /// - a search for a single key
+    /// - a search that excludes the newest versions
+    /// - a search under a non-empty prefix with no lower bound in `after`
     fn recent_keys(&self, journal: &FeedJournal, now: Index) -> Option<Vec<KeyHistory<'a>>> {
         let covers_all_keys = self.target.key.is_empty();
         let has_lower_bound = self.after > Index(0);
@@ -121,8 +123,8 @@ impl<'a> Search<'a> {
         Some(found.into_values().collect())
     }
 
-    /// Scans the history for the `limit` keys with the newest changes, since only those can have
-    /// the newest versions.
+    /// Scans the history for the `limit` most recently changed keys. Each of them has at least one
+    /// version, so no other key can be among the newest `limit` versions.
     fn newest_keys(&self) -> Vec<KeyHistory<'a>> {
         let Search {
             tables,
@@ -152,8 +154,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Cuts off the list where its values exceed `VALUES_BYTES_MAX`. Unless `has_values` is set, the
-/// values are removed instead.
+/// If `has_values` is true, truncates `versions` so that their values total at most
+/// `VALUES_BYTES_MAX` bytes. If it is false, keeps all versions but removes their values.
 fn limit_values(versions: &mut Vec<Version>, has_values: bool) {
     let mut total_bytes = 0;
     versions.retain_mut(|version| {
@@ -167,8 +169,8 @@ fn limit_values(versions: &mut Vec<Version>, has_values: bool) {
     });
 }
 
-/// Returns the index of the key's newest version below `before`. Each change also describes the
-/// version that it replaced, so the result can be older than the oldest recorded change.
+/// Returns the index of the key's newest version below `before`. If no recorded change is that old,
+/// this tries the version that the oldest recorded change overwrote.
 fn newest_version_before(history: &KeyHistory<'_>, before: Index) -> Option<Index> {
     if let Some(change) = history.changes.iter().rfind(|change| change.index < before) {
         return Some(change.index);
@@ -199,7 +201,8 @@ fn versions_of(tables: &Tables, history: &KeyHistory<'_>) -> Vec<Version> {
     for change in history.changes.iter() {
         match (versions.last_mut(), replaced(change)) {
             (Some(last), Some((index, value))) if last.index == index => last.value = value,
-            // The change that wrote the replaced version is not in the history.
+            // `change` overwrote a version whose own record is missing from the history. List that
+            // version anyway, without a time or an author.
             (_, Some((index, value))) => {
                 versions.push(Version {
                     key: key.clone(),
@@ -216,7 +219,8 @@ fn versions_of(tables: &Tables, history: &KeyHistory<'_>) -> Vec<Version> {
             key: key.clone(),
             index,
             made,
-            // The value stays unavailable unless the next change or the present row supplies it.
+            // A placeholder, because a change does not store the value that it wrote. The value is
+            // filled in later if it is known, from the key's next change or from its current row.
             value: PreviousState::Purged,
         });
     }

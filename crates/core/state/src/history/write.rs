@@ -27,7 +27,8 @@ pub enum HistoryCommand {
     },
     /// Forgets the old values of keys, but keeps the times and authors of their changes.
     Purge(KeyOrPrefix),
-    /// Sets the limits of a prefix, or removes them.
+    /// Sets the limits on how many old values are kept for the keys under a prefix. `None` removes
+    /// the prefix's limits.
     Limit(Key, Option<Limits>),
     /// Forgets the old values of the keys that were deleted after an index, to free a full disk.
     PurgeDeleted { after: Index },
@@ -80,7 +81,8 @@ fn try_apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Result<usize,
                 )));
             }
             history.set_rule(writer.index, prefix, *limits);
-            // Erase the rollout errors that may quote keys which now keep no old values.
+            // The new limits may forbid keeping old values of some keys. The stored error message
+            // of a failed KV rollout may quote one of those values, so erase the affected messages.
             let purged_target = None;
             errors::purge(writer.tables, purged_target);
             Ok(0)
@@ -88,8 +90,10 @@ fn try_apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Result<usize,
     }
 }
 
-/// Resets the keys of `target` to their values at `index`, or else to those before their newest
-/// change. Returns the number of keys written. With `cas`, fails if a key changed after that index.
+/// Resets the keys that match `target` to the values that they had at `index`. If `index` is
+/// `None`, it undoes the newest change among them. Returns the number of keys written.
+///
+/// If `cas` is given, this fails if a key has changed after the index in `cas`.
 pub(super) fn undo(
     writer: &mut Writer<'_>,
     target: &KeyOrPrefix,
@@ -103,7 +107,7 @@ pub(super) fn undo(
     }
 
     let every_key = |_: &[u8]| true;
-    // `last` is the newest change, if the caller gave no index and so wants to undo that change.
+    // Without an `index`, go back to just before the newest change, and keep that change in `last`.
     let (index, last) = match index {
         Some(index) => (index, None),
         None => {
@@ -122,8 +126,9 @@ pub(super) fn undo(
     let mut differences = point_in_time::diff(tables, target, index, up_to_now, &every_key)?;
     let is_held = |difference: &KeyDiff| locks::is_held(tables, &difference.key.0);
     if target.is_prefix {
-        // Skip keys that are locked, and also keys that were locked at `index`. Otherwise the undo
-        // could recreate a lock key that was deleted when its session ended.
+        // When resetting a prefix to an earlier state, skip the keys that are locked now or were
+        // locked in that state. Otherwise, this could recreate a lock key that was deleted when its
+        // session ended.
         let was_held = |difference: &KeyDiff| {
             difference
                 .before
@@ -132,8 +137,8 @@ pub(super) fn undo(
         };
         differences.retain(|difference| !is_held(difference) && !was_held(difference));
     } else if tables.has_lock_rule() && differences.iter().any(is_held) {
-        // Older versions let the undo of a single key change a lock. `has_lock_rule` is false while
-        // the cluster must still behave like them.
+        // Refuse to reset a key that is held as a lock. Older versions of Tribune allowed that, so
+        // `has_lock_rule` enables this check only once all servers support it.
         let key = target.key.to_string();
         return Err(Refusal::Conflict(format!(
             "{key:?} is a held lock, which no undo changes"
