@@ -132,6 +132,7 @@ pub async fn publish<T>(
         if pool.describe(tag, health).await.is_err() {
             return;
         }
+        // A cluster is temporary if its servers keep everything in memory. Its id is not saved.
         let lasting_id = tag.cluster().filter(|id| !id.is_temporary);
         let to_save = lasting_id.map(|id| RememberedCluster { id, earlier, size });
         if let Some(remembered) = to_save

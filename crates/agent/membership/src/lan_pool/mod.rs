@@ -44,7 +44,8 @@ use crate::served_agents::ServedAgents;
 use crate::{consul_agents, own_cluster, refused_agents, self_registration};
 
 /// The protocol versions that an agent without gossip reports for itself, which are the same as
-/// those of a normal member.
+/// those of a normal member. They are the minimum, maximum and current version for memberlist, and
+/// then the same three for Serf.
 const VERSIONS: [u8; 6] = [1, 5, 2, 2, 5, 4];
 /// The Lamport time of the first user event if gossip is disabled. It matches the time that the
 /// gossip protocol gives to its first event.

@@ -111,6 +111,8 @@ impl StoredRoots {
         for root in &mut roots {
             root.active = root.id == active_root_id;
             if root.active && !trust.chain.is_empty() {
+                // `chain` starts with the issuer of leaf certificates, and the response ends with
+                // it.
                 root.intermediate_certs = Some(trust.chain.iter().rev().cloned().collect());
             }
         }

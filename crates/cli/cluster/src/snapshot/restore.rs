@@ -288,6 +288,7 @@ fn warn_of_copies(
     let Some(changes) = &report.tokens else {
         return Ok(());
     };
+    // `copied_from` is set in a secondary datacenter, which copies its tokens from the primary.
     if changes.removed.is_empty() || changes.copied_from.is_some() {
         return Ok(());
     }
