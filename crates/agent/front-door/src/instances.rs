@@ -132,6 +132,7 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
                         return;
                     }
                 }
+                // Add no pause to the backoff of `runner`.
                 Duration::ZERO
             }
         };

@@ -98,6 +98,7 @@ impl InstanceSink for EndpointSink<'_> {
     }
 
     fn hide(&self) -> bool {
+        // Without sidecars, `update` passes nothing on, and always returns true.
         self.backend.update(|answers| answers.endpoints = None);
         self.backend.sink.hide()
     }

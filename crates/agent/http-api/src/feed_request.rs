@@ -184,9 +184,11 @@ fn topic(text: &str) -> Option<FeedTopic> {
         ("service", _) => FeedTopic::Service(service(name)?),
         ("kv", _) => FeedTopic::Prefix(key.into()),
         ("key", _) if !key.is_empty() => FeedTopic::Key(key.into()),
-        ("checks", Some(("service", name))) => FeedTopic::ServiceChecks(service(name)?),
-        ("checks", Some(("node", name))) if !name.is_empty() => {
-            FeedTopic::NodeChecks(NodeName::from(name).folded())
+        ("checks", Some(("service", service_name))) => {
+            FeedTopic::ServiceChecks(service(service_name)?)
+        }
+        ("checks", Some(("node", node))) if !node.is_empty() => {
+            FeedTopic::NodeChecks(NodeName::from(node).folded())
         }
         ("config", _)
             if name.is_empty() || tribune_mesh_model::entry::Entry::KINDS.contains(&name) =>

@@ -69,6 +69,7 @@ pub async fn ask(
     let polling = async {
         let mut next_event_at = Instant::now();
         loop {
+            // Repeating the same request is how this agent polls the leader for the answer.
             let outcome = signal(api, Relay::Ask(request.clone()), caller.clone()).await?;
             if let SignalOutcome::Relayed(Some(answer)) = outcome {
                 return Ok(answer);

@@ -119,9 +119,9 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
         ..options
     };
     let slot = api.caches.summaries.lists.slot(&list_query, &non_blocking);
-    let mut shared = slot.lock().await;
+    let mut cached_page = slot.lock().await;
     let seen_index = options.read.wait.map_or(Index(0), |wait| wait.index);
-    let (current_at, listed) = match shared.take() {
+    let (current_at, listed) = match cached_page.take() {
         // The cached list is still up to date, because the data has not changed since it was
         // computed.
         Some((_, listed)) if index_of(&listed) >= *table_index => (Instant::now(), listed),
@@ -141,8 +141,9 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
     let reply = encode_page(&listed, api.layout(&call.params));
     let index = index_of(&listed).0;
     let is_filtered = listed.shared().answer().is_filtered;
+    // `take` has emptied the cache slot. Refill it, unless the page is too large to keep.
     if reply.body.len() <= SHARED_BYTES_MAX {
-        *shared = Some((current_at, listed));
+        *cached_page = Some((current_at, listed));
     }
     let meta = Meta {
         index,

@@ -215,6 +215,7 @@ impl Api {
         } = &*self.config;
         let settings = MeshSettings {
             is_enabled: security.connect_enabled,
+            // This agent's own setting does not apply to a request for another datacenter.
             denies_by_default: security.default_intention_policy == "deny"
                 && !self.membership.is_remote,
             node: node.name.clone(),
@@ -405,6 +406,7 @@ impl Api {
         }
 
         let pool = &self.membership.lan;
+        // `why_alone` says why gossip has found no server. It is irrelevant if a leader is known.
         let why_alone = pool.why_alone().or_else(|| pool.why_only_consul());
         if why_alone.is_none() || self.cluster.contact().known_leader {
             return cause;

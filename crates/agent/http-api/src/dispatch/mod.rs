@@ -131,6 +131,7 @@ fn find_route(
             return Ok((route_index, route));
         }
     }
+    // No enabled route serves this path. If it is the root, point to the UI.
     Err(Box::new(if path == "/" {
         ui_redirect(api, call)
     } else {

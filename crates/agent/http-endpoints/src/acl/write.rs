@@ -154,6 +154,7 @@ async fn decode_row(body: RequestBody, kind: AclKind) -> Result<AclRow, HttpErro
 }
 
 /// Parses the rules of a policy, the settings of an auth method, or the selector of a binding rule.
+/// Returns the row with the compiled rules, and with the immutable fields of its stored version.
 async fn validate(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<AclRow>, HttpError> {
     tribune_config::policy::compile(&mut row)?;
     match &mut row.details {

@@ -464,6 +464,7 @@ fn health_reply<T: Serialize>(
     status: Result<&str, String>,
     found: &T,
 ) -> Reply {
+    // Both types are `text/plain`, but only `TYPE_TEXT` names a charset.
     let (code, reason, text_type) = match &status {
         Ok(status) => (status_code(status), *status, TYPE_PLAIN),
         Err(missing) => (StatusCode::NOT_FOUND, missing.as_str(), TYPE_TEXT),

@@ -46,6 +46,8 @@ pub fn part(batch: &Batch, first: usize, values: Values, contact: Contact) -> (V
     }
     while number < count(batch) && out.len() < PART_BYTES {
         if let Some((_, rows)) = &batch.snapshot {
+            // A row of a snapshot is sent as its creation. It has no position, so `place` is only a
+            // placeholder.
             let creation = Change {
                 index: batch.end.index,
                 place: 0,

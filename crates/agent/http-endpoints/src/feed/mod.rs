@@ -204,6 +204,7 @@ impl Feed {
             translate_addresses(&mut batch);
         }
         if let Some(memory) = &mut memory {
+            // From now on, the memory can be revoked if the client reads too slowly.
             memory.server_is_done(reserved_bytes);
         }
         self.sending = Some(Sending::Parts {
@@ -244,6 +245,7 @@ fn encode_whole(batch: &Batch, values: Values) -> Vec<u8> {
     let mut encoded = Vec::new();
     let mut next = 0;
     while next < events::count(batch) {
+        // Only the `ready` event of a snapshot shows the contact with the leader.
         let (part, after_part) = events::part(batch, next, values, Contact::default());
         encoded.extend(part);
         next = after_part;

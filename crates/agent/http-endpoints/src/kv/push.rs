@@ -176,6 +176,7 @@ pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let Some(row) = find_row(&locked_rows, edit.row.key()) else {
             continue;
         };
+        // A locked key counts as skipped only if the edit would have changed it.
         let is_same = row.value() == edit.row.value() && row.flags() == edit.row.flags();
         if edit.is_delete || !is_same {
             skipped.push(row);

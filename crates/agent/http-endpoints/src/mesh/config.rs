@@ -133,6 +133,7 @@ pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// Reads one entry if the path is `kind/name`, and otherwise lists the entries of a kind.
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    // Report invalid options before any other error. `Entries::read` parses them again.
     Options::parse(&call, &api.config)?;
     tribune_http_api::options::own_datacenter(&call.params, &api.config)?;
     let path = call.rest_text();
@@ -263,6 +264,7 @@ pub async fn assign_addresses(api: Arc<Api>, mut call: Call) -> Result<Reply, Ht
         return Ok(reply(&api, &call, &AssignmentResult::default()));
     }
     let write = MeshCall::Write(EntryWrite::Addresses(service.clone(), addresses));
+    // The write also changes the entries of the services that lose one of these addresses.
     let mut former_holders = Vec::new();
     if let MeshOutcome::Written(keys) = api.mesh().call(&call.caller, write).await? {
         let names = keys

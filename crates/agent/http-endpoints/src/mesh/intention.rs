@@ -138,6 +138,7 @@ pub async fn exact(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
                     && intention.source.peer == peer
                     && intention.entry.name.eq_ignore_ascii_case(&destination)
             };
+            // The hint is searched for in stored JSON, so it must be escaped in the same way.
             return reply_with_first(&api, &call, &json!(source).to_string(), &is_wanted).await;
         }
         Method::DELETE => (IntentionWrite::Delete, ApiIntention::default()),
@@ -380,6 +381,7 @@ pub async fn authorize(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
             "Default behavior configured by ACLs".to_owned(),
         ),
     };
+    // This only decides whether the headers report a cache hit. The rows were read above.
     let revalidates = false;
     let age_s = 0;
     let cached = api

@@ -94,7 +94,7 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let (queries, meta) = definitions(&api, PreparedRead::Get(path), &options).await?;
         return Ok(meta.put(Reply::json(&queries, layout)));
     };
-    // `explain` does not use the limit, but still rejects an invalid one.
+    // The rest handles `/explain`, which does not use the limit, but still rejects an invalid one.
     limit(&call)?;
     options.read.wait = None;
     let (mut queries, meta) =

@@ -49,6 +49,7 @@ pub(super) async fn next(
             return Err(ClusterError::UnknownRequest.into());
         };
         let (execution, dependencies) = result.map_err(|refusal| refused(&refusal))?;
+        // This is a hash of the result and not a Raft index, so only equality is meaningful.
         let index = index_of(&execution);
         let must_wait = read.wait.is_some_and(|wait| wait.index.0 == index);
         if !must_wait {

@@ -178,6 +178,8 @@ fn audience(api: &Api) -> Audience {
             .iter()
             .any(|path| access::refuse_blocked(api, path).is_err())
     };
+    // For a request with `?dc=`, `api.config` names the requested datacenter. Only `home` still
+    // names the one in which this agent runs.
     let home_datacenter = api
         .membership
         .federation
