@@ -24,7 +24,7 @@ pub(crate) struct RequestMetrics {
     /// Counts the requests that exceed `limits.request_limits`.
     pub exceeded: CounterFamily,
     pub txn_read: Sample,
-    /// The durations of writes, in one sample for each kind of write.
+    /// The durations of KV writes. The next four fields measure the other kinds of writes.
     kvs: Sample,
     session: Sample,
     txn: Sample,

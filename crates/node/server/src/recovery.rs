@@ -120,9 +120,11 @@ impl SurvivingServer {
     }
 }
 
-/// Completes or cancels a recovery whose new Raft id is noted in `identity.recovered`. If the log
-/// contains that id, it becomes the server's Raft id in `identity.json`. Otherwise the recovery
-/// stopped before it changed the log, and the note is discarded.
+/// Finishes a cluster recovery, in which this server gets a new Raft id and continues alone.
+/// `identity.recovered` holds the UUID from which the new id is derived.
+///
+/// If the log already contains the new id, this makes it permanent in `identity.json`. Otherwise
+/// the recovery was interrupted before it changed the log, and the server keeps its old id.
 ///
 /// # Errors
 /// Fails if the log cannot be read, or `identity.json` cannot be written.

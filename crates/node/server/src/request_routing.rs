@@ -134,8 +134,9 @@ impl Cluster for Server {
         Box::pin(backup_export::begin(self, read))
     }
 
-    /// Gives direct access to this server's current state, with the permissions of `caller`.
-    /// `NoMemory` means that there is no such access.
+    /// Lets `caller` read this server's in-memory state directly, subject to its ACL permissions.
+    /// Returns `NoMemory`, which answers no query, if the state may be too old or the permissions
+    /// cannot be determined.
     fn memory(&self, caller: &Caller) -> Arc<dyn Memory> {
         let Some(view) = current_view(&*self.shared) else {
             return Arc::new(NoMemory);

@@ -39,7 +39,8 @@ pub(crate) struct Shared {
     pub role: watch::Sender<Role>,
     /// What this server announces in gossip about the cluster that it belongs to.
     pub cluster: watch::Sender<ClusterTag>,
-    /// A copy of `Role::disk`, for those who must not be woken by every change of the role.
+    /// The health of this server's disk. `role` contains it too, but this separate channel lets a
+    /// task watch the disk without being woken by every Raft change.
     pub disk: watch::Sender<DiskHealth>,
     /// Why the cluster has no leader, or `None` while it has one.
     no_leader: Mutex<Option<NoLeaderCause>>,
@@ -47,7 +48,7 @@ pub(crate) struct Shared {
     answers: Mutex<AnswerCache<SharedAnswer>>,
     /// The blocking queries that are waiting for a change.
     waiters: Mutex<Waiters<Waker>>,
-    /// The readers that follow the stream of changes to rows.
+    /// The subscriptions through which clients, such as client agents, stream changes to the state.
     pub feeds: Feeds,
     /// Cancelled when the server is about to stop, to end all blocking queries.
     pub ending: CancellationToken,
@@ -59,8 +60,9 @@ pub(crate) struct Shared {
 /// The shared state that the connections of client agents use.
 #[derive(Default)]
 pub(crate) struct SharedWithAgents {
-    /// Notified when client agents must be sent a new status. They do not watch the role itself,
-    /// because it changes too often to wake them all.
+    /// Notified when the leader changes, or this server catches up or falls behind. Connected
+    /// client agents are then told at once. Their tasks do not watch `Shared::role` for this,
+    /// because it changes much more often.
     pub news: watch::Sender<()>,
     /// See [`tribune_cluster::ClusterLimits::agents_per_address_max`].
     pub per_address_max: AtomicUsize,

@@ -96,7 +96,8 @@ pub enum ServerError {
     Boot(#[from] BootError),
     #[error("the log does not contain the Raft id of its server")]
     NoWriter,
-    /// The log ends before the position that it is known to have reached.
+    /// The log is shorter than it was earlier: it ends at entry `last`, but the file `log-mark`
+    /// shows that it had reached entry `mark`.
     #[error(
         "the log ends at entry {last}, but it had reached entry {mark}: it was damaged, or \
          replaced by an older copy. Put the newer one back, or start once with \

@@ -37,7 +37,8 @@ const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(180);
 /// balancer that was killed is waited for only until its session expires, which happens within this
 /// time.
 const ANSWERS_TIME_MAX: Duration = Duration::from_secs(25);
-/// The value of a name's lock while its order has no challenge to answer.
+/// A balancer locks a KV key while it orders a certificate, and publishes the ACME challenge as
+/// that key's value. This is the value while there is no challenge.
 const NO_CHALLENGE: &[u8] = b"null";
 
 /// Makes one attempt to get a certificate for `name`. If the order itself fails, the failure is
@@ -54,14 +55,16 @@ pub(crate) async fn run(
     session: &str,
 ) -> Result<(), AcmeError> {
     let keys = &shared.config.keys;
-    // The certificate's private key may be stored only where the KV history is off. Check that
-    // before counting this attempt, so that a wrong setting does not lengthen the back-off.
+    // The KV store can keep old values of a key, which must be turned off for a private key. Make
+    // sure of that before recording this attempt, so that a failure here does not lengthen the
+    // back-off.
     shared.require_no_history(&keys.certificate(name)).await?;
     let current = Versioned {
         value: &record,
         index,
     };
-    // If the store has lost a certificate that this balancer still has, no order is needed.
+    // If this balancer still has a certificate that the KV store has lost, write it back instead of
+    // ordering a new one.
     let is_restored = loader::write_back(shared, name, current).await?;
     if is_restored {
         return Ok(());
@@ -160,8 +163,9 @@ impl Attempt<'_> {
             chain: chain?,
             key: key.serialize_pem(),
         };
-        // If the certificate is unusable, its order stays stored. Later attempts then continue that
-        // order instead of having a second certificate issued.
+        // `describe` fails if the certificate is damaged or does not match the key. The order then
+        // remains in the KV store, so later attempts resume it instead of making the CA issue a
+        // second certificate.
         let issued = order::describe(&secret, wall_ms())?;
         Ok((secret, issued))
     }
@@ -307,7 +311,8 @@ impl Attempt<'_> {
         self.commit(ops).await
     }
 
-    /// Commits `ops` only if this balancer's session still holds the lock on the name.
+    /// Commits `ops` only if this balancer's session still holds the KV lock for ordering the
+    /// certificate of the host name `self.name`.
     async fn commit(&self, mut ops: Vec<TxnOp>) -> Result<(), AcmeError> {
         let lock_key = self.shared.config.keys.order(self.name);
         ops.insert(0, txn::check_session(lock_key, self.session));

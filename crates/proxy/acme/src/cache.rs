@@ -29,7 +29,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// A directory with one certificate file for each host name.
 struct Cache {
     path: PathBuf,
-    /// The certificate in each file, by host name.
+    /// For each host name, identifies the certificate that is currently saved on disk.
     saved: HashMap<String, SavedCopy>,
 }
 
@@ -97,8 +97,10 @@ fn add_newer(in_use: &mut Certificates, from_disk: &Certificates) {
 
 impl Cache {
     /// Reads the certificates that are saved in `path`. An unusable file is skipped, and the next
-    /// [`Cache::save`] for its name replaces it. Expired certificates are not returned, so that a
-    /// handshake waits for a valid one.
+    /// [`Cache::save`] for its name replaces it.
+    ///
+    /// Expired certificates are not returned. A TLS handshake at startup then waits for a valid
+    /// certificate from the cluster, instead of using the expired one.
     fn open(path: PathBuf, directory_url: &str) -> (Cache, Certificates) {
         // The two calls of `flatten` skip an unreadable directory and unreadable entries.
         let entries = fs::read_dir(&path).into_iter().flatten().flatten();

@@ -52,7 +52,7 @@ impl Responder {
 
 impl Drop for Responder {
     fn drop(&mut self) {
-        // An empty snapshot has no challenges, so this withdraws all responses.
+        // Stop answering ACME challenges, by switching to a state that contains none.
         self.follow(&Snapshot::default());
     }
 }

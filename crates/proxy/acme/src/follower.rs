@@ -32,9 +32,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         match shared.cluster.list(&folder, index, consistency).await {
             Ok((pairs, new_index)) => {
-                // A stale read may have returned outdated keys. Then the next query must not block,
-                // so that it fetches the newest state at once. Otherwise it must block, which
-                // needs an index of at least 1.
+                // After a stale read, fetch the newest state at once, without blocking. After any
+                // other read, block until the keys change, which needs an index of at least 1.
                 index = if consistency == Consistency::Any {
                     DO_NOT_BLOCK
                 } else {

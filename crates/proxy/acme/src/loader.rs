@@ -41,8 +41,9 @@ struct Difference {
     is_wanted: bool,
 }
 
-/// The certificate mismatches between this balancer and the cluster that have already been handled,
-/// by host name. A host name is handled again only if its mismatch changes.
+/// Remembers the host names for which this balancer's certificate differed from the one listed in
+/// the KV store, and for which `reconcile` has already run. It runs again for a name only if the
+/// `Difference` changes.
 type HandledDifferences = SortedMap<String, Difference>;
 
 /// Synchronises this balancer's certificates with those in the cluster, whenever either may have
@@ -84,16 +85,18 @@ async fn reconcile_all(
     if let Some(wanted) = &wanted {
         drop_expired(shared, wanted);
     }
-    // This balancer writes to the KV store only while it has a working Consul session. Without one,
-    // treat no host name as wanted, so that it only loads the certificates that the cluster already
-    // lists.
+    // `wanted` holds the host names whose certificates this balancer may write to the KV store. It
+    // writes only while it has a working Consul session. Without one, use an empty set, so that
+    // certificates are only loaded.
     let can_write = shared.presence.status().borrow().session().is_some();
     let wanted = match wanted {
         Some(wanted) if can_write => wanted,
         _ => BTreeSet::new(),
     };
     let mut pending = differences(shared, snapshot, &wanted);
-    // Skip each difference that has been handled before, unless it has changed since.
+    // `pending` holds the host names whose local certificate may differ from the one in the KV
+    // store. Skip those that have already been reconciled, unless something about them has changed
+    // since.
     handled.retain(|name, difference| pending.get(name) == Some(difference));
     pending.retain(|name, _| !handled.contains_key(name));
 
@@ -170,9 +173,9 @@ fn differences(
             continue;
         }
 
-        // A certificate may be stored even though the host name's `NameRecord` lists none. That
-        // happens after an operator has deleted the record to force a new certificate. So look for
-        // a stored certificate whenever this balancer has none.
+        // The KV store may hold a certificate that the host name's `NameRecord` does not list. This
+        // happens if an operator deletes the record to force a new certificate, and the next order
+        // creates a fresh record. So if this balancer has no certificate, look for one anyway.
         let may_be_stored = record.is_some() && held.is_none();
         if recorded_serial != held_serial || may_be_stored {
             let difference = Difference {
@@ -186,9 +189,11 @@ fn differences(
     differences
 }
 
-/// Makes this balancer and the cluster agree on the certificate of one host name. Loads the
-/// cluster's certificate, or writes the local one to the cluster if it is newer. If neither has the
-/// certificate that the cluster lists, records that a new one must be ordered.
+/// Synchronises the certificate of one host name between this balancer and the KV store, by copying
+/// the newer one to the other side.
+///
+/// If `record` refers to a certificate that both sides have lost, this removes the reference, so
+/// that a new certificate is ordered.
 async fn reconcile(
     shared: &Shared,
     name: &str,
@@ -199,7 +204,8 @@ async fn reconcile(
     is_wanted: bool,
 ) -> Result<(), AcmeError> {
     let recorded_serial = record.certificate.as_ref().map(|issued| &issued.serial);
-    // Try a stale read first, and ask the leader only if that misses the recorded certificate.
+    // Try a stale read first. If it does not return the certificate whose serial number is in
+    // `record`, read again from the leader.
     let mut stored = read_stored(shared, name, Consistency::Any).await?.value;
     if recorded_serial.is_some()
         && stored.as_ref().map(|stored| &stored.info().serial) != recorded_serial
@@ -268,7 +274,8 @@ pub(crate) async fn write_back(
     {
         return Ok(false);
     }
-    // Plan the renewal as if the certificate had arrived at the start of its validity period.
+    // Schedule the renewal from the start of the certificate's validity. Using the current time
+    // would treat this old certificate as newly issued, and could delay its renewal.
     let start_ms = u64::try_from(held.info().not_before_s)
         .unwrap_or_default()
         .saturating_mul(1000);

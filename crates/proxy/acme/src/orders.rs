@@ -29,7 +29,8 @@ use crate::snapshot::Snapshot;
 /// per second.
 const STEPS_AT_ONCE_MAX: usize = 4;
 
-/// Plans the next steps whenever something changes, and starts those that are due. Never returns.
+/// Orders, renews and deletes certificates as these actions become due. The schedule is recomputed
+/// whenever the host names or the ACME state in the KV store change. Never returns.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut snapshots = shared.snapshot.subscribe();
     let mut host_names = shared.names.subscribe();
@@ -138,7 +139,8 @@ struct Job {
 }
 
 impl Job {
-    /// Runs the step, and returns its host name so that the caller can mark the name as idle.
+    /// Carries out this job's action, such as ordering or renewing a certificate. Returns the host
+    /// name, so that the caller knows that it may start another job for that name.
     async fn run(self, shared: Arc<Shared>) -> String {
         let mut snapshots = shared.snapshot.subscribe();
         let record = self
@@ -162,8 +164,8 @@ impl Job {
 
         match outcome {
             Ok(()) | Err(AcmeError::Conflict(_)) => {
-                // Wait until the shared KV keys have been read again. Planning from their old
-                // values would start this same action again.
+                // Wait for a newer snapshot of the KV store. The old one does not show this job's
+                // result, so the scheduler would start the same job again.
                 let is_newer = |newest: &Option<Arc<Snapshot>>| {
                     newest
                         .as_ref()
@@ -247,8 +249,9 @@ impl Job {
             .await
     }
 
-    /// Deletes the KV keys of a host name that no longer needs a certificate. The name then no
-    /// longer counts against the weekly limit on new names.
+    /// Deletes the KV keys of a host name that no longer needs a certificate. This also frees its
+    /// place in the quota `acme.max_new_certificates`, which limits how many host names get a first
+    /// certificate per week.
     async fn forget(
         &self,
         shared: &Shared,

@@ -23,8 +23,9 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    /// Each CA gets its own key prefix, so that the certificates of a test CA are replaced after a
-    /// switch to another CA. `directory` is the URL of the CA's ACME directory.
+    /// `directory` is the URL of the CA's ACME directory. Each CA gets its own key prefix. After a
+    /// switch from a test CA to a real one, the balancers therefore find no certificates, and order
+    /// new ones.
     pub fn new(prefix: &str, directory: &str) -> Keys {
         // The URL has the form `https://user:password@host/path`, where the user is optional.
         let authority = directory.split('/').nth(2).unwrap_or_default();
@@ -38,7 +39,8 @@ impl Keys {
         }
     }
 
-    /// Returns the prefix of the keys that every balancer watches.
+    /// Returns the prefix of the KV keys with the shared ACME state, such as the orders in
+    /// progress. Every balancer watches these keys, and they contain no secrets.
     pub fn state(&self) -> String {
         format!("{}state/", self.folder)
     }

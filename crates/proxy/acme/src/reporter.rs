@@ -11,14 +11,15 @@ use tribune_diagnosis::balancers::RoutingReport;
 use crate::cluster::{Cluster, HeldKey, to_json};
 use crate::status::held_report;
 
-/// The pause between two examinations of the routes.
+/// How often a load balancer checks its routes for problems to show in `tribune status`.
 const ROUTING_PAUSE: Duration = Duration::from_secs(3);
 
 /// A background task that publishes a load balancer's problems in a KV key, where `tribune status`
 /// finds them. Dropping this value stops the task. It contacts the cluster only while there is
 /// something to report.
 pub struct Reporter {
-    /// The KV key with the report. It exists only while this balancer runs and has a report.
+    /// The KV key that lists this load balancer's problems. It exists only while the balancer is
+    /// running and has a problem.
     key: Arc<HeldKey>,
     /// Holds the one task. Unlike a `JoinHandle`, a `JoinSet` aborts it when dropped.
     task: JoinSet<()>,
@@ -40,7 +41,8 @@ impl Reporter {
         })
     }
 
-    /// Spawns a task that calls `update` with the key again and again, with `pause` in between.
+    /// Spawns a task that calls `update` repeatedly, with `pause` in between. `update` is expected
+    /// to write the load balancer's current problems to the KV key `key`.
     pub(crate) fn start(
         key: HeldKey,
         pause: Duration,

@@ -38,14 +38,15 @@ pub(crate) struct Shared {
     pub snapshot: watch::Sender<Option<Arc<Snapshot>>>,
     /// The error that stopped the last order, if only an operator can resolve it.
     pub blocking_error: watch::Sender<Option<AcmeError>>,
-    /// Lets only one of this balancer's orders create the ACME account. The lock in the cluster
-    /// cannot do that, because a session can acquire a lock that it already holds.
+    /// Lets only one of this balancer's tasks at a time create the ACME account. A KV lock keeps
+    /// other balancers out, but not other tasks here, because they all use the same Consul session.
     pub account_mutex: Mutex<()>,
 }
 
 impl Shared {
     pub fn start(config: Config, store: Arc<Store>, cluster: Cluster) -> Shared {
-        // `purpose` completes the log message "a load balancer cannot …".
+        // On failure, the log says "a load balancer cannot order certificates, and keeps those it
+        // has".
         let purpose = "order certificates, and keeps those it has";
         Shared {
             presence: HeldKey::start(

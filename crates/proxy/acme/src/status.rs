@@ -118,7 +118,8 @@ pub(crate) async fn keep_reporting(shared: Arc<Shared>) {
     }
 }
 
-/// Converts a status to an entry of the report, or returns `None` if it has no problem.
+/// Converts a certificate's status to a problem for `tribune status` to show. Returns `None` if the
+/// certificate has no problem.
 fn to_trouble(status: CertificateStatus) -> Option<CertificateTrouble> {
     Some(CertificateTrouble {
         name: status.name,
@@ -145,8 +146,8 @@ pub(crate) fn held_report(cluster: Cluster, purpose: &'static str) -> HeldKey {
 /// Writes certificate problems to the KV key from which `tribune status` learns of them. If there
 /// are too many, only the certificates that expire first are included.
 ///
-/// Without problems, the key is deleted. It is held by a session, which a healthy load balancer
-/// therefore does not need.
+/// If there are no problems, the key is deleted. A healthy load balancer thus avoids the cost of
+/// the Consul session that holds the key.
 pub(crate) fn report(key: &HeldKey, mut troubles: Vec<CertificateTrouble>) {
     // Sort by expiry, with the names that have no certificate last.
     troubles.order_by_key(|trouble| (trouble.expires.is_none(), trouble.expires));

@@ -96,7 +96,8 @@ impl Store {
             change(&mut new);
             new
         });
-        // Wake the receivers of `changes`, although the time stays the same.
+        // The channel `loading_until` also signals changes of the certificates. Wake its receivers
+        // without changing its value.
         self.loading_until.send_modify(|_| {});
     }
 
@@ -179,9 +180,8 @@ impl HeldCertificate {
 
     /// Returns true if this certificate's validity both starts and ends later than that of `other`.
     ///
-    /// Comparing only the start is not enough. If a CA begins to backdate its certificates, a
-    /// renewed certificate can start before the old one, which would then look newer and replace
-    /// it.
+    /// Comparing only the start would be wrong if a CA begins to backdate its certificates. An old
+    /// certificate could then start later than its renewal, and be mistaken for the newer one.
     pub fn is_newer_than(&self, other: &HeldCertificate) -> bool {
         let this = self.info();
         let other = other.info();

@@ -11,13 +11,15 @@ use tribune_ordering::CollectOrdered as _;
 
 #[derive(Default)]
 pub(crate) struct Visits {
-    /// Maps each watched name to whether a client has asked for its certificate.
+    /// The host names that the CA has failed to validate. The value is true once a client has
+    /// requested the name in a TLS handshake, which suggests that a retry may succeed.
     watched: Mutex<HashMap<String, bool>>,
     first_visit: Notify,
 }
 
 impl Visits {
-    /// Records that a client has asked for `name`, if that name is watched.
+    /// Records that a client has requested the host name `name` in a TLS handshake. Names that were
+    /// not passed to `set_watched` are ignored.
     pub fn note(&self, name: &str) {
         if let Some(is_visited) = self.watched().get_mut(name)
             && !*is_visited
@@ -27,7 +29,9 @@ impl Visits {
         }
     }
 
-    /// Records client handshakes for exactly these names from now on.
+    /// Sets the host names for which `note` remembers that a client has requested them in a TLS
+    /// handshake. Such a request can trigger a retry of a failed certificate order. All other names
+    /// are forgotten.
     pub fn set_watched(&self, names: BTreeSet<&str>) {
         let mut watched = self.watched();
         watched.retain(|name, _| names.contains(name.as_str()));

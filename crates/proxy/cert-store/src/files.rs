@@ -96,7 +96,8 @@ impl Files {
     ///
     /// # Errors
     /// Fails if one of `pairs` cannot be used, or if the directory cannot be read. A bad file or
-    /// subdirectory inside the directory only causes a warning, once the files are in use.
+    /// subdirectory inside the directory is not an error. It is logged as a warning later, when the
+    /// result is passed to `CertificateStore::use_files`.
     pub fn load(&self) -> Result<LoadedFiles, StoreError> {
         let mut loaded = LoadedFiles {
             directory: self.directory.clone(),
@@ -231,9 +232,9 @@ impl LoadedFiles {
             if listed.contains_key(path) || is_in_any(path, &self.unreadable) {
                 return true;
             }
-            // Stop serving the certificate of a deleted file only if the file was already missing
-            // at the previous check. If the file still exists but the directory scan does not count
-            // it as a certificate, stop at once.
+            // A missing file may be in the middle of being replaced, so drop its certificate only
+            // if it is missing in two polls in a row. A file that exists but is no longer listed as
+            // a certificate is dropped at once.
             let was_missing = watched.at_last_check.certificate.is_none();
             let is_gone = was_missing || path.is_file();
             if is_gone && watched.certificate.is_some() {
@@ -253,7 +254,8 @@ impl LoadedFiles {
                 cert_file: cert_file.clone(),
                 key_file,
             };
-            // A new file counts as just changed, so that it is read only after two equal checks.
+            // A new file may still be being written. Treat it as just changed, so that it is read
+            // only once two polls in a row have seen the same metadata.
             let new_watch = || WatchedPair {
                 at_last_check: Stamps::MISSING,
                 ..WatchedPair::new(pair.clone())

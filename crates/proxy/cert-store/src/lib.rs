@@ -64,7 +64,8 @@ impl fmt::Debug for CertificateStore {
 pub trait Issuer: Send + Sync {
     fn certificate(&self, server_name: &str) -> Option<Arc<CertifiedKey>>;
 
-    /// Waits until the issuer has the certificate for this name, or does not expect it soon.
+    /// Waits for the certificate of `server_name` if it is about to become available, for example
+    /// while certificates are being loaded at startup. Otherwise returns at once.
     fn wait_for<'a>(&'a self, _server_name: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(std::future::ready(()))
     }
@@ -105,8 +106,9 @@ impl CertificateStore {
         self.issuer.get_or_init(|| issuer);
     }
 
-    /// Returns the certificate for the server name that a client asks for. A valid file is
-    /// preferred, then a certificate from the issuer, and last a file that has expired.
+    /// Returns the certificate for the server name that a client asks for. In order of preference,
+    /// this is a valid certificate from a file, one from the `Issuer` (the ACME client), or an
+    /// expired one from a file.
     pub fn named(&self, hello: &ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.find(hello.server_name()?, hello.signature_schemes())
     }
@@ -265,8 +267,8 @@ pub fn is_near_end(validity_s: &Range<i64>, now_s: i64) -> bool {
 /// A certificate is never considered close to expiry with more than 30 days left. The certificates
 /// of agents have the same threshold.
 const NEAR_END_S_MAX: i64 = 30 * 24 * 3600;
-/// A short-lived certificate is close to expiry when a quarter of its lifetime is left, because
-/// other programs renew it when a third is left.
+/// A short-lived certificate counts as close to expiry when a quarter of its lifetime is left.
+/// Other programs renew a certificate when a third is left, so by then its renewal is overdue.
 const NEAR_END_LIFE_PARTS: i64 = 4;
 /// The shortest pause between checks of the certificate files. A new file is loaded only after two
 /// checks, so tests use a shorter pause to run quickly.

@@ -35,7 +35,8 @@ pub struct Config {
     /// configured, or once `Edge` has taken them out to activate them.
     pub(crate) tls: Option<PreparedTls>,
     pub(crate) mesh: Option<MeshTls>,
-    /// Decides how long each connection into the mesh may be used.
+    /// Limits how long the load balancer keeps each connection to a mesh service, so that no
+    /// connection outlives its certificates.
     pub(crate) mesh_lifetimes: Option<LifetimeSource>,
     pub(crate) mesh_refusal: Option<MeshRefusal>,
     /// The access log and the tracer.
@@ -131,9 +132,10 @@ impl Config {
         })
     }
 
-    /// Sets the TLS identity with which the load balancer calls services in the mesh. As long as
-    /// the setting `mesh_service` is unchanged, every reload must pass the same identity. The
-    /// existing backends can survive such a reload, and would go on using the old one.
+    /// Sets the TLS identity with which the load balancer calls services in the mesh.
+    ///
+    /// On a reload, pass the same `mesh` as before, unless the setting `mesh_service` has changed.
+    /// Existing backends can survive the reload, and would not pick up a different one.
     pub fn with_mesh(self, mesh: MeshTls) -> Config {
         Config {
             mesh: Some(mesh),

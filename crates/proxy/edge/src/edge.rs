@@ -39,7 +39,8 @@ pub struct Edge {
 
 /// The state that is needed to change routes and backends. Requests never access it.
 pub(crate) struct State {
-    /// The working copy of the routes and settings, which is published at the end of each change.
+    /// The editable copy of the routes and settings. After each change, a clone is stored in
+    /// `Shared`, where the threads that serve requests read it.
     routing: Routing,
     backends: Backends,
     /// The files of users and passwords for basic authentication.
@@ -240,8 +241,11 @@ impl Edge {
         backend.map(|backend| backend.status()).unwrap_or_default()
     }
 
-    /// Returns the instances of a service if the balancer has `service = "*"`. The first call
-    /// starts to watch the service, and the result is `None` until the catalog has been read.
+    /// Returns the instances that a request for `service` would reach. This is meant for balancers
+    /// with the setting `service = "*"`, where each request's host name selects the service.
+    ///
+    /// The first call starts a catalog watch for the service, and the result is `None` until that
+    /// watch has delivered its first result.
     pub fn named_instances(&self, service: &str) -> Option<Vec<BalancedInstance>> {
         let slot = lock(&self.state).backends.by_host();
         match slot.backend() {

@@ -31,7 +31,8 @@ pub(crate) struct OpenExchange {
     response_steps: Cell<usize>,
     /// True if the client uses TLS, either to this balancer or to a proxy in front of it.
     is_secure: Cell<bool>,
-    /// The request's places in the limits on concurrent requests, which are freed when it ends.
+    /// The permits that this request holds from limits on concurrent requests. They are released
+    /// when the request ends.
     permits: RefCell<Vec<Permit>>,
     stickiness: Cell<Option<Stickiness>>,
     /// The request's record for the log, which is completed when the exchange is dropped.
@@ -45,9 +46,10 @@ pub(crate) struct OpenExchange {
 struct Stickiness {
     /// The backend and the instance that the client's sticky cookie asks for.
     sent: Option<Affinity>,
-    /// The index of the backend that was chosen.
+    /// The index of the chosen backend, among those over which the route splits its traffic.
     split: usize,
-    /// Identifies the last instance that was tried. `None` if that instance has failed.
+    /// The hash by which the sticky cookie will name the instance that is serving the request.
+    /// `None` if no instance has been tried yet, or if the last one has failed.
     pin: Option<u64>,
 }
 
@@ -66,9 +68,10 @@ impl OpenExchange {
         self.route.get_or_init(|| entry.clone());
     }
 
-    /// Records that the request has passed the route's step at index `position`, and that this step
-    /// edits response headers. If a later step refuses the request, the error response gets only
-    /// the edits of the steps up to this one.
+    /// Records that the request has reached the route's middleware at index `position`, which edits
+    /// response headers. The response will pass through the middleware in reverse, from `position`
+    /// down to 0. So if later middleware refuses the request, the error response gets only these
+    /// edits.
     pub fn apply_response_steps_from(&self, position: usize, is_secure: bool) {
         self.response_steps.set(position + 1);
         self.is_secure.set(is_secure);

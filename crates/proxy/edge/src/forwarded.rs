@@ -25,7 +25,7 @@ pub(crate) fn remember(head: &mut Parts) {
     }
 }
 
-/// Returns the addresses that the request claims to have passed before it reached the direct peer.
+/// Returns the addresses in the `X-Forwarded-For` header as the client sent it. They may be forged.
 pub(crate) fn earlier_hops(head: &Parts) -> impl Iterator<Item = IpAddr> {
     let values = head
         .extensions

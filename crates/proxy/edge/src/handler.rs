@@ -31,7 +31,7 @@ use crate::steps::headers::{self, X_REAL_IP, host_of};
 use crate::steps::{Authentication, PlannedStep, forbidden};
 use crate::{forwarded, split, tls, trailers};
 
-/// Takes one request from the route lookup to the choice of its backend.
+/// Handles one HTTP request: finds its route, runs the route's middleware, and chooses a backend.
 pub(crate) struct RequestHandler<'a> {
     session: Rc<HttpSession>,
     /// The client's address. Behind a trusted proxy, this is the address that the proxy reports.
@@ -69,7 +69,7 @@ struct BackendChoice {
 
 /// The reason why running a route's steps has stopped.
 enum Stop<'e> {
-    /// The request has passed all steps.
+    /// All of the route's middleware has run, and has let the request pass.
     Finished,
     /// The route requires authentication next. That check is asynchronous, so it has not run yet.
     Authenticate(&'e Authentication),
@@ -144,7 +144,8 @@ impl<'a> RequestHandler<'a> {
         self.find_and_finish(head).await
     }
 
-    /// Looks up the route, waiting for the service tags to be read if necessary, and then runs it.
+    /// Looks up the request's route, and then handles the request according to it. If the routes
+    /// from service tags have not been read yet, the lookup may wait for them.
     async fn find_and_finish(mut self, head: &mut Parts) -> Result<Decision, Refusal> {
         let shared = self.session.port.shared.clone();
         let has_all_routes = shared.is_complete();
@@ -163,7 +164,8 @@ impl<'a> RequestHandler<'a> {
         }
     }
 
-    /// Runs the remaining steps, including those that have to wait, and then the route's action.
+    /// Runs the rest of the route's middleware, including asynchronous authentication. Then carries
+    /// out the route's action, such as forwarding the request.
     async fn finish(mut self, entry: Arc<Entry>, head: &mut Parts) -> Result<Decision, Refusal> {
         loop {
             let authentication = match self.run_steps(&entry, head)? {
@@ -187,8 +189,10 @@ impl<'a> RequestHandler<'a> {
         }
     }
 
-    /// Looks up the request's route, and checks the client certificate. Unless `has_all_routes` is
-    /// true, only a route from the settings can be found, because some service tags are unread.
+    /// Looks up the request's route, and checks the client certificate.
+    ///
+    /// `has_all_routes` is false until the routes in service tags have been read from the catalog.
+    /// Until then, only routes from the configuration file are returned.
     fn find(
         &mut self,
         routing: &Routing,
@@ -271,7 +275,8 @@ impl<'a> RequestHandler<'a> {
         }
     }
 
-    /// Runs the route's steps from `next_step` on, as far as that is possible without waiting.
+    /// Runs the route's middleware, starting at the index `next_step`. Stops before an
+    /// authentication, because that is asynchronous.
     fn run_steps<'e>(
         &mut self,
         entry: &'e Arc<Entry>,
@@ -321,8 +326,9 @@ impl<'a> RequestHandler<'a> {
         Ok(Stop::Finished)
     }
 
-    /// Returns true if a list of addresses refuses the client or, on a route that tests every hop,
-    /// any proxy that the request has passed through.
+    /// Returns true if `list`, an IP allow list or deny list, refuses the request. Normally only
+    /// the client's address is checked. Routes from Fabio tags also check the direct peer and every
+    /// address in `X-Forwarded-For`.
     fn is_refused_by(&self, list: &Step, route: &Route, head: &Parts) -> bool {
         if list.refuses_client(self.client_ip) {
             return true;
@@ -336,7 +342,8 @@ impl<'a> RequestHandler<'a> {
         hops.any(|hop| list.refuses_hop(hop, is_trusted(hop)))
     }
 
-    /// Carries out the route's action, once the request has passed all steps.
+    /// Carries out the route's action, such as forwarding or redirecting the request. This is
+    /// called after all of the route's middleware has let the request pass.
     fn act(&mut self, entry: &Arc<Entry>, head: &mut Parts) -> Result<Decision, Refusal> {
         let plan = Plan::of(entry)?;
         let BackendChoice { split_index, pin } = match &entry.route.action {
@@ -458,8 +465,8 @@ impl<'a> RequestHandler<'a> {
         })
     }
 
-    /// Returns the state that is kept until the request ends, such as its permits and its log
-    /// record. The state is created on first use.
+    /// Returns the state that must live until the request ends, such as its log record and its
+    /// permits from concurrency limits. The state is created on first use.
     fn exchange(&mut self, entry: &Arc<Entry>) -> &OpenExchange {
         self.exchange.get_or_insert_with(|| {
             let exchange = Rc::new(OpenExchange::default());

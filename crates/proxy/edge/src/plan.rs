@@ -37,7 +37,8 @@ pub(crate) struct PlannedSplit {
     /// The value that replaces the request's `Host` header.
     pub host: Option<HeaderValue>,
     pub rewrites: Box<[Rewrite]>,
-    /// When this split was created, on the balancer's monotonic clock.
+    /// When this value was created, on the balancer's monotonic clock. A new backend gets traffic
+    /// for a short time from then on, even if its instances are not known yet.
     pub planned_at: Duration,
 }
 
@@ -65,11 +66,11 @@ impl Plan {
         }
     }
 
-    /// Returns the executable form of the route in `entry`. It is attached to the entry before the
-    /// route table becomes visible to requests.
+    /// Returns the `Plan` (the backends and middleware state) of the route in `entry`. Each entry
+    /// is given its `Plan` before requests can see the entry.
     ///
     /// # Errors
-    /// Fails if nothing has been attached to the entry yet.
+    /// Fails if the entry has no `Plan` yet.
     pub fn of(entry: &Entry) -> Result<&Plan, Refusal> {
         entry.attached().ok_or_else(closed)
     }

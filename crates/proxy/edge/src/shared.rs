@@ -32,7 +32,8 @@ pub(crate) struct Shared {
     is_complete: AtomicBool,
     /// Wakes the tasks that wait for `is_complete`.
     completed: Notify,
-    /// True once a wait for the complete route table has timed out.
+    /// True once a request or TLS handshake has timed out while waiting for `is_complete`. Later
+    /// ones then do not wait at all.
     has_wait_timed_out: AtomicBool,
 }
 

@@ -10,14 +10,17 @@ use tribune_routes::model::Forward;
 
 use crate::plan::PlannedSplit;
 
-/// Which instances are counted to find the weight of a split.
+/// A route can divide its traffic among several backends, whose weights depend on their numbers of
+/// instances. This enum says which instances are counted.
 #[derive(Clone, Copy)]
 enum Counting {
-    /// Only the instances that work.
+    /// Counts only the instances that can take requests, which excludes ejected and drained ones.
     Working,
-    /// All instances, working or not. A list that has not been fetched yet counts as one.
+    /// Counts all instances of the backend, even ejected and drained ones. If they have not been
+    /// fetched from the catalog yet, the backend is assumed to have one instance.
     Possible,
-    /// Every split counts as one instance, so that only the configured shares of traffic matter.
+    /// Pretends that every backend has exactly one instance, so that only the configured shares of
+    /// traffic decide.
     SharesOnly,
 }
 
@@ -34,8 +37,9 @@ impl Counting {
     }
 }
 
-/// Returns the index of the split that `random`, a random number or a hash, selects. The
-/// `preferred` split is chosen instead if its current weight is not zero.
+/// Chooses one of a route's backends, and returns its index in `splits`. The choice is weighted,
+/// and is determined by `random`, a random number or a hash. The backend `preferred` always wins,
+/// unless it should get no traffic at the moment.
 pub(crate) fn choose(
     forward: &Forward,
     splits: &[PlannedSplit],
@@ -43,9 +47,9 @@ pub(crate) fn choose(
     preferred: Option<usize>,
 ) -> usize {
     let now = now();
-    // Weight the route's backends by their working instances. If there are none, weight them by all
-    // instances that might work. If there are none of those either, use the configured shares of
-    // traffic alone, so that the client's error comes from a backend that is meant to get traffic.
+    // Use the first way of counting instances that gives some backend a weight above zero. The last
+    // way ignores instances altogether. The request will then probably fail, but the error comes
+    // from a backend that is configured to get traffic.
     for counting in [Counting::Working, Counting::Possible, Counting::SharesOnly] {
         let counts: SmallVec<[usize; 8]> = splits
             .iter()
@@ -72,8 +76,9 @@ pub(crate) fn choose(
 /// are still being fetched from the catalog, the count is 1. Otherwise the backend that was fetched
 /// first would get all clients, and sticky cookies would keep them there.
 fn working(selection: &Selection, age: Duration, now: Duration) -> usize {
-    // The instances are kept only because their agents may be restarting. No health checks run
-    // meanwhile, so none of the instances counts as working.
+    // The backend's instances are no longer healthy in the catalog, and are only remembered in case
+    // their agents are restarting. No health checks run meanwhile, so none of them counts as
+    // working.
     if selection.is_away() {
         return 0;
     }

@@ -19,12 +19,12 @@ pub(crate) struct Sticky {
     split_hashes: Vec<u64>,
 }
 
-/// The split and the instance to which a sticky cookie ties a client.
+/// The content of a sticky cookie: the backend and the instance to which a client should return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Affinity {
-    /// The index of the client's backend, among those over which the route splits its traffic.
+    /// The index of the backend that the sticky cookie names, in the route's list of backends.
     pub split: usize,
-    /// The hash that identifies the instance.
+    /// A hash that identifies the service instance to which the client's requests should go.
     pub pin: u64,
 }
 
@@ -81,8 +81,8 @@ impl Sticky {
     }
 }
 
-/// Returns the 32-bit hash that represents a split in the cookie. The hash depends only on the
-/// backend, so it survives changes to the shares or to the order of the splits.
+/// Returns the 32-bit hash by which a sticky cookie names a backend. It depends only on the backend
+/// itself, so cookies stay valid if a route's backends are reordered or given other weights.
 fn split_hash(key: &BackendKey) -> u64 {
     let subset_texts = match &key.subset {
         Subset::All => Vec::new(),

@@ -13,15 +13,17 @@ use crate::plan::Plan;
 use crate::steps::headers::{are_alike, remove_if};
 use crate::steps::{Authentication, PlannedStep};
 
-/// Returns a function that removes the forbidden trailers from a request on the route `entry`.
-/// `recorder` logs and traces requests, and sets some headers of its own.
+/// Returns a function that filters the trailers of a request on the route `entry`. It removes each
+/// trailer that has the name of a header that this proxy sets or removes, so that clients cannot
+/// forge those headers. This includes the headers that `recorder` sets for logging and tracing.
 pub(crate) fn filter(
     entry: Arc<Entry>,
     recorder: Option<Arc<Recorder>>,
 ) -> Box<dyn Fn(&mut HeaderMap)> {
     Box::new(move |trailers| {
         let Ok(plan) = Plan::of(&entry) else {
-            // Without the route's steps, no trailer is known to be safe.
+            // Without the route's `Plan`, we cannot tell which headers the route sets. Any trailer
+            // might forge one of them, so remove all trailers.
             trailers.clear();
             return;
         };
@@ -32,7 +34,8 @@ pub(crate) fn filter(
     })
 }
 
-/// Returns true if the proxy may write the header `name` regardless of the route's steps.
+/// Returns true if the proxy may set the request header `name` on any route, whatever middleware
+/// that route has.
 fn is_reserved(name: &str, recorder: Option<&Recorder>) -> bool {
     let recorder_headers = recorder.into_iter().flat_map(Recorder::written_headers);
     RESERVED
@@ -61,6 +64,7 @@ fn controls_header(step: &PlannedStep, name: &str) -> bool {
     }
 }
 
-/// The trailers that this module removes on every route. `Authorization`, `X-Forwarded-For` and
-/// similar ones are not listed, because the `tribune_balancer` crate already removes them.
+/// Headers that the proxy sets itself. Trailers with these names are removed on every route, so
+/// that a client cannot forge them. The `tribune_balancer` crate does the same for `Authorization`,
+/// `X-Forwarded-For` and similar headers.
 const RESERVED: [&str; 2] = ["x-client-subject", "x-replaced-path"];

@@ -44,16 +44,16 @@ pub(crate) fn without_login(url: &[u8]) -> Cow<'_, [u8]> {
     }
     let text = String::from_utf8_lossy(url);
     let parts = Url::split(&text);
-    // A URL with a valid host and no login has its `@` in the path or the query, which is harmless.
+    // The URL contains an `@`. If it has a valid host and no `user:password@` part, the `@` is in
+    // the path or the query, and there is no login to hide.
     if parts.login.is_none() && parts.has_valid_host() {
         return url.into();
     }
     let mut redacted_bytes = Vec::new();
     redact(url, &mut |piece| redacted_bytes.extend_from_slice(piece));
     let redacted = String::from_utf8_lossy(&redacted_bytes);
-    // The URL contained an `@`, which may end a `user:password@` part. If that `@` was redacted
-    // along with a query parameter, the end of the password cannot be found anymore, so the whole
-    // URL is hidden.
+    // Redacting the query may have removed the `@` that marks the end of `user:password@`. Part of
+    // a password could then remain unrecognised, so hide the whole URL.
     let safe_url = if redacted.contains('@') {
         replace_login(&redacted, "REDACTED@")
     } else {

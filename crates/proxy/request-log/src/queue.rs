@@ -18,7 +18,8 @@ pub(crate) struct Queue {
 #[repr(align(128))]
 pub(crate) struct Shard(Mutex<Batch>);
 
-/// The items that wait in one shard.
+/// The log lines or trace spans that one shard of the queue holds until the worker thread takes
+/// them.
 #[derive(Default)]
 pub(crate) struct Batch {
     /// The encoded items, one after the other.

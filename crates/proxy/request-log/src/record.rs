@@ -141,7 +141,9 @@ impl Record {
         self.sent_bytes.set(self.sent_bytes.get() + bytes as u64);
     }
 
-    /// Adds the request id to the response. `problem` is empty unless the proxy itself responds.
+    /// Records the status and the time of the response, and adds the `X-Request-Id` header if the
+    /// request has an id. If the proxy has generated the response itself, `problem` says why.
+    /// Otherwise it is empty.
     pub fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
         self.response.set(Some((status, self.began.elapsed())));
         if !problem.is_empty() {

@@ -20,16 +20,19 @@ pub(crate) struct Worker {
 #[derive(Default)]
 struct Signal {
     state: Mutex<State>,
-    /// Notified when the priority rises, and when a round finishes.
+    /// Notified when the worker thread is asked to process its queue more urgently, and each time
+    /// that it has finished processing it.
     changed: Condvar,
 }
 
 #[derive(Default)]
 struct State {
-    /// The most urgent request since the last round began.
+    /// How urgently the worker thread has been asked to process its queue. This is reset whenever
+    /// it starts to do so.
     priority: WakePriority,
     rounds_begun: u64,
-    /// The number of finished rounds. It is `u64::MAX` after the last one, which ends every wait.
+    /// How many times the worker thread has finished processing its queue. When the thread stops,
+    /// this becomes `u64::MAX`, so that no `flush` keeps waiting for it.
     rounds_done: u64,
 }
 
@@ -40,7 +43,8 @@ pub(crate) enum WakePriority {
     Idle,
     /// Process the queue after a short wait, during which more items can accumulate.
     Soon,
-    /// Process the queue immediately, unless the worker is backing off after a failure.
+    /// The worker thread should process its queue immediately, unless it is backing off after a
+    /// failure.
     Now,
     /// Process the queue immediately, even if the worker is backing off after a failure.
     Flush,
@@ -143,7 +147,8 @@ impl Signal {
         state.rounds_begun + 1
     }
 
-    /// Waits until the next round is due. Returns the priority with which it was requested.
+    /// Blocks the worker thread until it is time to process the queue again. Returns the highest
+    /// priority with which the thread was woken since it last started to do so.
     fn begin_round(&self, next: &NextRound, gather_time: Duration) -> WakePriority {
         let mut state = lock(&self.state);
         if matches!(next, NextRound::OnDemand) {

@@ -84,7 +84,8 @@ impl AccessLog {
             Err(_) => false,
         };
         if !is_queued {
-            // This line is lost, and with it the count of earlier losses that it carried.
+            // This line could not be queued. It was meant to report `dropped_before` lost lines, so
+            // put those back into the counter, and add one for this line.
             self.dropped.fetch_add(dropped_before + 1, Relaxed);
         }
     }

@@ -32,7 +32,7 @@ const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
 /// application's own timeout takes effect first.
 const RESPONSE_TIMEOUT: GoDuration = GoDuration::from_secs(3600);
 
-/// The backends for the targets of the current plan.
+/// The load balancer backends of this proxy, one for each destination in its current configuration.
 #[derive(Default)]
 pub(crate) struct Backends {
     pub all: Vec<Arc<Planned>>,
@@ -152,7 +152,8 @@ impl Backends {
             .any(|target| target.files.ca.is_some() && !is_current(target))
     }
 
-    /// Passes a new list of instances to the backends of its source, and keeps it for later ones.
+    /// Passes a new list of instances to the backends that call `instances.source`, such as a
+    /// service or a prepared query. The list is also stored for backends that are created later.
     pub fn follow(&mut self, instances: Instances) {
         for planned in &self.all {
             planned.follow(&instances);
@@ -252,7 +253,8 @@ impl Planned {
         self.file_stamps == file_stamps(&self.target)
     }
 
-    /// Makes the backend use these instances, unless they belong to another source.
+    /// Makes the backend use these instances, if they belong to the service, prepared query or
+    /// address that it calls. Otherwise does nothing.
     fn follow(&self, instances: &Instances) {
         let Instances {
             source,

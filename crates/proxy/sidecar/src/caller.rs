@@ -29,7 +29,8 @@ use crate::tls::{
 pub struct Caller {
     service: String,
     own_certificate: Arc<OwnCertificate>,
-    /// A watch channel, so that `ready` can wait until the agent has supplied everything.
+    /// A watch channel, so that `ready` can wait until the agent has supplied both the leaf
+    /// certificate and the CA roots.
     credentials: watch::Sender<Credentials>,
 }
 

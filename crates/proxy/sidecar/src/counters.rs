@@ -20,15 +20,15 @@ pub(crate) const PERIOD_S: u64 = 10;
 /// How often the proxy reports each service that has called it, even if there were no new calls. A
 /// newly elected leader learns from these reports which services call which.
 pub(crate) const REMINDER_S: u64 = 60;
-/// How often the proxy reports its call counts while calls are failing, in seconds. If the reports
-/// come less often than this, the leader concludes that the failures have stopped.
+/// How often the proxy reports its call counts while calls are failing, in seconds. The leader
+/// relies on this frequency: it takes a longer silence to mean that the failures have stopped.
 const URGENT_PERIOD_S: u64 = 2;
 /// If at least this percentage of calls fails, the proxy reports its call counts every
 /// `URGENT_PERIOD_S` instead of every `PERIOD_S`.
 const URGENT_ERRORS_PERCENT_MIN: u64 = 1;
-/// The calling proxy normally leaves it to the destination's proxy to report calls to the leader.
-/// For this long after a failure, it reports all of its calls itself, so that the leader can
-/// compute the failure rate.
+/// For this many seconds after a failed outgoing call, the proxy reports all its calls to that
+/// destination, including the successful ones. The leader needs both numbers to compute a failure
+/// rate. At other times, only the destination's proxy reports the calls.
 const AFTER_FAILURE_S: u64 = 60;
 
 /// The calls that one listener gets from one source for one destination.
@@ -37,9 +37,11 @@ pub(crate) struct Counters {
     requests: AtomicU64,
     errors: AtomicU64,
     denied: AtomicU64,
-    /// The errors that the caller's proxy counts too, such as a response that breaks off after its
-    /// head. Unlike the totals above, `late_errors`, `latencies` and `cause` are reset by each
-    /// report.
+    /// How many of the `errors` the caller's proxy has counted too, such as responses that broke
+    /// off after their head. The leader uses this to avoid counting them twice.
+    ///
+    /// Each report resets `late_errors`, `latencies` and `cause`, while the other fields keep
+    /// growing.
     late_errors: AtomicU64,
     latencies: [AtomicU32; Latencies::BUCKETS as usize],
     cause: LastCause,
@@ -80,8 +82,8 @@ impl Counters {
         self.errors.fetch_add(1, Relaxed);
     }
 
-    /// Notes that an error passed to `add_error` is also counted by the caller's proxy. The leader
-    /// receives reports from both proxies, and would otherwise count the error twice.
+    /// Marks one error from `add_error` as late, which means that the caller's proxy counts it too.
+    /// The leader receives reports from both proxies, and would otherwise count the error twice.
     pub fn add_late_error(&self) {
         self.late_errors.fetch_add(1, Relaxed);
     }
@@ -113,7 +115,8 @@ impl Counters {
     }
 }
 
-/// The counters of calls from one source, and what has been reported about them.
+/// Counts the calls that this proxy receives from one service, and tracks how many of them it has
+/// already reported to its agent.
 #[derive(Default)]
 pub(crate) struct Incoming {
     pub counters: Arc<Counters>,
@@ -123,8 +126,9 @@ pub(crate) struct Incoming {
 }
 
 impl Incoming {
-    /// Returns the calls since the last report, if a report is due in this second. The first call,
-    /// the first error and the first denial are reported at once.
+    /// Returns the traffic received from the service `source` since the last report, or `None` if
+    /// no report is due in this second. The very first request, error and denial from `source` each
+    /// make a report due at once.
     pub fn report(&mut self, second: u64, source: &str) -> Option<ReceivedCalls> {
         let totals = self.counters.read();
         let before = self.reported;
@@ -134,8 +138,8 @@ impl Incoming {
             denied: totals.denied - before.denied,
             was_allowed: totals.requests > 0,
         };
-        // If no call was allowed since the last report, treat denied calls as errors, so that they
-        // are reported just as quickly.
+        // Errors make the proxy report more often. If every call since the last report was denied,
+        // count the denials as errors here, so that they have the same effect.
         let denied = if calls.requests == 0 { calls.denied } else { 0 };
         let tally = Tally {
             calls: calls.requests + denied,
@@ -234,8 +238,8 @@ impl SentCounters {
 pub(crate) struct Outgoing {
     pub counters: Arc<SentCounters>,
     pace: Pace,
-    /// The time, in seconds, at which this proxy stops reporting its calls to the target. Each
-    /// failure moves it to `AFTER_FAILURE_S` later.
+    /// Outgoing calls are reported only for `AFTER_FAILURE_S` after the most recent failure. This
+    /// is the second at which that period ends.
     quiet_from: u64,
 }
 
@@ -286,8 +290,8 @@ impl Tally {
 /// are failing, and once more when they succeed again.
 #[derive(Default)]
 struct Pace {
-    /// The earliest second in which call counts may again be reported ahead of the regular
-    /// schedule.
+    /// The earliest second at which the next urgent report may be sent. This keeps urgent reports
+    /// at least `URGENT_PERIOD_S` apart.
     next_second: u64,
     /// True if the last report had at least `URGENT_ERRORS_PERCENT_MIN` percent of errors.
     was_failing: bool,

@@ -21,7 +21,8 @@ pub(crate) struct HeaderChanges(Vec<Change>);
 
 #[derive(Clone)]
 enum Change {
-    /// A change without variables, which is ready to be applied.
+    /// A header edit that contains no variables such as `%PROTOCOL%`, and so can be applied as it
+    /// is.
     Fixed(HeaderChange),
     /// Adds a header whose value contains variables, which are filled in for each request.
     Fill(HeaderName, Vec<Part>),
@@ -55,7 +56,8 @@ impl HeaderChanges {
         HeaderChanges(changes)
     }
 
-    /// Returns the changes with their variables filled in, or `None` if they contain no variable.
+    /// Returns a copy of these header edits in which variables such as `%PROTOCOL%` are replaced by
+    /// their values for this request. Returns `None` if there are no variables.
     pub fn filled(&self, head: &Parts, sender: Sender) -> Option<HeaderChanges> {
         let has_variables = self
             .0

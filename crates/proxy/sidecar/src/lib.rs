@@ -66,7 +66,8 @@ const REMINDER_TICKS: u64 = 60;
 /// The capacity of the queue of reports to the agent, enough for one report for each service of the
 /// largest gateway.
 const REPORTS_MAX: usize = 16_384;
-/// The plan's version before the first plan arrives, and if the agent expects no report on it.
+/// Stands for a proxy configuration without a version number. The proxy starts with this value, and
+/// an agent sends it if it expects no confirmation that the configuration was applied.
 const NO_VERSION: u64 = 0;
 
 /// Sends a message from the proxy to its agent, such as a heartbeat or call counts.
@@ -304,8 +305,9 @@ impl Sidecar {
         }
     }
 
-    /// Gives each listener of the plan a port with its current routes, and closes the other ports.
-    /// New ports are not opened yet.
+    /// Updates `self.ports` to match the listeners in the proxy's configuration. Existing ports get
+    /// their new routes, and ports that are no longer configured are closed. New ports are added,
+    /// but not opened yet.
     fn update_ports(&mut self, backends: &[Option<Arc<Planned>>]) {
         let mut old_ports = std::mem::take(&mut self.ports);
         old_ports.retain(|port| !port.has_drained());
@@ -417,7 +419,8 @@ impl Sidecar {
         }
     }
 
-    /// Tells the agent which version of the plan is applied, and which part of it does not work.
+    /// Tells the agent which version of its configuration the proxy has applied, and whether any
+    /// part of it has failed.
     fn report_version(&self) {
         let report = match (self.plan.version, self.fault()) {
             (NO_VERSION, _) => return,
@@ -447,7 +450,8 @@ impl Sidecar {
 }
 
 impl Port {
-    /// Applies a new plan to this port. `planned` is the plan's listener for the port's address.
+    /// Applies a new proxy configuration, `plan`, to this port. `planned` is the listener in that
+    /// configuration that has this port's address.
     fn update(&mut self, plan: &Plan, planned: &plan::Listener, virtual_hosts: Arc<VirtualHosts>) {
         self.listener.virtual_hosts.send_replace(virtual_hosts);
         let begins_to_drain = planned.is_draining && !self.is_draining;

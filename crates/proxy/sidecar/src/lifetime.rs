@@ -20,9 +20,8 @@ use tribune_base::clock::now_s;
 use tribune_client::tls::chain::{self, Role};
 use tribune_pki::{CertificateInfo, OwnCertificate};
 
-/// A connection stops taking new requests halfway to its certificates' expiry, or when this proxy's
-/// certificate is renewed. It waits at least this long to do so, so that it can carry the request
-/// for which it was opened.
+/// The minimum time for which a new connection takes requests, even if a certificate is about to
+/// expire or has just been renewed. This lets it carry the request for which it was opened.
 const USE_TIME_MIN: Duration = Duration::from_millis(500);
 /// The shortest time between two warnings about closed connections. When a certificate expires or a
 /// root is removed, many connections close at once, and would otherwise flood the log.
@@ -59,8 +58,9 @@ impl Handshake<'_> {
 
         let retirement = async move {
             sleep_until(began + USE_TIME_MIN).await;
-            // The connection stops taking new requests halfway to the certificates' expiry, or
-            // earlier if this proxy's certificate is renewed.
+            // Stop taking new requests when half of `time_left` has passed, which is the time from
+            // the handshake until either side's certificate expires. Stop earlier if this proxy's
+            // certificate is renewed.
             let _ = timeout_at(began + time_left / 2, wait_for_renewal(own_certificate)).await;
         };
         let peer_chain = self.peer_chain.to_vec();

@@ -39,9 +39,9 @@ use crate::traces::{TracedSession, is_traced};
 /// How long the result of a test connection to the application is cached. Any client can ask for
 /// such a test, so without the cache a client could flood the application with connections.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(5);
-/// The timeout for a test connection to the application. `tribune why connection` triggers the test
-/// with a TLS handshake, and must get the result before it gives up on that handshake, so this
-/// timeout is the shorter one.
+/// The timeout for a test connection from the proxy to its application. The command `tribune why
+/// connection` requests this test through a TLS handshake. The test must end before the command's
+/// handshake times out, or the command would get no result.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct Listener {

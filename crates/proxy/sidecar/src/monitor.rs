@@ -47,7 +47,8 @@ struct State {
     pairs: BTreeMap<PairKey, Incoming>,
     /// The calls that the proxy has sent, for each target.
     callees: Vec<Callee>,
-    /// The warnings logged in the current period, each as its message followed by its details.
+    /// The warnings that were logged recently, so that they are not repeated. Each entry is a
+    /// message followed by its details. The set is cleared every `PERIOD_S` seconds.
     warned: BTreeSet<String>,
     /// The backends whose instances the metrics describe.
     backends: Vec<Arc<Planned>>,
@@ -110,9 +111,10 @@ impl Monitor {
         if !has_room && !source.is_empty() {
             WILDCARD.clone_into(&mut key.source);
         }
-        // Above `PAIRS_MAX`, new callers are counted together under `*`, so only a new destination
-        // in the proxy's configuration adds an entry to `pairs`. That growth is limited too: beyond
-        // twice `PAIRS_MAX`, calls go to counters that nobody reads.
+        // `pairs` has one entry for each combination of caller and destination. Once it has
+        // `PAIRS_MAX` entries, new callers share the name `*`, but each new destination still adds
+        // an entry. So there is also a hard limit of twice `PAIRS_MAX`, beyond which new
+        // combinations are not counted at all.
         let is_counted = state.pairs.len() < 2 * PAIRS_MAX || state.pairs.contains_key(&key);
         let counters = if is_counted {
             state.pairs.entry(key).or_default().counters.clone()
@@ -251,8 +253,9 @@ impl Monitor {
 }
 
 impl State {
-    /// Adds the received calls that are due to the report of the called service. Callers without a
-    /// certificate are left out.
+    /// Collects the counts of incoming calls that should be reported in this second. They are added
+    /// to `by_service` under the name of the called service. Callers without a certificate are left
+    /// out.
     fn collect_received_calls(&mut self, by_service: &mut SortedMap<String, CallReport>) {
         for (key, incoming) in &mut self.pairs {
             let has_certificate = !key.source.is_empty();
@@ -263,7 +266,8 @@ impl State {
         }
     }
 
-    /// Adds the sent calls that are due to the report of the calling service.
+    /// Collects the counts of outgoing calls that should be reported in this second. They are added
+    /// to `by_service` under the name of the calling service.
     fn collect_sent_calls(&mut self, by_service: &mut SortedMap<String, CallReport>) {
         for callee in &mut self.callees {
             let Some(calls) = callee.calls.report(self.seconds) else {
@@ -284,9 +288,11 @@ impl State {
     }
 }
 
-/// Turns the calls of one service into reports of limited size. If there are only numbers of
-/// received calls, without errors or latencies, the older `Report::Calls` is used. Older agents and
-/// servers refuse `Report::Traffic`, which would cost a second request.
+/// Turns the calls of one service into reports of limited size.
+///
+/// If there are only numbers of received calls, without errors or latencies, this uses the older
+/// format `Report::Calls`. Older agents and servers refuse `Report::Traffic`, and the proxy would
+/// then have to send the numbers again.
 fn split_into_reports(mut calls: CallReport) -> Vec<Report> {
     let has_only_counts =
         |received: &ReceivedCalls| received.latencies.is_empty() && received.calls.errors == 0;

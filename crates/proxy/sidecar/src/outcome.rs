@@ -23,11 +23,12 @@ use crate::counters::{Counters, SentCounters};
 const PATIENCE_MIN: Duration = Duration::from_millis(500);
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
-/// What one proxy has counted so far for one call.
+/// Tracks whether one call through this proxy has succeeded or failed, so that the result is added
+/// to the traffic statistics only once.
 #[derive(Default)]
 pub(crate) struct CallOutcome {
-    /// The counters of the target, for a call into the mesh. They are taken out when the call is
-    /// counted, so that it is counted only once.
+    /// For a call into the mesh, the counters of calls to its destination. This becomes `None` once
+    /// the call has been counted, so that it cannot be counted twice.
     uncounted: Cell<Option<Arc<SentCounters>>>,
     /// True if the call goes to the application behind this proxy, rather than into the mesh.
     is_for_application: bool,
@@ -86,9 +87,11 @@ impl CallOutcome {
         }
     }
 
-    /// Records that the destination's proxy closed a TCP connection before sending a byte. TCP has
-    /// no error responses, so this is how a proxy signals a failure. The destination's proxy counts
-    /// the error too, provided that it has identified the calling service.
+    /// Records, in the calling proxy, that the destination's proxy closed a TCP connection before
+    /// sending a byte. TCP has no error responses, so this is how a proxy signals a failure.
+    ///
+    /// The destination's proxy also counts this failure in its own statistics, if it has identified
+    /// the calling service.
     pub fn reject(&self, counters: &Counters) {
         if let Some(sent) = self.uncounted.take() {
             sent.add_rejection();

@@ -77,10 +77,11 @@ pub(crate) fn load(target: &Target) -> Result<Option<TargetTls>, FilesError> {
     Ok(Some(TargetTls { config, lifetimes }))
 }
 
-/// Computes how long a new TLS connection to an instance may be used. Normally it ends when the
-/// instance's or the gateway's certificate expires. If the instance has accepted a gateway
-/// certificate that has already expired, that certificate is ignored, because it would end the
-/// connection at once.
+/// Computes how long a new TLS connection to an instance may be used. The connection is closed when
+/// the instance's or the gateway's certificate expires.
+///
+/// Some instances accept a gateway certificate that has already expired. In that case only the
+/// instance's certificate counts, because the connection would otherwise be closed at once.
 fn lifetime(own: &OwnCertificate, peer_chain: &[CertificateDer<'static>]) -> Lifetime {
     let own_leaf = own
         .0

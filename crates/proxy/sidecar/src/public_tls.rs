@@ -33,8 +33,11 @@ impl PublicTls {
         })
     }
 
-    /// Adds the operator's certificates to `config`, and enables session resumption. Use this only
-    /// for a listener that does not verify its clients.
+    /// Makes `config` prefer the operator's certificate files to the mesh's certificate, and
+    /// enables TLS session resumption.
+    ///
+    /// Do not use this for a listener that requires client certificates, because a resumed session
+    /// skips their verification.
     pub(crate) fn add_to(&self, config: &mut ServerConfig) {
         let store = self.store.clone();
         let mesh_resolver = config.cert_resolver.clone();

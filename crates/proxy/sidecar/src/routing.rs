@@ -30,7 +30,8 @@ pub(crate) struct Route {
     prefix_rewrite: String,
     retries: Option<Arc<RetryPolicy>>,
     splits: Vec<Split>,
-    /// True if the proxy itself responds, to show that it is alive.
+    /// True if the proxy answers this route's requests itself with status 200, instead of
+    /// forwarding them. This serves as a health check for a load balancer in front of the proxy.
     pub is_probe: bool,
 }
 
@@ -60,7 +61,8 @@ pub struct UnusableRoute {
 }
 
 impl Route {
-    /// Compiles a route. `backends` is indexed by the target positions in the route's splits.
+    /// Compiles a route from the proxy's configuration. `route` refers to its destinations by
+    /// number, and these numbers are indexes into `backends`.
     pub fn new(
         route: &plan::Route,
         backends: &[Option<Arc<Planned>>],

@@ -89,8 +89,8 @@ pub(crate) struct Peer {
 struct OpenExchange {
     connection: Rc<Connection>,
     response_headers: Arc<HeaderChanges>,
-    /// The head of the request. It is kept only if the access log needs it, or if a later change of
-    /// intentions may have to decide on the request again.
+    /// The head of the request. It is kept only for the access log, or so that the request can be
+    /// authorized again if the intentions change while it is in progress.
     head: Option<Parts>,
     /// True once a change of the intentions has denied this request.
     is_revoked: Cell<bool>,
@@ -119,7 +119,8 @@ impl Connection {
             .and_then(|id| format!("URI={id}").try_into().ok());
         let caller = identity.unwrap_or_default().service;
         let mut plan_changes = listener.virtual_hosts.subscribe();
-        // Make the first `refresh` look up the intention, in place of the default that denies all.
+        // A new connection starts with a placeholder intention that denies everything. Mark the
+        // channel as changed, so that the first `refresh` looks up the real intention.
         plan_changes.mark_changed();
         Connection {
             monitor: listener.monitor.clone(),
@@ -303,8 +304,8 @@ impl Connection {
                 is_host_planned: true,
             };
         }
-        // The connection's virtual host is gone. Another one for the same service still supplies
-        // the intentions, so that open requests can finish.
+        // The connection's virtual host has been removed from the configuration. If another virtual
+        // host serves the same service, use its intentions, so that open requests can finish.
         match virtual_hosts.of_service(&earlier.service) {
             Some(other) => Current {
                 virtual_host: earlier,
@@ -315,8 +316,8 @@ impl Connection {
         }
     }
 
-    /// Applies the newest intentions to this open connection. A denied HTTP/2 request is ended on
-    /// its own. If an HTTP/1 request or the connection itself is denied, this returns
+    /// Applies the newest intentions to this open connection. If an HTTP/2 request is denied, only
+    /// its stream is ended. If an HTTP/1 request or the connection itself is denied, this returns
     /// `Verdict::Close`.
     fn enforce_intentions(&self) -> Verdict {
         self.refresh();

@@ -40,7 +40,8 @@ pub fn follow(client: Client, name: ProxyName, updates: mpsc::Sender<Update>) ->
     boxed(async move {
         let mut has_started = false;
         let mut last_error = String::new();
-        // Since when the agent has answered every attempt with 404, as for an unknown proxy.
+        // The time of the first 404 in the current run of 404 responses. The agent answers with 404
+        // if it does not know this proxy.
         let mut unknown_since = None;
         loop {
             let why = match open(&client, &name, has_started).await {

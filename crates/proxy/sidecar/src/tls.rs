@@ -44,7 +44,8 @@ pub struct Identity {
     pub(crate) trust_domain: String,
     /// The service's current certificate and key, which a renewal replaces in place.
     own: Arc<OwnCertificate>,
-    /// The trusted roots. Open connections watch them, and end if their peer loses its trust.
+    /// The trusted CA roots. Each open connection watches them, and closes if the peer's
+    /// certificate no longer chains to one of them.
     roots: watch::Sender<RootCertStore>,
 }
 
@@ -94,8 +95,9 @@ impl Identity {
         }
     }
 
-    /// Installs a new certificate in `old` and returns `None`. If there is no old identity, or it
-    /// belongs to another trust domain, returns a new identity instead.
+    /// Applies a service's new certificate and CA roots. If `old` belongs to the same trust domain,
+    /// it is updated in place, and the result is `None`. Otherwise, the result is a new `Identity`
+    /// that replaces `old`.
     pub(crate) fn renew(
         old: Option<&Arc<Identity>>,
         new: &Certificate,
@@ -164,8 +166,9 @@ impl Identity {
         }))
     }
 
-    /// Verifies the certificate of a server of the `expected` service or, if that is `None`, of any
-    /// client.
+    /// Verifies a peer's certificate. If `expected` is set, the peer is a server, and its
+    /// certificate must name that service. With `None`, the peer is a client, and may be any
+    /// service.
     pub(crate) fn verify(
         &self,
         leaf: &CertificateDer<'_>,

@@ -125,7 +125,8 @@ pub const HABITS: &[(&str, &[&str])] = &[
     ("instances register", &["services register"]),
     ("instances deregister", &["services deregister"]),
     ("subscribe", &["watch -type=service"]),
-    // Common guesses at the commands for services and nodes.
+    // Commands for services and nodes that users often guess, each with the real commands to
+    // suggest instead.
     ("service", &["catalog services", "why service", "services"]),
     ("services list", &["catalog services"]),
     ("services get", &["why service"]),

@@ -96,7 +96,8 @@ struct Phrase {
     line: &'static str,
 }
 
-/// Returns all phrases: the commands of other tools, and those of Tribune.
+/// Returns everything against which a mistyped command is compared: Tribune's own commands, and the
+/// commands that users may know from other tools. Each comes with the Tribune command to suggest.
 fn phrases() -> impl Iterator<Item = Phrase> {
     let habits = HABITS.iter().flat_map(|(typed, lines)| {
         lines.iter().map(move |line| Phrase {
@@ -122,7 +123,8 @@ fn command_phrases() -> impl Iterator<Item = Phrase> {
     })
 }
 
-/// The suggestions from all phrases that match the typed words equally well.
+/// The command lines to suggest for what the user typed. They all fit equally well, and `rank` says
+/// how well.
 struct Match {
     rank: Rank,
     lines: Vec<&'static str>,
@@ -133,7 +135,8 @@ impl Match {
         self.rank.distance.spelling == 0
     }
 
-    /// True if there is only one suggestion, and it needs neither a correction nor a synonym.
+    /// True if there is only one suggestion, and the user's words matched it without any spelling
+    /// correction or synonym.
     fn is_exact_and_unique(&self) -> bool {
         self.is_spelled_right() && self.rank.distance.synonyms == 0 && self.lines.len() == 1
     }

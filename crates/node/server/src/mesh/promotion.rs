@@ -90,9 +90,9 @@ pub(crate) async fn obstacles(
         Ok(after) => after,
         Err(error) => return vec![error.to_string()],
     };
-    // A new primary inherits only the stored copy of the old primary's CA settings. That copy
-    // differs from the settings just fetched if a server here or in the primary is too old to
-    // replicate them.
+    // After the promotion, this datacenter inherits the primary's CA settings from `stored_copy`,
+    // its replicated copy of them. If a server in either datacenter is too old to replicate the
+    // settings, that copy is outdated, and the real settings would be lost.
     let cannot_be_inherited = primary_settings != stored_copy;
     if cannot_be_inherited && !settings.has_values_of(&ca::settings(server, &view)) {
         conflicts.push(format!(
@@ -130,8 +130,9 @@ async fn settings_of_primary(
     })
 }
 
-/// Merges the settings that are inherited from the primary into this datacenter's CA config. If the
-/// result fails validation, this datacenter's settings stay, and that is listed as a conflict.
+/// Merges the primary's CA settings into this datacenter's CA config, as a promotion would. If the
+/// merged config is invalid, this datacenter keeps its own settings, and the result's `conflicts`
+/// reports the problem.
 fn settings_after_promotion(
     server: &dyn MeshHost,
     view: &View,
@@ -200,7 +201,8 @@ pub(super) async fn inherit(
     if let Some(config) = config {
         mesh_ca.config = Some(Secret::new(Value::from(config).to_string()));
     }
-    // Record a time by which all service certificates from before the promotion have expired.
+    // Record a time by which all service certificates from before the promotion will have expired,
+    // so that their roots are not retired too early.
     let leaves_end_s = context
         .now_s
         .saturating_add_unsigned(2 * context.service_life.as_secs());

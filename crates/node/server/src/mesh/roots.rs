@@ -25,8 +25,8 @@ use super::{MeshError, MeshHost, ask_primary, ca, ledger};
 use crate::copies::CurrentContext;
 use crate::{Server, copies};
 
-/// How often the task that updates the CA roots checks this server's state for changes. It also
-/// pauses this long after an error.
+/// While the task that updates the CA roots is waiting, it checks this often whether the local CA
+/// or this server's role has changed. It also pauses this long after an error.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// A secondary datacenter compares its CA roots with the primary's at least this often, even if it
 /// has noticed no change.
@@ -47,7 +47,8 @@ pub fn run(server: Server) -> Task {
     boxed(async move {
         let mesh = &server.profile.calls.mesh;
         let mut last_logged = String::new();
-        // Wakes this task when, among other things, another datacenter becomes the primary.
+        // Wakes this task when the primary datacenter changes. The channel also reports unrelated
+        // changes, such as a failing replication token.
         let mut primary_changes = copies::state(&server).announcement();
         loop {
             primary_changes.mark_unchanged();
@@ -58,7 +59,8 @@ pub fn run(server: Server) -> Task {
                 Err(error) => Some(error.to_string()),
             };
             let Some(failing_since) = mesh.set_root_error(failure.clone()) else {
-                // The update succeeded. A secondary has already waited for the next change.
+                // The update succeeded. In a secondary datacenter, `update_roots` itself waits
+                // until the roots may have changed, so only the primary needs to wait here.
                 last_logged.clear();
                 if is_primary {
                     let _ = tokio::time::timeout(QUIET_TIME_MAX, primary_changes.changed()).await;
@@ -84,8 +86,8 @@ pub fn run(server: Server) -> Task {
 /// the CA changes here or in the primary.
 async fn update_roots(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     if is_primary {
-        // If this datacenter still stores the CA roots of a former primary, it has just become the
-        // primary. It must then create its own root, which `signing_view` does.
+        // A datacenter that still stores a former primary's CA roots has just been promoted, and
+        // may need a root of its own. `signing_view` creates that root as a side effect.
         let was_promoted = server.view().mesh_ca().primary.is_some();
         if was_promoted {
             ca::signing_view(server).await?;
@@ -110,8 +112,8 @@ async fn update_roots(server: &Server, is_primary: bool) -> Result<(), MeshError
     } else {
         None
     };
-    // If the primary has not said which datacenters have its active root, assume that some still
-    // lack it.
+    // `report` says which datacenters have not received the primary's active CA root yet. Without a
+    // report, assume that there are some.
     let may_be_lagging = report.is_none_or(|report| {
         !report
             .lagging_except(&server.mesh().settings.datacenter)
@@ -155,7 +157,8 @@ async fn update_roots(server: &Server, is_primary: bool) -> Result<(), MeshError
     Ok(())
 }
 
-/// Returns the longest time that a secondary may wait before it compares its roots again.
+/// Returns the longest time that a secondary datacenter may wait before it checks the primary's CA
+/// roots for changes again.
 fn comparison_interval(server: &Server, primary_trust: &Trust) -> Duration {
     let leaf_lifetime = ca::settings(server, &server.view()).lifetimes.leaf;
     let is_intermediate_not_valid_yet =
@@ -213,7 +216,8 @@ async fn wanted_trust(
         chain,
     });
     let is_stored = reusable.is_some() && reusable == view.mesh_ca().primary;
-    // The leader tries to replace an intermediate certificate that is not valid yet.
+    // If the primary's clock was ahead, this datacenter's intermediate certificate may not be valid
+    // yet. The leader then asks the primary for a new one, even if the roots are unchanged.
     let needs_valid_signer = current.context().is_leader
         && chains::has_early_signer(ca::context(server, view), primary_trust);
     if is_stored && !needs_valid_signer {
@@ -239,7 +243,8 @@ async fn wanted_trust(
         && view.mesh_ca().primary.is_none()
         && !current.context().was_primary();
     match ask_primary(server, primary_name, call, token.clone()).await {
-        // The new certificate is not valid yet either, so keep the stored one.
+        // We asked for a new intermediate certificate because the stored one is not valid yet. The
+        // new one has the same problem, so keep the stored one.
         Ok(MeshOutcome::Signed { pem, .. })
             if is_stored && ca::context(server, view).is_early(&pem) =>
         {
@@ -253,9 +258,10 @@ async fn wanted_trust(
             }))
         }
         Ok(_) => Err(ClusterError::UnknownRequest.into()),
-        // This datacenter is becoming the primary, but has lost its data. The old primary has
-        // already stepped down, so no datacenter can sign this one's CA key. Store the old roots
-        // without a certificate chain, which still preserves the trust domain.
+        // This datacenter is being promoted to primary, but has no copy of the mesh's CA roots, for
+        // example because it has lost its data. The old primary has already stepped down, and so
+        // refuses to sign an intermediate certificate. Store its roots without one, so that the
+        // mesh keeps its trust domain.
         Err(MeshError::NotPrimary(_)) if is_new_primary => Ok(Some(Trust {
             chain: Vec::new(),
             roots: primary_trust.roots.clone(),

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tribune_pki::built_in::Lifetimes;
 
-/// A failure to copy the CA's root certificates from the primary datacenter is reported only after
-/// it has lasted this long, which gives the leader time to store new roots.
+/// If this server lacks the primary datacenter's CA roots, that is reported as an error only after
+/// this long. A short gap is normal, because the leader needs a moment to store new roots.
 const ROOT_ERROR_DELAY: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
@@ -27,8 +27,8 @@ pub struct MeshState {
     pub(super) settings: MeshSettings,
     /// Held during a write or dry run of configuration entries, so that they run one at a time.
     pub(super) writing: tokio::sync::Mutex<()>,
-    /// The state of the signing rate limiter: the time at which the recent signatures would have
-    /// been finished at exactly the configured rate.
+    /// The rate limiter for signing certificates. Each signature moves this time forward by a fixed
+    /// interval, and requests are refused while it is too far in the future.
     pub(super) signing_until: Mutex<Option<Instant>>,
     /// Since when and why this server lacks the root certificates of the primary datacenter's CA.
     root_error: Mutex<Option<(Instant, String)>>,

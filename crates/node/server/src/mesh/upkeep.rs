@@ -29,7 +29,7 @@ struct RootMaintenance {
     /// The datacenters that the last warning listed as not answering. The warning is repeated only
     /// if this list changes.
     reported_silent: Vec<String>,
-    /// True if a warning has reported that the stored configuration is invalid.
+    /// True if this task has already warned that the CA's stored configuration is invalid.
     has_reported_config: bool,
 }
 
@@ -50,7 +50,8 @@ pub fn run(server: Server) -> Task {
     })
 }
 
-/// The datacenters without whose answer the primary cannot retire an old root.
+/// Returns the datacenters that must report which CA roots they still use before the primary can
+/// retire an old root.
 pub(crate) fn awaited_datacenters(server: &Server) -> Vec<String> {
     retirement::awaited_datacenters(
         ca::context(server, &server.view()),
@@ -59,7 +60,11 @@ pub(crate) fn awaited_datacenters(server: &Server) -> Vec<String> {
 }
 
 impl RootMaintenance {
-    /// Updates the CA's records, retires unneeded roots, and replaces the active root if it is due.
+    /// Runs one round of CA maintenance:
+    ///
+    /// 1. Records new datacenters, and how much longer each root must stay trusted.
+    /// 2. Retires the roots that no certificate needs anymore.
+    /// 3. Replaces the active root if it is old enough to be renewed.
     async fn step(&mut self, server: &Server, clock: Clock) -> Result<(), ClusterError> {
         let view = server.view();
         self.report_invalid_config(server, &view);
@@ -98,9 +103,9 @@ impl RootMaintenance {
         let asked = retirement::datacenters_to_ask(ca::context(server, &server.view()), &wan);
         let reports = ledger::survey(server, asked.clone()).await?;
         let mut decision = retirement::decide(ca::context(server, &server.view()), &wan, &reports);
-        // `decision.silent` lists the datacenters whose answer is missing. If the state changed
-        // while they were being asked, it may include one that was never asked. Do not warn about
-        // that one.
+        // `decision.silent` lists the datacenters that have not reported which roots they use. A
+        // datacenter may have become relevant only after `asked` was computed. It had no chance to
+        // report, so do not warn about it.
         decision.silent.retain(|name| asked.contains(name));
         if !decision.silent.is_empty() && decision.silent != self.reported_silent {
             tracing::warn!(

@@ -14,7 +14,8 @@ use tribune_storage::Batch;
 
 use crate::metrics::{RaftMetrics, ServerMetrics};
 
-/// The interval over which the saturation is measured.
+/// The interval over which the saturation metrics are measured. They report the share of time in
+/// which Raft or the state machine was busy.
 const WINDOW: Duration = Duration::from_secs(1);
 
 /// A batch of entries that was sent to the log, and is not visible to readers yet.
@@ -58,8 +59,7 @@ impl Meter {
         self.busy += now.saturating_sub(from);
         let window = now.saturating_sub(self.window_start);
         if window >= WINDOW {
-            // Both values are between 0 and 1. Consensus and the state machine never run at the
-            // same time, so both are shares of the same window.
+            // Report each busy time as a fraction of the elapsed window, between 0 and 1.
             let share = |part: Duration| part.as_secs_f64() / window.as_secs_f64();
             self.raft().saturation.record(share(self.busy));
             self.raft().fsm_saturation.record(share(self.applying));
@@ -108,8 +108,8 @@ impl Meter {
 
     /// Records that log entries were applied, and the resulting state became visible to readers.
     pub fn published(&mut self, now: Duration) {
-        // One call to `Replica::step` may lead to several calls of this method. Reset its duration,
-        // so that it is counted only once.
+        // One call to `Replica::step` may lead to several calls of this method. Reset
+        // `last_step_time`, so that the step's duration is counted only once.
         let step_time = std::mem::take(&mut self.last_step_time);
         self.applying += step_time;
         if let Some(PendingBatch { entries, sent_at }) = self.pending.take() {

@@ -127,7 +127,7 @@ impl<D: Disk + Clone + 'static> TurnRunner for Driver<D> {
             && let Some(job) = self.jobs.try_recv()
         {
             let Some(input) = self.input_for(job)? else {
-                // The job was `Stop`, so there is no next turn.
+                // The job was `Stop`. Returning `None` tells the caller to shut the replica down.
                 return Ok(None);
             };
             self.inputs.push(input);
@@ -224,9 +224,8 @@ impl<D: Disk + Clone + 'static> Driver<D> {
             Effect::ReadReady { request, result } => {
                 respond(&mut self.requests.reads, request, result);
             }
-            // Another server has forwarded a query, which this server drops if it is overloaded.
-            // The sender then retries, or answers the query from its own state once that has caught
-            // up.
+            // If this server is overloaded, drop a query that another server has forwarded. The
+            // forwarding server will retry, or catch up with the log and answer the query itself.
             Effect::AnswerQuery(_) if self.sender.admit(Priority::Read).is_err() => {}
             Effect::AnswerQuery(query) => {
                 let shared = self.shared.clone();
@@ -319,7 +318,8 @@ impl<D: Disk + Clone + 'static> Driver<D> {
     /// Copies a snapshot of the leader and loads it, on other threads.
     fn fetch_snapshot(&self, snapshot: RemoteSnapshot) {
         let Some((disk, _)) = &self.disk else {
-            // A server without a disk cannot store the snapshot, so report the copy as failed.
+            // A server without a disk cannot store the leader's snapshot, so report a failed
+            // download.
             let failed = Input::SnapshotFetched(None);
             return self.sender.send(ReplicaJob::Input(failed));
         };

@@ -14,10 +14,11 @@ use std::time::{Duration, Instant};
 
 use crate::fatal_errors::ServerFailure;
 
-/// New writes normally wake only the disk thread, which processes them. If it has been busy with
-/// one disk job for this long, they also wake the replica's own thread, so that a stalled disk does
-/// not delay replication. Writes that arrived earlier during the stall are processed with the next
-/// message or tick.
+/// How long the disk thread may be busy with one job before it counts as stalled.
+///
+/// Normally the disk thread also processes new writes. While it is stalled, each new write wakes
+/// the replica's own thread too, so that replication is not delayed. Writes that arrived before
+/// this limit was reached wait for the next message or timer tick.
 const DISK_WAIT_MAX: Duration = Duration::from_millis(5);
 
 pub(crate) const REPLICA_THREAD: &str = "replica";
@@ -70,14 +71,16 @@ impl Turns {
         end.unwrap_or(Err(ServerFailure::Thread(REPLICA_THREAD)))
     }
 
-    /// Waits for the lock, and runs the replica. Returns the time until the next turn, or `None` if
-    /// the replica has stopped or a thread has panicked during its turn.
+    /// Waits for the lock, and processes the replica's queued jobs. Returns the time until this
+    /// must be done again. Returns `None` if the replica has stopped, or if a thread has panicked
+    /// while holding the lock.
     fn wait_and_take_turn(&self) -> Option<Duration> {
         let mut state = self.state.lock().ok()?;
         state.turn()
     }
 
-    /// Like `wait_and_take_turn`, but also returns `None` if another thread has the turn.
+    /// Like `wait_and_take_turn`, but returns `None` instead of waiting if another thread holds the
+    /// lock.
     fn try_take_turn(&self) -> Option<Duration> {
         let mut state = self.state.try_lock().ok()?;
         state.turn()
@@ -108,15 +111,16 @@ impl Turns {
         self.disk().busy_since = is_busy.then(Instant::now);
     }
 
-    /// Wakes the replica's own thread, which then takes a turn.
+    /// Wakes the replica's own thread, which then processes the queued jobs.
     pub(crate) fn wake(&self) {
         if let Some(thread) = self.replica_thread.get() {
             thread.unpark();
         }
     }
 
-    /// Wakes the disk thread to run the replica, because a write needs that thread anyway. While
-    /// the disk thread is busy, writes accumulate into one batch.
+    /// Wakes a thread to process a newly queued write. The disk thread is preferred, because it has
+    /// to append the write to the log anyway. While it is busy, further writes accumulate into one
+    /// batch.
     pub(crate) fn wake_for_write(&self) {
         let Some(wake_disk) = self.wake_disk.get() else {
             return self.wake();
@@ -141,7 +145,8 @@ impl Turns {
 }
 
 impl State {
-    /// Runs the replica once. Returns the time until the next turn, or `None` if it is not running.
+    /// Processes the replica's queued jobs once. Returns the time until this must be done again, or
+    /// `None` if the replica is not running.
     fn turn(&mut self) -> Option<Duration> {
         if self.end.is_some() {
             return None;

@@ -47,8 +47,12 @@ pub(crate) async fn place(
             Ok(order) => return Ok(order),
             Err(error) => error,
         };
-        // If the `replaces` field may have caused the error, order again without it. The CA may
-        // lack the feature, ignore the field, or already know of another replacement.
+        // If the `replaces` field may have caused the error, order again without it. There are
+        // three cases:
+        // - The CA does not support the field.
+        // - The CA has created the order but ignored the field, which the ACME library treats as an
+        //   error.
+        // - The CA refuses, perhaps because another order already replaces the same certificate.
         let status = transport.last_response().status;
         let lacks_feature = matches!(error, Error::Unsupported(_));
         let has_ignored_field = status == StatusCode::CREATED;
@@ -63,8 +67,8 @@ pub(crate) async fn place(
         .map_err(|error| transport.explain(error))
 }
 
-/// Fetches an existing order. Returns `None` if the CA no longer has the order, or if it belongs to
-/// an earlier account.
+/// Fetches an existing order from the CA. Returns `None` if the CA no longer has it, or if it was
+/// placed with an ACME account other than `account`.
 pub(crate) async fn find(
     account: &Account,
     transport: &Transport,

@@ -21,8 +21,9 @@ use tribune_client::txn;
 use super::{Cluster, RETRY_PAUSE, decode, lock, to_json, unexpected};
 use crate::error::AcmeError;
 
-/// The shortest session TTL that servers accept by default. The TTL determines how soon another
-/// balancer takes over the orders of one that has crashed.
+/// The shortest session TTL that servers accept by default. If a balancer crashes, its locks are
+/// released when its session expires, and only then can another balancer finish its certificate
+/// orders.
 const SESSION_TTL: Duration = Duration::from_secs(10);
 const RENEWAL_PAUSE: Duration = Duration::from_secs(3);
 /// How many failures in a row are not reported. After a start, an agent needs a moment to register
@@ -44,16 +45,17 @@ pub(crate) struct HeldKey {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyStatus {
     session: Option<String>,
-    /// True if the last attempt has succeeded.
+    /// True if the most recent attempt to renew the session and to check or write its KV key
+    /// succeeded.
     is_current: bool,
-    /// Why the KV key may be missing or outdated. This is set only after several failures in a row,
-    /// or at once if an operator must fix the error.
+    /// Why the `HeldKey` is failing to maintain its KV key. This is set only after several failures
+    /// in a row, or at once if an operator must fix the error.
     pub error: Option<AcmeError>,
 }
 
 impl KeyStatus {
-    /// Returns the id of the session that holds the KV key. Returns `None` unless the last attempt
-    /// to renew the session and check the key has succeeded.
+    /// Returns the id of the session that holds the KV key. Returns `None` if there is no session,
+    /// or if it could not be confirmed at the last renewal that the session still holds the key.
     pub fn session(&self) -> Option<&str> {
         if self.is_current {
             self.session.as_deref()
@@ -64,9 +66,11 @@ impl KeyStatus {
 }
 
 impl HeldKey {
-    /// Starts the task that writes a KV key under `folder`, and keeps renewing the session that
-    /// holds it. `purpose` completes the log message "a load balancer cannot …". While the task
-    /// fails, the pauses between retries double up to `retry_pause_max`.
+    /// Starts a background task that maintains one KV key under `folder`. The task locks the key
+    /// with a Consul session, and renews that session regularly.
+    ///
+    /// `purpose` is used in the log message "a load balancer cannot {purpose}". After failures, the
+    /// pause between retries doubles up to `retry_pause_max`.
     pub fn start(
         cluster: Cluster,
         folder: String,
@@ -90,7 +94,8 @@ impl HeldKey {
         }
     }
 
-    /// Sets the value that the background task writes. `None` ends the session and deletes the key.
+    /// Sets the value that the background task writes to the KV store. With `None`, the task
+    /// destroys its Consul session, which deletes the KV key.
     pub fn set(&self, new: Option<Vec<u8>>) {
         if *self.value.borrow() != new {
             self.value.send_replace(new);
@@ -101,7 +106,8 @@ impl HeldKey {
         self.status.subscribe()
     }
 
-    /// Stops the background task and destroys the session, which deletes the key.
+    /// Stops the background task and destroys its Consul session. The servers then delete the KV
+    /// key that the session held.
     pub async fn release(&self) {
         self.task.abort();
         let last_session = self.status.send_replace(KeyStatus::default()).session;
@@ -138,7 +144,8 @@ impl Holder {
         loop {
             let value = values.borrow_and_update().clone();
             let Some(value) = value else {
-                // No key is wanted, so give up the session and wait for a value.
+                // `None` means that the KV key should not exist. Destroy the session, which deletes
+                // the key, and wait until `HeldKey::set` supplies a value.
                 if let Some(id) = session.take() {
                     destroy(self.cluster.clone(), id).await;
                 }
@@ -174,7 +181,8 @@ impl Holder {
             } else {
                 self.retry_pause(failures)
             };
-            // A new value ends the pause early.
+            // Wait before the next renewal or retry, but continue at once if `HeldKey::set` is
+            // given a new value.
             tokio::select! {
                 () = sleep(pause) => {}
                 Ok(()) = values.changed() => {}
@@ -190,8 +198,9 @@ impl Holder {
         RETRY_PAUSE.saturating_mul(factor).min(self.retry_pause_max)
     }
 
-    /// Renews or creates the session, and makes sure that the key holds `value`. `is_written` is
-    /// true if `value` has already been written with the current session.
+    /// Makes sure that this task has a live Consul session, and that a KV key locked by that
+    /// session contains `value`. `is_written` is true if `value` has already been written with the
+    /// current session.
     async fn hold(
         &self,
         session: &mut Option<String>,
@@ -207,8 +216,8 @@ impl Holder {
             }
         };
         let key = format!("{}{id}", self.folder);
-        // Somebody may have deleted the key since it was written. Checking that is only a read, so
-        // it adds nothing to the Raft log.
+        // Somebody may have deleted the key since it was written. Verify it with a read, and write
+        // it again only if necessary, because every write adds to the Raft log.
         if is_written {
             let checked = self.cluster.commit(&[txn::check_session(&key, &id)]).await;
             if checked.is_ok() {

@@ -24,8 +24,8 @@ pub(crate) use self::held_key::HeldKey;
 pub(crate) use self::secrets::{read_secret, require_no_history};
 use crate::error::AcmeError;
 
-/// The timeout for a request to the agent, in addition to any blocking wait. A working agent fails
-/// a request sooner by itself.
+/// The timeout for a request to the agent, in addition to any blocking wait. It matters only if the
+/// agent hangs, because the agent's own timeouts are shorter.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
 /// How long a blocking query waits for a change.
 const BLOCKING_WAIT: Duration = Duration::from_secs(60);
@@ -126,7 +126,7 @@ impl Cluster {
         match answer.status {
             200 => Ok(()),
             403 => {
-                // The response does not name an operation, so the error names the first one's key.
+                // A 403 response does not say which operation was denied, so blame the first one.
                 let op_index = 0;
                 Err(denied_operation(ops, op_index))
             }

@@ -41,8 +41,9 @@ impl Ages {
         }
     }
 
-    /// Returns how long the record of `name` had been unchanged at the last call of `observe`, or 0
-    /// if there was no such record.
+    /// Returns how long the `NameRecord` (the certificate state in the KV store) of the host name
+    /// `name` had been unchanged when `observe` was last called. Returns 0 if the name had no
+    /// `NameRecord`.
     pub fn age_ms(&self, name: &str) -> u64 {
         self.first_seen
             .get(name)

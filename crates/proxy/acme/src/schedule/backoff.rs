@@ -117,7 +117,9 @@ impl NameRecord {
                 self.outages = 0;
                 pause_after_ms(REFUSAL_PAUSES_MS, earlier_refusals)
             }
-            // `begin` has already counted this attempt as an outage.
+            // Any other error counts as an outage of the CA. `begin` has already incremented
+            // `outages` when the attempt started, so subtract 1 to get the number of earlier
+            // outages.
             _ => pause_after_ms(OUTAGE_PAUSES_MS, self.outages.saturating_sub(1)),
         };
         let mut pause_ms = backoff_ms.max(attempt.retry_after_ms);

@@ -18,21 +18,23 @@ use crate::records::ChallengeKind;
 /// the debt here. The debt is measured as the time that the bucket needs to drain, and each failure
 /// adds this much.
 const DEBT_PER_FAILURE_MS: u64 = 12 * MINUTE_MS;
-/// The capacity of the CA's leaky bucket, which allows a burst of five failed validations for each
-/// host name.
+/// The CA allows a burst of five failed validations for each host name. This is that allowance,
+/// expressed as the time until the CA has forgiven all five.
 const DEBT_MS_MAX: u64 = 5 * DEBT_PER_FAILURE_MS;
 /// After a failed validation, a client's TLS handshake for the host name may trigger a new
 /// certificate order, but only after one of these pauses. The pause grows with the number of recent
 /// failures that still count against the CA's rate limit.
 const VISIT_PAUSES_MS: [u64; 4] = [3 * SECOND_MS, 3 * SECOND_MS, 20 * SECOND_MS, MINUTE_MS];
-/// Once the CA has refused this many certificate orders for a host name, a client's TLS handshake
-/// triggers another order only after `LATE_VISIT_PAUSE_MS`. With a steady stream of clients, a name
-/// reaches this number in a day.
+/// Once the CA has refused more certificate orders than this for a host name, retries slow down: a
+/// client's TLS handshake triggers one only after `LATE_VISIT_PAUSE_MS`. If clients connect
+/// constantly, it takes about a day to get this many refusals.
 const FREQUENT_REFUSALS_MAX: usize = 120;
 const LATE_VISIT_PAUSE_MS: u64 = HOUR_MS;
-/// Once the CA has refused this many certificate orders for a host name, TLS handshakes from
-/// clients stop triggering new orders. Reaching this number takes about a month. The CA blocks a
-/// name after 1,152 failures in a row, and forgives only one failure per day.
+/// Once the CA has refused more certificate orders than this for a host name, clients' TLS
+/// handshakes stop triggering retries. At one retry per hour, that happens after about a month.
+///
+/// This keeps the name well below the 1,152 consecutive failures at which the CA blocks it. The CA
+/// forgives only one of those failures per day.
 const VISIT_REFUSALS_MAX: usize = 840;
 /// The ports at which the CA validates, each with its challenge.
 const VALIDATION_PORTS: [(u16, ChallengeKind); 2] =
@@ -80,8 +82,9 @@ pub(crate) struct ReachabilityHints<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EarlyRetry {
     pub at_ms: u64,
-    /// The challenge type to use, because the CA can probably reach its port (80 or 443) now. With
-    /// `None`, the retry uses the type that did not fail last time.
+    /// The challenge type for the repeated order. It is set if there are signs that the CA can
+    /// reach the port for that type (80 or 443). With `None`, the order uses the type that did not
+    /// fail last time.
     pub challenge: Option<ChallengeKind>,
     /// The retry is rate-limited as an order of this kind, which has a higher limit than
     /// [`OrderKind::Retry`].
@@ -104,10 +107,11 @@ impl FailedValidations {
     }
 
     /// Records a failed validation, and returns the time at which the CA allows the next one.
-    /// `refusals` includes this failure.
+    /// `refusals` is the number of orders that the CA has refused for this host name, including the
+    /// current one.
     pub fn add(&mut self, attempt: &AttemptContext<'_>, refusals: usize, now_ms: u64) -> u64 {
-        // Cap the debt from earlier failures, because a machine whose clock was far ahead may have
-        // set `forgiven_at_ms`.
+        // Compute how long the earlier failures still count against the CA's rate limit. Cap that
+        // time, because a machine whose clock was far ahead may have set `forgiven_at_ms`.
         let earlier_debt_ms = self.forgiven_at_ms.saturating_sub(now_ms).min(DEBT_MS_MAX);
         let debt_ms = earlier_debt_ms + DEBT_PER_FAILURE_MS;
         self.forgiven_at_ms = now_ms + debt_ms;
@@ -117,9 +121,9 @@ impl FailedValidations {
         let next_failure = 1;
         let rate_limit_wait_ms = wait_for_room_ms(debt_ms, next_failure);
         let allowed_at_ms = now_ms + rate_limit_wait_ms.max(attempt.retry_after_ms);
-        // If no load balancer has listened on port 80 or on port 443 yet, opening that port may fix
-        // the validation. Retries that clients trigger must then leave room in the CA's rate limit
-        // for one more validation.
+        // If one of the ports 80 and 443 has not been tried yet, the operator may still fix the
+        // problem by opening it. Reserve one validation in the CA's rate limit for that moment, so
+        // that retries triggered by clients cannot use them all up.
         let has_untried_port = self.ports.len() < VALIDATION_PORTS.len();
         let reserved_failures = u64::from(has_untried_port);
         let room_at_ms = now_ms + wait_for_room_ms(debt_ms, next_failure + reserved_failures);
@@ -141,7 +145,9 @@ impl FailedValidations {
             .is_some_and(|last| last.visit_at_ms.is_some())
     }
 
-    /// Returns a retry ahead of the normal backoff, if `hints` suggest that it may succeed.
+    /// Decides whether to repeat a failed certificate order before its backoff ends. Returns `Some`
+    /// if `hints` suggest that the CA can now reach the host name: a port has been opened, or a
+    /// client has connected.
     pub fn early_retry(&self, hints: ReachabilityHints<'_>) -> Option<EarlyRetry> {
         let last = self.last.as_ref()?;
         let new_port = validation_ports(hints.ports).find(|(port, _)| !self.ports.contains(port));
@@ -155,9 +161,9 @@ impl FailedValidations {
         if !hints.is_visited {
             return None;
         }
-        // A client has reached the HTTPS port, so the CA can probably reach it too, and TLS-ALPN-01
-        // should work. But if the last failure was itself a retry ahead of schedule, keep
-        // alternating between the challenge types.
+        // A client has reached the HTTPS port, so the CA probably can too. Therefore prefer the
+        // TLS-ALPN-01 challenge, which uses that port. If the previous order already skipped the
+        // backoff and still failed, use `None`, which alternates between the challenge types.
         let challenge = if last.was_early {
             None
         } else {
@@ -176,8 +182,9 @@ fn wait_for_room_ms(debt_ms: u64, failures: u64) -> u64 {
     (debt_ms + failures * DEBT_PER_FAILURE_MS).saturating_sub(DEBT_MS_MAX)
 }
 
-/// Returns how long after a failure a client's handshake may trigger a new order, or `None` if the
-/// CA has refused the name too often for that.
+/// Returns the minimum pause between a failed validation and a retry that a client's TLS handshake
+/// triggers. Returns `None` if the CA has refused the host name so often that handshakes must not
+/// trigger retries anymore.
 fn visit_pause_ms(debt_ms: u64, refusals: usize) -> Option<u64> {
     if refusals > VISIT_REFUSALS_MAX {
         return None;

@@ -13,17 +13,20 @@ use super::early::EarlyRetry;
 use super::units::{DAY_MS, HOUR_MS};
 use crate::error::AcmeError;
 
-/// The order limit for renewals, which stays below the CA's 300 orders per account in three hours.
+/// A certificate is renewed only while the account has placed fewer orders than this in the last
+/// three hours. The CA's own limit is 300.
 pub(super) const ORDERS_MAX: usize = 250;
 /// A host name's first certificate is ordered only while the account has placed fewer orders than
-/// this in the last three hours. The limit is below `ORDERS_MAX`, so that renewals remain possible.
-/// It is above the limits for retries, so that failing names cannot block new ones.
+/// this in the last three hours. The remaining orders up to `ORDERS_MAX` are reserved for renewals.
+/// Retries stop at lower limits, so that failing names cannot block new ones.
 pub(super) const FIRST_ORDERS_MAX: usize = 200;
-/// A client's TLS handshake triggers a retry only while the account has placed fewer orders than
-/// this in the last three hours. The limit is below `FIRST_ORDERS_MAX`, which applies to the
-/// retries after a load balancer starts to listen on port 80 or 443, so that those remain possible.
+/// A client's TLS handshake can trigger a retry of a failed certificate order, but only while the
+/// account has placed fewer orders than this in the last three hours. That leaves room for more
+/// promising retries, such as after a load balancer has opened port 80 or 443.
 pub(super) const CLIENT_RETRY_ORDERS_MAX: usize = 150;
-/// The order limit for all other retries, which is the lowest.
+/// A refused certificate order is retried on its regular schedule only while the account has placed
+/// fewer orders than this in the last three hours. These retries are the least important orders, so
+/// they have the lowest limit.
 pub(super) const RETRY_ORDERS_MAX: usize = 100;
 pub(super) const ORDERS_WINDOW_MS: u64 = 3 * HOUR_MS;
 pub(super) const NAMES_WINDOW_MS: u64 = 7 * DAY_MS;
@@ -32,7 +35,7 @@ const PAUSE_MS_MAX: u64 = HOUR_MS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OrderKind {
-    /// The name has had a certificate.
+    /// An order that replaces an existing or lost certificate.
     Renewal,
     /// The order for a host name's first certificate.
     First,
@@ -43,9 +46,10 @@ pub(crate) enum OrderKind {
 }
 
 impl OrderKind {
-    /// Returns the kind under which a certificate order is rate-limited. `early` is set if there
-    /// are signs that the CA can now reach the host name. A retry is then likely to succeed, so it
-    /// gets a higher limit than the retries of names that keep failing.
+    /// Upgrades a plain `Retry` to the kind given in `early`, and leaves other kinds unchanged.
+    ///
+    /// `early` is set if there are signs that the CA can now reach the host name. The retry is then
+    /// likely to succeed, so it may use more of the account's quota of certificate orders.
     pub fn with_early_retry(self, early: Option<EarlyRetry>) -> OrderKind {
         match early {
             Some(early) if self == OrderKind::Retry => early.order_kind,
@@ -97,7 +101,8 @@ impl Ledger {
         })
     }
 
-    /// Returns why `name` must wait for the weekly limit on new names, or `None` if it need not.
+    /// Only `names_max` host names per week may get their first certificate. Returns until when
+    /// `name` must wait because of this limit, or `None` if it need not wait.
     pub fn new_name_delay(&self, name: &str, names_max: usize, now_ms: u64) -> Option<OrderDelay> {
         if self.new_names_ms.contains_key(name) {
             return None;
@@ -149,8 +154,9 @@ fn is_running(end_ms: u64, length_ms: u64, now_ms: u64) -> bool {
     now_ms < end_ms && end_ms - now_ms <= 2 * length_ms
 }
 
-/// Returns the earliest time at which a full sliding window may have room again, or `None` if it
-/// has room now.
+/// Checks a rate limit of `count_max` events per `window_ms`, given the times of past events.
+/// Returns `None` if another event is allowed now. Otherwise, returns the time at which the oldest
+/// event stops counting.
 fn full_until<'a>(
     times_ms: impl Iterator<Item = &'a u64>,
     count_max: usize,

@@ -34,8 +34,9 @@ use crate::snapshot::Snapshot;
 /// time counts from the expiry of its certificate or from the last attempt to order one, whichever
 /// is later.
 const KEPT_DAYS: u64 = 30;
-/// Replaces `KEPT_DAYS` for a host name that never got a certificate. The time is short because
-/// such names can pile up: they do not count against the weekly limit on new names.
+/// How long the KV keys of an unneeded host name are kept if it never got a certificate. This is
+/// much shorter than `KEPT_DAYS`, because the weekly quota for new host names does not count failed
+/// names, so they could pile up.
 const FAILED_KEPT_DAYS: u64 = 1;
 /// A load balancer deletes the KV keys of a host name only after it has watched the name's record
 /// stay unchanged for this long. This keeps a wrong wall clock from causing an early deletion.
@@ -54,8 +55,8 @@ pub(crate) struct PlanInput<'a> {
     pub observations: &'a Observations,
 }
 
-/// What only this load balancer knows, as opposed to the certificate state that all load balancers
-/// share in the KV store.
+/// The local facts that affect when this load balancer orders or deletes certificates. They are not
+/// shared with other load balancers through the KV store.
 #[derive(Default)]
 pub(crate) struct Observations {
     /// The ports of this balancer's HTTP and HTTPS listeners.
@@ -63,12 +64,14 @@ pub(crate) struct Observations {
     /// The host names that a client has requested in a TLS handshake since the last attempt to
     /// order their certificate.
     pub visited: BTreeSet<String>,
-    /// How long this load balancer has seen each host name's record stay unchanged.
+    /// How long this load balancer has seen each host name's `NameRecord` stay unchanged in the KV
+    /// store.
     pub ages: Ages,
 }
 
 impl Observations {
-    /// Returns a retry that may precede the end of the pause after a failed order, if there is one.
+    /// Decides whether a failed certificate order for `name` may be retried before its backoff
+    /// ends. Returns when and how to retry, or `None` if it must wait.
     pub fn early_retry(&self, name: &str, record: &NameRecord) -> Option<EarlyRetry> {
         let hints = ReachabilityHints {
             ports: &self.ports,
@@ -97,7 +100,7 @@ pub(crate) struct Plan<'a> {
     /// The actions that are due, each with its host name, and with the most urgent first. The
     /// caller skips the host names on which it is already working.
     pub steps: Vec<(Step, &'a str)>,
-    /// The time at which the next action that is not in `steps` becomes due.
+    /// When the earliest future action becomes due, or `None` if none is scheduled.
     pub wake_ms: Option<u64>,
 }
 
@@ -239,7 +242,8 @@ pub(crate) fn next_order(
         };
     }
 
-    // The order is due, but the CA's rate limits may still delay it.
+    // It is time to order a certificate for this host name, but the CA's rate limits may still
+    // force a delay.
     let kind = record
         .map_or(OrderKind::First, NameRecord::order_kind)
         .with_early_retry(early_retry);

@@ -74,9 +74,11 @@ impl IssuedCertificate {
         }
     }
 
-    /// Returns when to renew the certificate. If `received_ms` lies in the future, a clock that was
-    /// ahead has set it, and `renew_ms` may be too late. The renewal is then due at the latest when
-    /// a third of the certificate's validity period is left.
+    /// Returns when to renew the certificate, which is normally `renew_ms`.
+    ///
+    /// If `received_ms` is in the future, the certificate was recorded by a machine whose clock was
+    /// ahead, so `renew_ms` may be too late. In that case, renew no later than two thirds into the
+    /// validity period.
     pub fn due_ms(&self, now_ms: u64) -> u64 {
         if self.received_ms <= now_ms {
             return self.renew_ms;

@@ -171,7 +171,9 @@ impl NewConnection<'_> {
         let has_plain_route = plain.is_some();
         let listener_name = &self.port.listener.name;
         let routing = &self.port.shared.routing;
-        // TLS routes from tags that name no listener must not delay the clients of a plain route.
+        // To detect TLS, we must wait for the client's first byte. That delays protocols in which
+        // the server speaks first. So if a plain TCP route matches, ignore the TLS routes that come
+        // from service tags and name no listener.
         let expects_tls = if has_plain_route {
             routing.load().table.has_own_tls_routes(listener_name)
         } else {
@@ -189,7 +191,9 @@ impl NewConnection<'_> {
             if starts_with_tls {
                 return self.admit_with_tls(plain).await;
             }
-            // If there is a plain TCP route, its instance answers PostgreSQL's request for TLS.
+            // A PostgreSQL client asks for TLS in a message of its own before the handshake. Accept
+            // that request here, unless there is a plain TCP route, whose database server will
+            // answer it.
             if !has_plain_route && self.start.accept_postgres().await? {
                 self.is_postgres = true;
                 return self.admit_with_tls(NO_PLAIN_ROUTE).await;
@@ -253,9 +257,11 @@ impl NewConnection<'_> {
             .challenge_certificate(hello.server_name()?)
     }
 
-    /// Looks up the connection's TCP route. Routes can be defined in service tags, which may not
-    /// all have been read yet. In that case, a connection that matches no route from the
-    /// configuration file may have to wait for them.
+    /// Looks up the connection's TCP route.
+    ///
+    /// At startup, the routes in service tags may not have been read from the catalog yet. This
+    /// function may then wait for them for a limited time, unless a route from the configuration
+    /// file matches.
     async fn find_route(&self, server_name: Option<&str>) -> Option<Arc<Entry>> {
         let Port {
             shared, listener, ..

@@ -24,13 +24,15 @@ pub struct CatalogWatch {
 
 /// Where the results of the query go.
 enum Recipient {
-    /// The backends in the load balancer's shared state.
+    /// The results go to the load balancer's backends (the sets of instances to which routes send
+    /// traffic), which are stored in `state`.
     Backends {
         /// Only the closing of this channel matters: it means that no backend needs the query.
         needed: watch::Receiver<()>,
         state: Weak<Mutex<State>>,
     },
-    /// A service that the host of a request has asked for, with `service = "*"`.
+    /// The results go to the instance list of a single service. This is used with the setting
+    /// `service = "*"`, where the host name of each HTTP request selects the service.
     Host(Instances),
 }
 
@@ -100,8 +102,9 @@ impl CatalogWatch {
             .is_some()
     }
 
-    /// Applies `update` to the backends, or returns `None` if this watch is no longer needed. An
-    /// outdated watch must change nothing, because a newer watch may have the same source.
+    /// Applies `update` to the backends. Does nothing and returns `None` if this watch is no longer
+    /// needed, because a newer watch may be running the same catalog query, and its results must
+    /// not be overwritten.
     fn update<T>(&self, update: impl FnOnce(&mut Backends) -> T) -> Option<T> {
         let Recipient::Backends { needed, state } = &self.recipient else {
             return None;

@@ -26,7 +26,9 @@ use crate::accept::proxy_protocol;
 use crate::config::Config;
 use crate::tls::lifetime_until_expiry;
 
-/// Creates backends, and remembers their families so that later backends can share them.
+/// Creates the load balancer's backends. Backends that connect to their instances in the same way
+/// share one `Family`, which holds their settings and connection pools. This type keeps track of
+/// those families.
 pub(super) struct Families {
     config: Arc<Config>,
     by_key: HashMap<FamilyKey, CachedFamily>,
@@ -185,7 +187,9 @@ impl Families {
         Ok((Arc::new(backend), selected_services))
     }
 
-    /// Creates a backend in the family with this key, and the family too if it does not exist.
+    /// Creates a backend for `service`. It shares a `Family` (connection settings and pools) with
+    /// all other backends that have the same `family_key`. The first such backend creates the
+    /// `Family`.
     fn backend_in_family(
         &mut self,
         family_key: &FamilyKey,
@@ -203,7 +207,8 @@ impl Families {
         Ok(backend)
     }
 
-    /// Returns the family with this key, if some backend still uses it.
+    /// Returns the cached `Family` (shared connection settings and pools) for `family_key`, or
+    /// `None` if no backend uses one at the moment.
     fn find_live(&self, family_key: &FamilyKey) -> Option<(Arc<Family>, Option<ServerNameSource>)> {
         let cached = self.by_key.get(family_key)?;
         Some((cached.family.upgrade()?, cached.server_name.clone()))
@@ -245,8 +250,8 @@ impl Families {
         Ok((family, server_name))
     }
 
-    /// Returns the TLS settings for the connections that `family_key` describes, from the cache if
-    /// possible. Returns `None` if those connections use no TLS.
+    /// Returns the TLS client settings for connecting to instances with the options in
+    /// `family_key`, from the cache if possible. Returns `None` if those options call for no TLS.
     fn trust(&mut self, family_key: &FamilyKey) -> Result<Option<InstanceTrust>, BackendError> {
         let verifies = match family_key.security {
             Security::Tls { verifies } if !family_key.is_external => verifies,
@@ -307,7 +312,8 @@ impl FamilyKey {
         }
     }
 
-    /// Derives the family's settings from those of the whole load balancer.
+    /// Returns the settings for the backends that have this key. They combine the key's connection
+    /// options with `balancer`, the settings of the whole load balancer.
     fn settings(&self, balancer: &LoadBalancer) -> LoadBalancer {
         if self.is_external {
             return LoadBalancer {

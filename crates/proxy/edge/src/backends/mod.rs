@@ -48,20 +48,22 @@ const FOR_HTTP: bool = false;
 const FOR_TCP: bool = true;
 
 pub(crate) struct Backends {
-    /// Creates the backends. Those with the same connection settings form a *family*.
+    /// The factory for backends. It lets backends with the same connection settings share their
+    /// connection pools.
     families: Families,
     /// The backends, by their key and by whether they carry TCP connections instead of requests.
     slots: SortedMap<(BackendKey, bool), Arc<Slot>>,
     /// The backend for `service = "*"`, where the host of each request selects the service.
     by_host: Arc<Slot>,
-    /// Receives the services that requests select by their host name (see `by_host`), so that
-    /// catalog queries can be started for them.
+    /// With `service = "*"`, the host name of each request selects a service. This channel delivers
+    /// each newly requested service, so that a catalog query for its instances can be started.
     named_by_host: Option<mpsc::Receiver<Instances>>,
     /// The catalog rows of each service that defines routes in its service tags, by service name.
     declared: SortedMap<String, Rows>,
     /// The catalog queries that backends need, with their latest results.
     followed: SortedMap<Source, Followed>,
-    /// The queries that are needed, but have not been handed out as a `CatalogWatch` yet.
+    /// The catalog queries that backends need in order to find their instances, but that have not
+    /// been started yet.
     new_sources: VecDeque<Source>,
     /// Wakes the task that waits for the next `CatalogWatch`.
     watch_waker: Option<Waker>,
@@ -214,13 +216,15 @@ impl Backends {
         self.stale.entry(service.to_owned()).or_default();
     }
 
-    /// Makes the next [`Backends::fill`] assign the service's instances to backends again.
+    /// Marks the instance lists of this service's backends as outdated, so that the next
+    /// [`Backends::fill`] rebuilds them.
     pub fn mark_stale(&mut self, service: &str) {
         self.stale.entry(service.to_owned()).or_default();
     }
 
-    /// Returns how much longer a service's earlier instances stay in use, if `rows` is empty and
-    /// their agents may only be restarting. Returns `None` otherwise.
+    /// When a service's instances vanish from the catalog, the load balancer keeps using them for a
+    /// grace period, in case their agents are only restarting. Returns the rest of that period.
+    /// Returns `None` if `rows` is not empty, or if no grace period applies.
     pub fn away_time(&self, service: &str, rows: &Rows) -> Option<Duration> {
         if !rows.is_empty() {
             return None;
@@ -235,7 +239,9 @@ impl Backends {
         ends.max().map(|until| until.saturating_sub(now))
     }
 
-    /// Returns the nodes that have an instance in a backend of `source`, but none in `rows`.
+    /// Returns the nodes whose instances are still in use, but are missing from `rows`. `rows` is a
+    /// new result of the catalog query `source`, and only the backends that use this query are
+    /// examined.
     pub fn missing_nodes(&self, source: &Source, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         let slots = self.slots_of(&source.service);
         let slots = slots.filter(|slot| self.source_of(slot).as_ref() == Some(source));
@@ -257,7 +263,8 @@ impl Backends {
     /// Returns the next catalog query that a backend needs and that is not running yet.
     pub fn poll_watch_request(&mut self, context: &mut Context<'_>) -> Poll<CatalogWatchRequest> {
         while let Some(source) = self.new_sources.pop_front() {
-            // The channel `needed` is closed as long as no `CatalogWatch` has subscribed to it.
+            // Start each query only once. A running query holds a receiver of the channel `needed`,
+            // so a closed channel means that the query is not running.
             if let Some(followed) = self.followed.get(&source)
                 && followed.needed.is_closed()
             {
@@ -385,7 +392,8 @@ impl Backends {
         }
     }
 
-    /// Replaces the backend for `service = "*"` with one that uses the current configuration.
+    /// Rebuilds `self.by_host` with the current configuration. That backend serves the setting
+    /// `service = "*"`, where the host name of each request selects the service.
     fn renew_by_host(&mut self) {
         let (backend, named) = self.families.by_host().unzip();
         if let Some((new, earlier)) = backend.as_ref().zip(self.by_host.backend.load_full()) {

@@ -38,15 +38,16 @@ struct TaggedRow {
     tags: Box<[String]>,
 }
 
-/// The instances whose tags declare one backend.
+/// The instances of a service that belong to one backend, because their service tags define a route
+/// to it.
 pub(super) struct TaggedInstances<'a> {
     pub instances: &'a [&'a CheckServiceNode],
     /// All catalog rows of the service, of which `instances` is a subset.
     pub among: &'a Rows,
 }
 
-/// A service instance whose route tags cannot be used, with the reasons. It gets no requests from
-/// routes that are defined in tags.
+/// A service instance whose route tags cannot be used, with the reasons. The instance is excluded
+/// from all routes that service tags define, even those defined by other instances.
 pub(crate) struct LeftOutRow<'a> {
     pub row: &'a CheckServiceNode,
     pub warnings: &'a [Warning],
@@ -78,8 +79,9 @@ impl SharedRow {
             check.service_tags = Default::default();
             check.notes = Default::default();
             check.definition = Default::default();
-            // The load balancer only needs to know whether the check has run and whether it has
-            // ever changed, so `output` and `modify_index` are reduced to those two facts.
+            // Keep only what the load balancer needs. From `output`, that is whether it is empty,
+            // which shows whether the check has run. From `modify_index`, it is whether the check
+            // has changed since its creation.
             check.output = if check.output.is_empty() {
                 String::new()
             } else {
@@ -139,8 +141,9 @@ impl Rows {
             .collect()
     }
 
-    /// Returns, for each catalog row, the backends that the row joins through the routes in its
-    /// service tags.
+    /// Returns, for each instance in `self.rows`, the backends to which it belongs. A backend is a
+    /// set of instances to which a route sends requests, and an instance's service tags decide
+    /// which ones include it.
     pub fn declarations<'a>(&self, service: &str, table: &'a Table) -> Vec<&'a [BackendKey]> {
         self.rows
             .iter()
@@ -166,13 +169,13 @@ impl Rows {
         left_out
     }
 
-    /// Groups the catalog rows by the backends that they join through their route tags.
-    /// `declarations` is the result of [`Rows::declarations`].
+    /// Groups the instances by the backends to which their route tags assign them. `declarations`
+    /// is the result of [`Rows::declarations`].
     ///
-    /// A critical instance is left out of a backend that has healthy instances, unless a healthy
-    /// instance has equivalent tags. Otherwise it could get requests when the service falls below
-    /// its panic threshold, and the access restrictions in its own tags would not be applied to
-    /// them.
+    /// A critical instance can still get requests when too few instances are healthy (the panic
+    /// threshold). But the routes follow the tags of the healthy instances, so access restrictions
+    /// that only the critical instance declares would be bypassed. It is therefore left out of a
+    /// backend that has healthy instances, unless a healthy instance declares the same routes.
     pub fn by_backend<'a>(
         &'a self,
         service: &str,
@@ -186,13 +189,15 @@ impl Rows {
                 healthy_backends.extend(keys.iter());
             }
         }
-        // `SharedRow::new` leaves a row with metadata only if that sets a panic threshold.
+        // `SharedRow::new` removes all service metadata except the panic threshold, so any
+        // remaining `meta` means that a threshold is set.
         let has_threshold = self
             .rows
             .iter()
             .any(|shared| shared.row().service.meta.is_some());
-        // Assume that every mesh backend has a panic threshold. The threshold can be set in the
-        // registrations of the sidecar proxies, which are not available here.
+        // With a panic threshold, even critical instances may get requests. A mesh backend can get
+        // its threshold from the registrations of sidecar proxies, which are not available here. To
+        // be safe, assume that it has one.
         let may_panic = |key: &BackendKey| has_threshold || key.is_mesh;
         let mut rows_by_backend = HashMap::<_, Vec<_>>::new();
         for (TaggedRow { row, tags }, keys) in rows {
@@ -219,7 +224,8 @@ impl Rows {
         key: &BackendKey,
         tagged: Option<TaggedInstances<'_>>,
     ) -> Selection {
-        // For a mesh backend, `self` holds the proxies, and these are the service's own rows.
+        // For a mesh backend, `self` lists the sidecar proxies, while `service_rows` lists the
+        // instances of the service behind them.
         let service_rows = tagged.as_ref().map(|tagged| tagged.among);
         let rows = self.members_of(key, tagged);
         let departed_nodes = self
@@ -242,8 +248,9 @@ impl Rows {
         selection
     }
 
-    /// Returns the rows to which the backend `key` sends its requests. For a mesh backend, these
-    /// are the rows that accept mesh connections for the `tagged` instances.
+    /// Returns the catalog entries to which the backend `key` sends its requests. Without `tagged`,
+    /// these are all entries in `self`. Otherwise they are the instances in `tagged` or, in the
+    /// mesh, their sidecar proxies. An instance that supports the mesh natively stands for itself.
     fn members_of<'a>(
         &'a self,
         key: &BackendKey,

@@ -33,9 +33,10 @@ impl Source {
         }
     }
 
-    /// Returns the catalog query that finds the instances of the backend `key`. Returns `None` for
-    /// a backend outside the mesh that is defined by route tags, because its instances were already
-    /// fetched when those tags were read.
+    /// Returns the catalog query that finds the instances of the backend `key`.
+    ///
+    /// Returns `None` if the backend is defined by service tags and does not use the mesh. Its
+    /// instances were already fetched together with those tags.
     pub(super) fn of(key: &BackendKey, datacenter: &str) -> Option<Source> {
         let (tags, filter) = match &key.subset {
             Subset::Declared(_) if !key.is_mesh => return None,
@@ -60,7 +61,8 @@ pub(crate) enum CatalogWatchRequest {
         /// Carries no messages. Its sender is dropped when no backend needs the query anymore.
         needed: watch::Receiver<()>,
     },
-    /// A query for the service that the host name of an HTTP request selects.
+    /// A query for the instances of a service that an HTTP request has named in its `Host` header.
+    /// This is used with the setting `service = "*"`.
     Host {
         source: Source,
         /// Receives the results of the query.
@@ -69,7 +71,8 @@ pub(crate) enum CatalogWatchRequest {
 }
 
 impl CatalogWatchRequest {
-    /// Asks for a watch of the service that an HTTP request's host selects, with `service = "*"`.
+    /// Describes the catalog query that keeps `instances` up to date. This is used with the setting
+    /// `service = "*"`, where the host name of each HTTP request selects a service.
     pub(super) fn of_host(instances: Instances, balancer: &LoadBalancer) -> CatalogWatchRequest {
         CatalogWatchRequest::Host {
             source: Source::of_service(instances.service(), balancer),

@@ -25,13 +25,15 @@ struct Report {
     counted: HashSet<CountersId>,
 }
 
-/// Identifies the request counters of one instance. Backends with the same `Family` (their shared
-/// connection settings) and port share these counters, which must be added only once.
+/// Identifies the request counters of one instance. Backends with the same connection settings and
+/// port share these counters. The status report uses this id to avoid adding them to its totals
+/// twice.
 #[derive(PartialEq, Eq, Hash)]
 struct CountersId {
     /// The index of the instance in `Report::instances`.
     position: usize,
-    /// The memory address of the backend's `Family`.
+    /// Identifies the backend's `Family` (the connection settings and pools that it shares with
+    /// other backends) by its memory address.
     family_address: usize,
     port: Option<u16>,
 }
@@ -50,8 +52,11 @@ pub(crate) fn of_left_out(left_out: &LeftOutRow<'_>) -> Option<(String, Balanced
     Some((warning.service.clone(), instance))
 }
 
-/// Builds the status of each service that the backends in `slots` use. `left_out` holds the results
-/// of `of_left_out`, and `listen` is the address with which each service is labelled.
+/// Builds the load balancer's status report, with one entry for each service.
+///
+/// `slots` holds the backends whose instances are listed. `left_out` adds the instances that get no
+/// traffic because their route tags are unusable, each with its service name. `listen` is the
+/// address shown for each service.
 pub(crate) fn of(
     slots: &[Arc<Slot>],
     left_out: Vec<(String, BalancedInstance)>,
@@ -65,7 +70,8 @@ pub(crate) fn of(
         };
         let key = &slot.key;
         let family = backend.family();
-        // Such a backend chooses the service by each request's host name, so it has many services.
+        // The backend `BY_HOST` picks a service from each request's host name, so it has many
+        // services to report. Any other backend has one.
         let is_by_host = key.service == BY_HOST;
         let services = if is_by_host {
             family.named_services(listen)

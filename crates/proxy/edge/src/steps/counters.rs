@@ -44,7 +44,8 @@ struct LimitIdentity {
 }
 
 impl LimitIdentity {
-    /// Identifies the limit at `route.steps[position]`.
+    /// Builds the lookup key for the rate limit or in-flight limit at `route.steps[position]`. With
+    /// this key, a new version of the route finds the counter of the old one.
     fn of(route: &Route, position: usize) -> LimitIdentity {
         let is_rate = matches!(route.steps.get(position), Some(Step::RateLimit(_)));
         let is_same_kind = |step: &&Step| match step {

@@ -138,8 +138,8 @@ impl ForwardAuth {
             .collect();
 
         set(&mut headers, HOST, self.endpoint.host.clone());
-        // The server must see the host that selected the route, even if an earlier proxy has sent
-        // a different `X-Forwarded-Host`.
+        // The authentication server must see the host that selected the route, so overwrite any
+        // `X-Forwarded-Host` that an earlier proxy has sent.
         if let Some(host) = head.headers.get(HOST) {
             set(&mut headers, X_FORWARDED_HOST, host.clone());
         }
@@ -206,8 +206,8 @@ impl ForwardAuth {
             .is_ok()
     }
 
-    /// Returns the refusal for a request that the server did not answer. Logs `reason`, unless
-    /// another failure was logged recently.
+    /// Builds the 503 response for when the authentication server has not answered. Logs `reason`,
+    /// unless another failure was logged recently.
     fn unavailable(&self, reason: &str) -> Refusal {
         if self.claim_warning() {
             tracing::warn!(

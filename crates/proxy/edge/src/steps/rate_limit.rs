@@ -30,7 +30,7 @@ pub(crate) struct RateLimit {
     per: LimitKey,
     /// The time in which a bucket gains one token, which pays for one request.
     interval_ns: u64,
-    /// The time in which a bucket that holds one token becomes full.
+    /// The time that it takes to refill a bucket from one remaining token to its full capacity.
     tolerance_ns: u64,
 }
 
@@ -89,7 +89,8 @@ impl RateLimit {
         let Some(mut set) = buckets.set_of(key).map(lock) else {
             return Ok(());
         };
-        // The bucket for `key` sorts first, since `false < true`. Of the others, the fullest does.
+        // Find the bucket for `key`, which sorts first because `false < true`. If there is none,
+        // reuse the fullest bucket, because its client gains the least from being forgotten.
         let own_or_fullest = set
             .iter_mut()
             .min_by_key(|other| (other.key != key, other.full_at_ns));

@@ -9,8 +9,9 @@ use tribune_balancer::proxy::router::Lifetime;
 use tribune_base::clock::wall_ms;
 use tribune_pki::CertificateInfo;
 
-/// Returns a lifetime that ends when the leaf of the chain expires. The connection
-/// takes new requests for the first half of that time, so that they can finish before the end.
+/// Returns the `Lifetime` of a TLS connection, which is closed when the peer's leaf certificate
+/// expires. Halfway between now and that expiry, the connection stops taking new requests, so that
+/// the open ones can finish.
 ///
 /// Call this at the end of the handshake. From then on, only the monotonic clock counts, so a wall
 /// clock that jumps closes no connection.
@@ -39,8 +40,8 @@ fn validity_left(certificate: &CertificateInfo, now_ms: u64) -> Duration {
     Duration::from_secs(expiry_s).saturating_sub(Duration::from_millis(now_ms))
 }
 
-/// A connection normally stops taking new requests halfway to its certificate's expiry. It waits at
-/// least this long to do so, so that it can carry the request for which it was opened.
+/// The minimum time for which a new connection takes requests. Without it, a connection whose
+/// certificate is about to expire might not even carry the request for which it was opened.
 const USE_TIME_MIN: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

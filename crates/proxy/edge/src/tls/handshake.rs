@@ -41,12 +41,13 @@ impl Handshake {
         }
     }
 
-    /// Checks that a request for another host may use this connection. A browser reuses a
-    /// connection for all names in the server's certificate. `wanted` describes the connection that
-    /// the browser would otherwise have opened for the request.
+    /// Checks that a request may use this connection although its host differs from the TLS server
+    /// name. This happens because a browser reuses a connection for all names in the server's
+    /// certificate. `wanted` describes a new connection to the request's host.
     ///
     /// # Errors
-    /// Fails with status 421 if a TCP route would have taken the `wanted` connection.
+    /// Fails with status 421 if that new connection would match a TCP route. The browser then
+    /// reconnects, and reaches that route.
     pub fn check_host(&self, table: &Table, wanted: Connection<'_>) -> Result<(), Refusal> {
         let name = host::name(wanted.server_name.unwrap_or_default());
         let is_other_host = !self.server_name.is_empty()

@@ -155,7 +155,8 @@ impl Template {
         })
     }
 
-    /// Adds the certificate store, and derives the configurations for HTTP and TCP routes.
+    /// Builds the final TLS configurations, one for HTTP routes and one for TCP routes. Both take
+    /// their certificates from `store`.
     fn complete(self, store: &Arc<CertificateStore>) -> Configs {
         let Template {
             mut config,

@@ -68,7 +68,8 @@ impl LineWriter {
             if let Some((lost_lines, error)) = losses.take_report(priority) {
                 tracing::warn!(path, lost_lines, error, "cannot write the access log");
             }
-            // Losses that are not yet reported need another round, even if no line arrives.
+            // If lines were lost and no warning has reported them yet, run again soon to log that
+            // warning, even if no new line arrives.
             if losses.is_empty() {
                 NextRound::OnDemand
             } else {

@@ -102,7 +102,8 @@ impl Exporter {
         Ok(())
     }
 
-    /// Sends the current batch and marks it as empty, unless the failure is worth a retry.
+    /// Sends the current batch of spans to the collector. After a temporary failure, this returns
+    /// an error and keeps the batch for a retry. In all other cases, the batch is emptied.
     fn export_batch(&mut self) -> Result<(), Outage> {
         if self.batch.count == 0 {
             return Ok(());
@@ -198,7 +199,7 @@ const LIMITS: Limits = Limits {
     time: Duration::from_secs(10),
     bytes: 64 << 10,
 };
-/// How often sending a batch is attempted. After this many failures in a row, each further batch
-/// gets only one attempt until the collector is back.
+/// The maximum number of attempts to send one batch. After this many failures in a row, each
+/// further batch gets only one attempt until the collector is back.
 const ATTEMPTS_MAX: u32 = 5;
 const BACKOFF_TIME_MAX: Duration = Duration::from_secs(30);

@@ -75,8 +75,9 @@ impl PasswordHash {
         }
     }
 
-    /// Verifies a password if that is cheap, and returns `None` if [`PasswordHash::verify`] is
-    /// needed. With a slow scheme, a wrong password always needs it, so that guessing stays costly.
+    /// Verifies a password if that is cheap. Returns `None` if the caller must use the slow
+    /// [`PasswordHash::verify`] instead. With bcrypt or MD5, a wrong password always yields `None`,
+    /// so that guessing stays costly.
     pub fn verify_quickly(&self, password: &[u8]) -> Option<bool> {
         if let Scheme::Sha1 = self.scheme {
             return Some(self.verify(password));
@@ -258,8 +259,8 @@ const BCRYPT_SALT_DIGITS: usize = 22;
 const BCRYPT_COST_MIN: u32 = 4;
 /// The bcrypt algorithm ignores everything after this many bytes of a password.
 const BCRYPT_KEY_BYTES_MAX: usize = 72;
-/// The highest bcrypt cost that is accepted, which takes about a second. Each further step would
-/// double the time for which one login blocks the next.
+/// The highest bcrypt cost that is accepted. At this cost, hashing a password takes about a second,
+/// during which other logins may have to wait. Each higher cost would double that time.
 const BCRYPT_COST_MAX: u32 = 14;
 
 #[cfg(test)]

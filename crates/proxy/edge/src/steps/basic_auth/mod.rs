@@ -43,8 +43,8 @@ pub(crate) struct BasicAuth {
     pub user_header: Option<HeaderName>,
     /// Limits how many of this route's requests may wait for their password to be hashed.
     waiting: Semaphore,
-    /// Lets only one of this route's waiting requests at a time compete with other routes for a
-    /// hashing thread.
+    /// Lets only one of this route's requests at a time wait for or use a password hashing thread,
+    /// so that one busy route cannot starve the others.
     turn: Arc<Semaphore>,
     /// The service whose tags declare the route, or `None` for a route from the settings.
     service: Option<String>,
@@ -53,8 +53,9 @@ pub(crate) struct BasicAuth {
 /// Limits how many slow password hashes run at once, across all routes of the load balancer.
 pub(crate) struct Hashers {
     threads: Arc<Semaphore>,
-    /// A semaphore for each service, so that only one of the service's routes at a time computes a
-    /// password hash. An entry is alive only while a route holds the semaphore or waits for it.
+    /// One semaphore for each service, which limits all routes of that service to one password hash
+    /// at a time. The references are weak, so a semaphore is freed when no request holds or awaits
+    /// it.
     turns: Mutex<HashMap<String, Weak<Semaphore>>>,
 }
 
@@ -85,7 +86,8 @@ impl BasicAuth {
     /// Checks the user name and the password of a request.
     ///
     /// # Errors
-    /// Fails with status 401 without a valid password, or with 503 if too many logins are waiting.
+    /// Fails with status 401 without a valid password. Fails with 503 if too many requests are
+    /// already waiting for their passwords to be hashed.
     pub async fn pass(&self, headers: &mut HeaderMap, hashers: &Hashers) -> Result<(), Refusal> {
         let unauthorized = || {
             let refusal = Refusal::new(StatusCode::UNAUTHORIZED, "a valid password is required");
@@ -145,8 +147,8 @@ impl BasicAuth {
     ) -> Option<bool> {
         let _waiting = self.waiting.try_acquire().ok()?;
         let route_turn = self.turn.clone().acquire_owned().await.ok()?;
-        // A browser sends many requests at once, so the previous request may just have verified the
-        // same password.
+        // While this request waited for the semaphore, another one may have verified and cached the
+        // same password. That is common, because a browser sends many requests at once.
         if let Some(is_valid) = hash.verify_quickly(&password) {
             return Some(is_valid);
         }
@@ -176,7 +178,8 @@ fn challenge_header(realm: &str) -> HeaderValue {
 }
 
 impl Hashers {
-    /// Returns the semaphore that the routes of `service` share, and creates it if necessary.
+    /// Returns the semaphore that limits the routes of `service` to one password hash at a time,
+    /// and creates it if necessary.
     fn turn_of(&self, service: &str) -> Arc<Semaphore> {
         let mut turns = lock(&self.turns);
         if let Some(turn) = turns.get(service).and_then(Weak::upgrade) {
