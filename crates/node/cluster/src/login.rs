@@ -57,7 +57,8 @@ pub enum LoginOutcome {
     },
     /// The URL of the provider's login page, in response to `LoginStep::Begin`.
     Page(String),
-    /// The method is unknown, or gives this credential no permissions.
+    /// The ACL auth method named in the login does not exist, or grants this credential no
+    /// permissions.
     Denied(String),
     /// The credential is invalid, or the provider fails.
     Failed(String),

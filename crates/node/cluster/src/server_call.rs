@@ -39,8 +39,9 @@ pub enum ServerCall {
     Keyring(KeyringRequest),
     /// Replaces the signing root of the built-in CA with a new one.
     RotateRoot,
-    /// Signs a permit for the agent whose certificate has this hash. The permit lets the agent use
-    /// keepers (client agents that store services for others during an outage), or be one.
+    /// Asks the server to sign a permit for the client agent whose certificate has this hash. With
+    /// the permit, the agent may share cached service instances with other client agents while no
+    /// server is reachable.
     KeeperNote([u8; 32]),
     /// Backs up the current data before a restore replaces it. The value is the id of the restore.
     /// Repeat the call while it returns `Pending`.
@@ -66,8 +67,9 @@ pub enum ServerCall {
     TestLinks(String),
     /// Removes the named datacenter at an operator's request.
     RemoveDatacenter(String),
-    /// Runs a prepared query like `Execute`, but returns the instances in a fixed order, together
-    /// with the data that they depend on.
+    /// Runs a prepared query like `Execute`, but does not shuffle the instances. Also returns the
+    /// index of everything that the query read, so that a watch can block until the result may have
+    /// changed.
     ExecuteForWatch(Box<Execute>, Consistency),
     Mesh(Box<MeshCall>),
     /// A request about the service mesh that a secondary datacenter has forwarded to the primary.
@@ -79,8 +81,9 @@ pub enum ServerCall {
     ServiceTrend(String),
     /// A request about the data that datacenters replicate from each other.
     Copies(Box<CopyCall>),
-    /// Runs a prepared query like `Execute`, but replies with `CallOutcome::ExecutedForWatch`,
-    /// because that variant also lists the datacenters that did not answer.
+    /// Runs a prepared query like `Execute`, for a DNS lookup. The reply also lists the datacenters
+    /// that did not answer. It reuses the variant `CallOutcome::ExecutedForWatch`, which has a
+    /// field for that.
     ExecuteForDns(Box<Execute>, Consistency),
     /// Lists the datacenter names that several clusters use. This call needs no token.
     NameConflicts,
@@ -92,12 +95,13 @@ pub enum ServerCall {
     /// Signs a certificate for a Consul agent. The request contains that agent's ACL token. Only a
     /// server may make this call.
     SignAgent(Box<CertificateRequest>),
-    /// Works like the call `Mode`, but skips one check: a new cluster may start to accept writes
-    /// even if no data was migrated from Consul or restored from a snapshot.
+    /// Changes whether the cluster accepts writes, like `ServerCall::Mode`, but with one check
+    /// less. `Mode` refuses to enable writes in an empty cluster that still waits for its data from
+    /// Consul or from a snapshot. This call allows it.
     ForceMode(ModeChange),
-    /// Like `ExecuteForWatch`, but for a prepared query that is a mesh proxy's upstream. The query
-    /// finds sidecars and gateways, yet whether it fails over also depends on the health of the
-    /// service instances behind them. This call needs no leader.
+    /// Like `ExecuteForWatch`, but for a prepared query that a mesh proxy uses as an upstream. If
+    /// the query returns sidecars or gateways, the health of the service behind them also counts in
+    /// the decision to fail over. This call needs no leader.
     ExecuteForProxy(Box<Execute>),
 }
 
@@ -109,10 +113,12 @@ pub enum CallOutcome {
     Done,
     Failed(String),
     Keyring(Vec<PoolReport>),
-    /// A permit to use or be a keeper (a client agent that stores services for others during an
-    /// outage), the permit's signature, and the public keys of the servers.
+    /// A permit for a client agent to share cached service instances with other client agents while
+    /// no server is reachable. The fields are the permit, the server's signature of it, and the
+    /// public keys that verify the signatures of servers.
     KeeperNote(Note, Bytes, ServerKeys),
-    /// The work is not finished yet, so the caller should repeat the call.
+    /// The server is still working on the request, for example saving a backup. The caller should
+    /// repeat the call.
     Pending,
     /// The name of the server that saved a backup, and the path of the file. A server that keeps
     /// its data only in memory saves no backup, and returns `Done` instead.
@@ -148,18 +154,20 @@ pub enum CopyCall {
     /// Compares the rows that this datacenter replicates with the originals in other datacenters,
     /// and lists the rows that differ.
     Differences,
-    /// Makes replicated rows equal to their originals, keeping the side that an operator chose.
+    /// Resolves conflicts between this datacenter's data and that of the datacenter it replicates
+    /// from. The operator chooses which datacenter's version of the rows overwrites the other.
     Settle(Settlement),
     /// Makes this datacenter the primary.
     Promote(PromoteOptions),
     /// Asks the primary datacenter to step down, so that the datacenter named in the `Claim` can
     /// become the primary.
     HandOver(Claim),
-    /// Asks for the fingerprint of this datacenter's ACL replication token, so that a restore in
-    /// another datacenter can keep that token.
+    /// Asks for a fingerprint (a hash) of this datacenter's ACL replication token. When another
+    /// datacenter restores a backup, it uses the fingerprint to recognise this token and keep it
+    /// valid.
     TokenFingerprint,
-    /// Lists the datacenters that replicate the keys under this prefix, and may still store old
-    /// values that this datacenter has erased.
+    /// After old values of the keys under this prefix were erased from the local KV history, lists
+    /// the replicating datacenters that may not have erased them yet.
     Unreached(Key),
     /// Waits briefly until this datacenter has replicated the KV prefix `keys` from the datacenter
     /// `source`, up to and including `write`. This call needs no token.
@@ -177,14 +185,15 @@ pub struct PromoteOptions {
     pub is_dry_run: bool,
 }
 
-/// The result of a `CopyCall`.
+/// The result of a call about replication between datacenters (a `CopyCall`).
 ///
 /// This enum is serialised: append new variants, and never reorder them.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum CopyOutcome {
     Done,
-    /// Which datacenter this one considers the primary. `None` until all its servers are upgraded
-    /// to a version that tracks which writes of other datacenters it has seen.
+    /// Which datacenter the answering one considers the primary. It is `None` while any server of
+    /// the answering datacenter runs a version of Tribune that is too old to track replicated
+    /// writes.
     FederationStatus(Option<Box<FederationStatus>>),
     Differences(Differences),
     Promotion(Box<Promotion>),
@@ -197,7 +206,8 @@ pub enum CopyOutcome {
 /// This enum is serialised: append new variants, and never reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum MeshCall {
-    /// Asks for the mesh settings that an agent needs. This call needs no token.
+    /// Asks whether the mesh denies connections by default, and over how much time agents should
+    /// spread their certificate renewals after a root rotation. This call needs no token.
     Status,
     /// Changes configuration entries.
     Write(EntryWrite),
@@ -211,13 +221,14 @@ pub enum MeshCall {
     /// Validates a write against this datacenter's configuration entries, and returns the result
     /// without applying the write.
     DryRun(EntryWrite),
-    /// Asks which CA roots the datacenter's proxies trust, and on which roots its service
-    /// certificates may still depend. This call needs no token.
+    /// Asks which CA roots the datacenter's proxies trust, and which roots may still be needed to
+    /// verify the service certificates that it has issued. This call needs no token.
     RootReport,
-    /// Asks for the settings of the CA that a promoted datacenter takes over.
+    /// Asks the primary datacenter for its CA settings, without the secrets. A secondary datacenter
+    /// needs them in case it becomes the primary.
     SharedSettings,
-    /// Tells the primary's CA that an operator has removed this datacenter, so that the CA stops
-    /// keeping old roots for it.
+    /// Tells the primary datacenter that an operator has removed the named datacenter. The primary
+    /// then stops keeping old CA roots for the removed datacenter.
     ForgetDatacenter(String),
 }
 
@@ -242,11 +253,13 @@ pub enum MeshOutcome {
     },
     /// The write succeeded, and changed these configuration entries.
     Written(Vec<EntryKey>),
-    /// A check-and-set index did not match, or the server has reached its rate limit for signing.
+    /// The call had no effect. Either the check-and-set index of a write did not match, or a
+    /// request for a certificate exceeded the server's rate limit.
     NotNow,
     /// The settings of the CA, already encoded as the API response.
     CaConfig(Secret<String>),
-    /// A new certificate, with the trusted roots and the index at the time of signing.
+    /// A newly signed certificate. `trust` has the trusted CA roots, and `index` is the index of
+    /// the cluster's state when the certificate was signed.
     Signed {
         pem: String,
         trust: Trust,

@@ -23,39 +23,45 @@ use crate::{ClusterError, Contact};
 #[derive(Debug)]
 pub struct SharedAnswer {
     answer: CountedAnswer,
-    /// The encodings for the HTTP API, by their numbers.
+    /// This answer as cached HTTP response bodies, with one slot for each output format, such as
+    /// compact JSON or gzipped JSON.
     encodings: [OnceLock<Bytes>; FORMS],
     for_agents: OnceLock<EncodedForAgents>,
     /// On a client agent: whether the server that sent this answer knew a leader, and how long ago
     /// it had heard from the leader.
     contact: Option<Contact>,
-    /// The encodings that are cached by name. Readers wait neither for each other nor for
-    /// `encoder`.
+    /// This answer serialised for protocols other than HTTP, as pairs of a format's name and the
+    /// cached bytes. A lookup does not take the `encoder` lock, so it never waits while another
+    /// format is being serialised.
     named: RwLock<Vec<(Box<str>, Bytes)>>,
     /// Locked while a request encodes this answer, so that concurrent requests do not repeat the
     /// work.
     encoder: Mutex<()>,
 }
 
-/// The encoding for client agents, with the permit for its memory if any was reserved.
+/// A query's answer, serialised for sending to client agents. If memory was reserved for the bytes,
+/// the semaphore permit holds that reservation.
 type EncodedForAgents = (Bytes, Option<OwnedSemaphorePermit>);
 
 /// The maximum size of an answer to an agent.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// The size limit for the single answer in which a datacenter first replicates all configuration
-/// entries. It is larger than the limit on stored entries, because the answer adds a version to
-/// each entry, and because entries from before an upgrade may exceed that limit.
+/// The size limit for an answer that sends configuration entries to a replicating datacenter. The
+/// first answer contains all entries at once.
+///
+/// This limit is higher than the one for stored entries, because the answer adds a version to each
+/// entry. Besides, older versions of Tribune may have stored more than the current limit allows.
 const COPIED_ENTRIES_BYTES_MAX: usize = 128 << 20;
 
 /// An answer whose rows are larger than this should be encoded on a thread for blocking work.
 const LONG_ROWS_BYTES: usize = 64 << 10;
 
-/// The maximum size of the list in which an answer caches its encoded bytes by name, for protocols
-/// other than HTTP. When the list is full, a new item replaces the oldest.
+/// How many serialised forms of one query answer are cached for protocols other than HTTP. When the
+/// cache is full, a new form replaces the oldest.
 const NAMED_ENCODINGS_MAX: usize = 64;
 
-/// How many numbered encodings ("forms") an answer caches. The HTTP API assigns the numbers.
+/// How many output formats of the HTTP API, such as compact JSON or gzipped JSON, can be cached for
+/// one query answer. The HTTP API numbers its formats from 0.
 pub const FORMS: usize = 8;
 
 impl From<CountedAnswer> for SharedAnswer {
@@ -121,8 +127,9 @@ impl SharedAnswer {
             .is_some_and(|cell| cell.get().is_some())
     }
 
-    /// Returns the encoding with the number `form`, and calls `render` if it is not cached yet.
-    /// Numbers from `FORMS` upwards are never cached.
+    /// Returns this answer as an HTTP response body, and calls `render` to build the body if it is
+    /// not cached yet. `form` is the number of the output format, such as compact JSON or gzipped
+    /// JSON. Formats with a number of `FORMS` or more are never cached.
     pub fn encoded(&self, form: usize, render: impl FnOnce(&Answer) -> Bytes) -> Bytes {
         let Ok(bytes) = self.try_encoded(form, |answer| Ok::<_, Infallible>(render(answer)));
         bytes
@@ -227,7 +234,8 @@ impl SharedAnswer {
     }
 }
 
-/// Returns the size limit for the encoding of this body for client agents.
+/// Returns the maximum size that an answer with this `body` may have when it is serialised for
+/// another agent.
 fn bytes_max(body: &Body) -> usize {
     let Body::Copies(Some(changes)) = body else {
         return ANSWER_BYTES_MAX;
@@ -238,7 +246,8 @@ fn bytes_max(body: &Body) -> usize {
     }
 }
 
-/// A shared answer that dereferences to its rows, with the type that its query returns.
+/// The result of a query, which several requests can share. It dereferences to `T`, the type of the
+/// rows that the query returns.
 pub struct Rows<T> {
     shared: Arc<SharedAnswer>,
     /// Finds the rows in the answer's body.

@@ -34,7 +34,8 @@ const PREFILL_BYTES: usize = 4 << 10;
 /// While a large new file is written to its full length in advance, it is synced after this many
 /// bytes. The number is small because a sync of the Raft log must wait for a sync in progress.
 const PREFILL_SYNC_BYTES: u64 = 256 << 10;
-/// A new file of at most this length is not synced while it is written in advance.
+/// A new file is filled to its full length when it is created. A file of at most this length is
+/// filled in one go, without a sync after every `PREFILL_SYNC_BYTES`.
 const PREFILL_UNSYNCED_BYTES_MAX: u64 = 4 * PREFILL_SYNC_BYTES;
 /// The multiplier of the 128-bit PCG generators, which gives the longest period.
 const GENERATOR_MULTIPLIER: u128 = 0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645;
@@ -213,8 +214,8 @@ impl FileDisk {
             DiskError::NotFound { .. } => DiskError::Removed,
             other => other,
         })?;
-        // Add the file to the map of open files and release the lock before writing the file to its
-        // full length, which takes long.
+        // The new file is about to be filled to its full length, which is slow. So add it to the
+        // map of open files first, and release the map's lock.
         let file = Arc::new(file);
         let open = OpenFile {
             file: Arc::clone(&file),
@@ -244,8 +245,8 @@ impl FileDisk {
         }
         // On Linux this reserves all space at once, or fails before anything is written.
         preallocate(file, len)?;
-        // The first write to reserved space changes the file's metadata. Writing the whole file now
-        // spares later writes that cost.
+        // The first write to each preallocated block also changes the file's metadata, which is
+        // slow. Write every block once here, so that later writes do not pay that cost.
         let mut offset = 0;
         while offset < len {
             let remaining_bytes = usize::try_from(len - offset).unwrap_or(usize::MAX);
@@ -377,10 +378,12 @@ impl Disk for FileDisk {
     }
 }
 
-/// Returns a page that a file system can neither compress nor deduplicate.
+/// Returns a page of pseudo-random bytes, which a file system can neither compress nor deduplicate.
+/// Such pages fill the file that reserves disk space for emergencies.
 ///
-/// The bytes are not secret, so only the seed comes from the kernel. Taking the whole ballast file
-/// from the kernel would cost a fifth of the processor time of a server's first start.
+/// The bytes need not be secret, so they come from a fast generator that the kernel only seeds.
+/// Asking the kernel for all of them would cost a fifth of the processor time of a server's first
+/// start.
 fn incompressible_page() -> [u8; PREFILL_BYTES] {
     let mut state = u128::from_le_bytes(random_bytes());
     let mut page = [0; PREFILL_BYTES];

@@ -26,8 +26,9 @@ use super::driver::Request;
 
 /// The maximum number of nodes for which a report includes an error message.
 const MESSAGES_MAX: usize = 100;
-/// The most bytes of a key that are sent, because a very long key would not fit into a packet. No
-/// valid key has this length, so the members still refuse a key that was cut.
+/// A gossip key in an operator's keyring request is truncated to this length, so that the request
+/// fits into a packet. No valid key has this length, so the members still reject an overlong key as
+/// invalid.
 const SENT_KEY_BYTES_MAX: usize = 33;
 
 /// This agent's keyring for one pool, and the means to query the keyrings of the other members.
@@ -146,7 +147,8 @@ fn reports(pools: &[(bool, &PoolKeys)], answers: Vec<Answers>) -> Vec<PoolReport
 /// Returns the error that a member would report for `action`, judging by its list of keys.
 fn predict_failure(action: KeyAction, key: &str, list: &KeyAnswer) -> Option<String> {
     if let Some(message) = &list.failure {
-        // A member without keys words its error differently for a change than for a list.
+        // The member could not list its keys. If that is because its keyring is empty, a request to
+        // change the keyring would fail with a different message, so predict that message.
         return match KeyError::decode(message) {
             Some(KeyError::Empty) => Some(KeyError::NothingToModify.to_string()),
             _ => Some(message.clone()),

@@ -17,7 +17,7 @@ use tribune_storage::{DiskError, read_file, replace_file};
 pub const LAN: &str = "known-agents.json";
 /// The file with the servers of other datacenters.
 pub const WAN: &str = "known-wan-servers.json";
-/// The file with the names of the datacenters that were removed.
+/// The file with the names of the datacenters that an operator has removed from the WAN federation.
 pub const REMOVED: &str = "removed-datacenters.json";
 /// The maximum number of agent addresses that are stored. One agent that answers is enough to join,
 /// and each address takes at most 64 bytes in the file.

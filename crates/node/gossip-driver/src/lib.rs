@@ -46,7 +46,8 @@ pub struct Gossip {
     port: u16,
     /// The address of another live agent that has this agent's name, if there is one.
     name_holder: watch::Receiver<Option<SocketAddr>>,
-    /// True once the member list counts as complete.
+    /// True once this agent has received the full member list from another agent, or knows that
+    /// there is no other agent to join.
     knows_pool: watch::Sender<bool>,
     /// Dropping this guard stops the gossip thread.
     stop: Option<DropGuard>,
@@ -221,7 +222,7 @@ impl Gossip {
                 }
             }
             let mut result = self.send(|answer| Request::Join(addresses, answer)).await?;
-            // List the names that could not be resolved before the other failures.
+            // Put the names that could not be resolved at the front of the list of failures.
             result.failures.splice(..0, unresolved);
             if let Some(failure) = result.failures.first() {
                 self.handle.join_failure.send_replace(Some(failure.clone()));

@@ -72,7 +72,8 @@ impl Log {
                     warn!(%from, %error, "ignored a gossip message");
                 }
             }
-            // Other agents cannot cause a stall of this process, so its warning needs no limit.
+            // This warning needs no rate limit, because other agents cannot trigger it by sending
+            // messages.
             Notice::Paused(time) => warn!(
                 ?time,
                 "gossip did not run for some time: the machine is overloaded or was suspended"

@@ -13,8 +13,8 @@ use tribune_storage::{DiskError, read_file, replace_file};
 /// different cluster.
 pub const FILE: &str = "cluster-id";
 
-/// The prefix of the field with the id of the cluster that the current one has replaced. Earlier
-/// versions of Tribune ignore this field.
+/// In the `cluster-id` file, this prefix marks the id of the cluster that the agent belonged to
+/// before it switched clusters. Older versions of Tribune ignore this field.
 const EARLIER: &str = "earlier=";
 /// The prefix of the field with the number of servers in the cluster.
 const SIZE: &str = "servers=";
@@ -23,14 +23,15 @@ const SIZE: &str = "servers=";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RememberedCluster {
     pub id: ClusterId,
-    /// The cluster that a client agent used before this one, and returns to when it can.
+    /// If a client agent has switched clusters, the cluster that it belonged to before. The agent
+    /// switches back as soon as a server of that cluster is alive again.
     pub earlier: Option<ClusterId>,
     /// The number of servers in the cluster, as a client agent has recorded it, or 0 if unknown.
     pub size: usize,
 }
 
-/// Reads the remembered cluster from a data directory. Returns `None` if the file is missing or
-/// damaged.
+/// Reads which cluster this agent belongs to from the `cluster-id` file in `data_dir`. Returns
+/// `None` if the file is missing or damaged.
 ///
 /// # Errors
 /// Fails if the disk cannot be read.
@@ -58,7 +59,7 @@ fn field<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
         .find_map(|word| word.strip_prefix(prefix))
 }
 
-/// Replaces the remembered cluster in a data directory.
+/// Saves which cluster this agent belongs to, by replacing the `cluster-id` file in `data_dir`.
 ///
 /// # Errors
 /// Fails if the file cannot be written. The previous content is then left intact.

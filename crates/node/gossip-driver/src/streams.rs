@@ -208,7 +208,8 @@ async fn read_message(
                 "the message is too large",
             ));
         }
-        // Yield, because this thread also answers probes, and the next read may not have to wait.
+        // While data keeps arriving, the reads in this loop never suspend the task. Yield
+        // explicitly, so that this thread can still answer gossip probes.
         yield_now().await;
     }
 }

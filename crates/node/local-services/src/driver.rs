@@ -40,7 +40,8 @@ pub(super) struct Driver {
     pub disk: Option<FileDisk>,
     /// This agent's services and checks, as the rest of the agent reads them.
     pub published: watch::Sender<LocalRows>,
-    /// When the driver started. The core measures all times from this instant.
+    /// When this task started. All times that are exchanged with `AgentCore` are durations since
+    /// this instant.
     pub began: Instant,
     /// The running tasks: health checks, catalog requests and saves to disk. Each task returns its
     /// result as an `Input` for `core`.
@@ -59,7 +60,8 @@ pub(super) struct Driver {
     pub denied: watch::Sender<bool>,
 }
 
-/// The time in which the other agents of a new cluster usually start.
+/// For this long after the agent starts, a missing leader or a missing ACL token causes no warning.
+/// In a new cluster, the other agents are usually still starting during this time.
 const START_TIME: Duration = Duration::from_secs(120);
 /// A probe is cancelled this long after its own timeout.
 const PROBE_GRACE: Duration = Duration::from_secs(2);
@@ -123,23 +125,25 @@ impl Driver {
         self.finish().await;
     }
 
-    /// Passes the result of a finished task to the core.
+    /// Passes the result of a finished background task, such as a health check or a catalog
+    /// request, to the `AgentCore` state machine.
     fn accept_task_result(
         &mut self,
         input: Input,
         name_holder: &mut watch::Receiver<Option<SocketAddr>>,
     ) {
-        // If another agent uses this node's name, gossip reports that before it finds a server from
-        // which to read the catalog. Keep that order: tell `core` about the conflict first, and
-        // then give it the catalog's rows.
+        // Before `AgentCore` sees the catalog's rows, tell it whether another agent uses this
+        // node's name. Otherwise it could overwrite that agent's services. Gossip detects a
+        // duplicate name before it finds a server, so the conflict is already known when the rows
+        // arrive.
         if matches!(input, Input::Catalog(_)) {
             self.report_name_holder(name_holder);
         }
         self.step(input);
     }
 
-    /// Starts to record in the data directory that the agent is still running, unless a stalled
-    /// disk still holds up the last such write.
+    /// Writes the current time to the heartbeat file in the background, to record that the agent is
+    /// still running. Does nothing if the previous write has not finished, as on a stalled disk.
     fn write_heartbeat(&self, pending_write: &mut TaskSet<()>) {
         // The set holds at most one write. This removes it if it has finished.
         pending_write.try_join_next();
@@ -215,13 +219,16 @@ impl Driver {
                     let _ = answer.send(result);
                 }
             }
-            // A denial is expected while the agent waits for its first token.
+            // Do not report that ACLs denied a catalog write while the agent still waits for its
+            // first token. That is normal in a new installation.
             Effect::Note(Note::Denied(_)) if self.awaits_token.load(Ordering::Relaxed) => {}
             Effect::Note(note) => self.report(note),
         }
     }
 
-    /// Logs something that the core has noticed, and publishes a denial or a removed service.
+    /// Logs an event that `AgentCore` has reported. Two events are also passed on to the rest of
+    /// the agent: that ACLs denied a registration, and that a service was removed because its check
+    /// stayed critical.
     fn report(&self, note: Note) {
         if matches!(note, Note::Denied(_)) {
             self.denied.send_replace(self.core.has_denied_items());
@@ -271,8 +278,8 @@ impl Driver {
         }));
     }
 
-    /// Starts a write to the catalog. A failure is logged, unless it is expected or is a repeated
-    /// denial.
+    /// Starts a write to the catalog. A failure causes a warning, unless it repeats an earlier ACL
+    /// denial or is normal at startup, when there may be no leader or token yet.
     fn propose(&mut self, command: Command) {
         let cluster = self.cluster.clone();
         let caller = self.core.caller_of_write();

@@ -52,8 +52,8 @@ fn record(data_dir: &Path, heartbeat: Heartbeat) {
     }
 }
 
-/// Estimates the last heartbeat for a data directory that has none, because the directory is new or
-/// comes from an earlier version.
+/// Estimates when the agent last ran, if `data_dir` has no heartbeat file to say so. The file is
+/// missing if the directory is new, or was written by an older version of Tribune.
 fn estimate_last_heartbeat(data_dir: &Path, now: Heartbeat) -> Heartbeat {
     let modified = fs::metadata(data_dir.join(REGISTRATIONS_FILE)).and_then(|file| file.modified());
     let last_write = modified

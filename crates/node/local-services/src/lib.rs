@@ -94,7 +94,8 @@ impl Default for CatalogAccess {
     }
 }
 
-/// The services and checks that readers see, by id.
+/// This agent's own services and checks, by id, as published for the HTTP API and the other parts
+/// of the agent.
 #[derive(Debug, Default)]
 pub struct LocalRows {
     services: BTreeMap<String, Arc<ServiceRow>>,
@@ -177,8 +178,8 @@ impl Local {
         })
     }
 
-    /// Returns a channel whose value is true while the servers deny the writes of the node, a
-    /// service or a check.
+    /// Returns a channel whose value is true while ACLs prevent this agent from registering its
+    /// node, one of its services or one of its checks in the catalog.
     pub fn is_denied(&self) -> watch::Receiver<bool> {
         self.is_denied.clone()
     }
@@ -282,8 +283,8 @@ impl Local {
         self.published.clone()
     }
 
-    /// Waits until this row is replaced or removed. Neither changes of other rows nor the end of
-    /// the agent wake the task.
+    /// Waits until the service `row` is replaced or removed. The future stays pending when other
+    /// services change, and also when the agent shuts down.
     pub async fn outdated(&self, row: &Arc<ServiceRow>) {
         let signal = self.published.borrow().signal_of(row);
         if let Some(signal) = signal {
@@ -355,6 +356,6 @@ impl LocalRows {
 /// for several hundred records.
 const REMOVED_BYTES_MAX: usize = 64 << 10;
 
-/// The capacity of the queue of messages to the agent's core. It exceeds the number of connections
-/// that a single client may open.
+/// The capacity of the queue of requests to the task that manages this agent's services and checks.
+/// It is large enough to hold a request from every connection that a single client may open.
 const MESSAGES_MAX: usize = 1024;

@@ -121,9 +121,10 @@ impl CaSettings {
         ))
     }
 
-    /// Checks the settings that an operator has submitted against their limits.
-    /// `file_lifetimes` comes from the configuration files, whose leaf lifetime is accepted
-    /// even if it is below the minimum.
+    /// Checks that the CA settings that an operator has submitted are within their limits.
+    ///
+    /// `file_lifetimes` are the lifetimes from the server's configuration files. A leaf certificate
+    /// lifetime below the minimum is accepted only if it equals the one in those files.
     pub fn check(&self, file_lifetimes: Lifetimes) -> Result<(), &'static str> {
         let Lifetimes { leaf, root } = self.lifetimes;
         if leaf < LEAF_TTL_MIN && leaf != file_lifetimes.leaf {

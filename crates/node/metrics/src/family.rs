@@ -78,8 +78,8 @@ impl Family {
         self.counters.load().get(value).cloned().unwrap_or(fresh)
     }
 
-    /// Clears the storage in which each counter will count the reporting interval with the number
-    /// `next`. Also removes the counters that have long been idle.
+    /// Prepares each counter for the reporting interval number `next`, so that its count for that
+    /// interval starts at zero. Also removes the counters that have long been idle.
     pub fn fold(&self, next: usize) {
         let counters = self.counters.load_full();
         let mut idle: Vec<&Arc<str>> = Vec::new();

@@ -82,7 +82,8 @@ impl Registry {
         Arc::new(Series::new(Id { name, labels }, self.shared.epoch.clone()))
     }
 
-    /// The number of the last complete interval, or of the first one while that is still running.
+    /// Returns the number of the last complete reporting interval. Returns 0 if no interval has
+    /// ended yet.
     fn reported_interval(&self) -> usize {
         self.shared.epoch.now().saturating_sub(1)
     }
@@ -139,7 +140,8 @@ impl Registry {
     pub fn rotate(&self) {
         let metrics = self.metrics();
         let next = self.shared.epoch.now().wrapping_add(1);
-        // Each series clears its storage for the next interval before any value is written to it.
+        // Each metric reuses the storage of an old interval for the next one. Clear that storage
+        // before switching to the next interval, or new values would be erased with the old ones.
         for series in metrics.counters.iter().chain(&metrics.samples) {
             series.fold(next);
         }

@@ -97,7 +97,8 @@ pub(super) struct Series {
     slots: [Slot; 2],
     /// The number of values from the intervals before the two in `slots`.
     earlier_count: AtomicU64,
-    /// The sum of the values from the intervals before the two in `slots`.
+    /// The sum of all older values. `slots` holds only the values of the current and the previous
+    /// reporting interval.
     earlier_sum: AtomicU64,
     /// For how many intervals in a row no value was recorded.
     idle_intervals: AtomicUsize,

@@ -14,9 +14,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tribune_api::listing::HealthCounts;
 use tribune_api::operator::trends::{ClusterPoint, ServicePoint};
 
-/// How far back the history reaches, in seconds.
+/// For how many seconds the past metrics of the cluster and of its services are kept.
 const SPAN_S: u64 = 3600;
-/// The most points in the cluster's history: one for each ten-second interval of an hour.
+/// How many samples of the cluster's metrics are kept: one for every ten seconds of the last hour.
 const TREND_POINTS_MAX: usize = 360;
 /// How many changes to the instance counts of services are remembered, for all services together.
 /// They take 768 KiB, and cover an hour if 90 services change every ten seconds.
@@ -32,11 +32,13 @@ pub struct Trends {
 
 #[derive(Debug, Default)]
 struct ServiceHistory {
-    /// The time since which the history is complete; `None` until services are first recorded.
+    /// `changes` contains every change to the services' instance counts since this time. It is
+    /// `None` until the counts are first recorded.
     since_s: Option<u64>,
     /// The latest counts of each service, by the hash of its name.
     current: HashMap<u64, Counts>,
-    /// The recent changes of all services, oldest first.
+    /// The recent changes to the number of passing and total instances of each service, oldest
+    /// first.
     changes: VecDeque<Change>,
 }
 
@@ -89,7 +91,8 @@ impl Trends {
         } = &mut *lock(&self.services);
         let old = std::mem::replace(current, new);
         let Some(complete_since_s) = since_s else {
-            // This is the first recording, so there is nothing to compare it with.
+            // Instance counts are being recorded for the first time, so there are no earlier counts
+            // to compare them with.
             *since_s = Some(time_s);
             return;
         };

@@ -69,7 +69,7 @@ pub struct LeafSpec {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LeafUse {
-    /// The certificate of an agent, which both opens and accepts connections.
+    /// An agent's certificate, which is valid both for a TLS client and for a TLS server.
     #[default]
     Agent,
     /// The certificate of a command-line client, which only opens connections.

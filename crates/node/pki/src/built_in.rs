@@ -43,8 +43,9 @@ pub struct CertificateRequest {
     pub datacenter: String,
     /// The agent's ACL token, which must have `node:write`.
     pub caller: Caller,
-    /// For a node that is joining: an ACL token that may add nodes, and the id of the node. If no
-    /// token with the secret in `caller` exists yet, the server creates one for the node.
+    /// Set if the agent is new and wants an ACL token of its own. It holds a shared token that is
+    /// allowed to add nodes, and the node's id. If the token in the `caller` field does not exist
+    /// yet, the server creates it for this node.
     pub new_node: Option<(Caller, String)>,
     /// A PKCS #10 signing request, which proves that the agent has the private key.
     pub signing_request: Vec<u8>,

@@ -23,7 +23,9 @@ pub fn trial(tls: &PortTls, is_server: bool) -> Option<String> {
         let fault = verify_chain(&certificate.cert, &tls.settings.roots, UnixTime::now()).err()?;
         return Some(fault.explain("this agent", name));
     }
-    // A server must both complete a handshake with itself and be accepted as a server.
+    // Test a server's certificate in two ways. First, run an in-memory TLS handshake with the
+    // server's own configuration on both ends. Then check that other servers would accept the
+    // certificate as a server's.
     let Err(error) = handshake(tls) else {
         return tls.own_fault();
     };

@@ -62,16 +62,17 @@ pub struct PortTls {
 pub enum Purpose {
     /// Consensus, snapshots, and other messages between servers.
     Servers,
-    /// The requests of a client agent.
+    /// The peer is a client agent that connects to send reads, writes and other requests.
     Requests,
     /// A client agent's request for its certificate.
     Certificate,
 }
 
-/// What the certificate of an accepted peer restricts it to.
+/// Which restrictions apply to an accepted peer because of its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerRole {
-    /// The peer may do whatever the purpose of its connection allows.
+    /// The certificate, if there is one, adds no restrictions: the peer is not limited to acting
+    /// for one node.
     Any,
     /// The peer's certificate is from the built-in CA, and is only valid for one node.
     Node(CertificateInfo),
@@ -180,8 +181,9 @@ impl PortTls {
             };
         }
 
-        // Once a CA is configured, a peer that connects as a server over TLS needs a valid
-        // certificate, even if plain text is allowed.
+        // If unencrypted connections are allowed, a TLS peer normally needs no valid certificate
+        // either. The exception is a peer that claims to be a server: it needs one whenever a CA is
+        // configured.
         let is_certificate_optional = purpose == Purpose::Requests || roots.is_empty();
         match self.verify_peer(chain, purpose, now, built_in) {
             Err(_) if allows_plain_text && is_certificate_optional => Ok(PeerRole::Any),
@@ -211,8 +213,9 @@ impl PortTls {
                 }
             }
             (Ok(_), _) => Ok(PeerRole::Any),
-            // A certificate from the built-in CA never admits a server. It is only verified here to
-            // report the more precise fault.
+            // A peer that claims to be a server is always refused if its certificate is not from a
+            // configured CA. Verify it against the built-in CA only to give a better error:
+            // `NotServer` instead of `OtherCa`.
             (Err(TlsFault::OtherCa), Purpose::Servers) => {
                 verify_with_built_in(chain, built_in, now)?;
                 Err(TlsFault::NotServer)

@@ -18,7 +18,8 @@ use tribune_state::feed::Seal;
 
 /// Something that a server can sign.
 pub trait Statement: Serialize {
-    /// The prefix of the signed bytes, which is different for each kind of statement.
+    /// A prefix that is put before the serialised value when it is signed. Each type has its own
+    /// prefix, so that a signature for one type is never valid for another.
     const KIND: &[u8];
 }
 
@@ -33,10 +34,11 @@ impl Statement for Seal {
 pub struct Note {
     /// The SHA-256 hash of the agent's self-signed certificate.
     pub certificate: [u8; 32],
-    /// When the permit expires, in milliseconds since 1970.
+    /// When the agent's permission to share cached service instances with other agents expires, in
+    /// milliseconds since 1970.
     pub until_ms: u64,
-    /// True if the server checked that the holder's ACL token may read all services and nodes
-    /// before it issued this permit. False if ACLs were disabled.
+    /// True if the server that signed this `Note` verified that the agent's ACL token may read all
+    /// services and nodes. False if ACLs were disabled.
     pub is_checked: bool,
 }
 
@@ -65,8 +67,8 @@ impl ServerKeys {
     }
 }
 
-/// Signs the statement's prefix followed by its encoding. Returns `None` if `root` has no usable
-/// private key.
+/// Signs `statement` with the private key of the CA root `root`. The signed bytes are `S::KIND`,
+/// followed by the serialised `statement`. Returns `None` if `root` has no usable private key.
 pub fn sign<S: Statement>(root: &CaRoot, statement: &S) -> Option<Bytes> {
     let key = key_pair_of(root)?;
     let message = append(statement, S::KIND.to_vec());

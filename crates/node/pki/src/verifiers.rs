@@ -166,9 +166,11 @@ impl ClientCertVerifier for ClientVerifier {
 }
 
 /// Lets the TLS handshake succeed with any client certificate, or with none, so that the
-/// certificate can be verified afterwards. On the server port, `PortTls::admit` verifies it once it
-/// is known what the connection is for. Between client agents, the peer instead presents a permit
-/// for its certificate that a server has signed.
+/// certificate can be verified afterwards.
+///
+/// On the server port, `PortTls::admit` verifies it once the peer has said what the connection is
+/// for. Between client agents, the peer sends a server's signature that vouches for its
+/// certificate.
 #[derive(Debug)]
 pub struct LaterVerifier {
     pub algorithms: WebPkiSupportedAlgorithms,

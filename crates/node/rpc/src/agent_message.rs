@@ -56,7 +56,7 @@ pub struct Welcome {
 pub struct AgentRequest {
     /// Identifies the request among those of this agent. A retry uses the same number.
     pub number: u64,
-    /// The agent needs no answer to its writes up to this number.
+    /// The agent is no longer waiting for any write whose request `number` is at most this value.
     pub answered: u64,
     /// How much longer the agent will wait for the answer.
     pub remaining_ms: u64,
@@ -82,9 +82,11 @@ pub enum AgentWork {
     /// Read on behalf of the agent itself, exempt from the configured rate limits. A server of an
     /// earlier version does not know this variant.
     OwnRead(AgentRead),
-    /// Begin the backup that has this id, or return its next chunk.
+    /// Download a backup of the state in chunks. The number identifies the backup, and the
+    /// `ExportStep` says whether to begin it or to return a chunk.
     Export(u64, ExportStep),
-    /// Tells the server that this agent can decode access control errors. No answer is needed.
+    /// Tells the server that this agent's version of Tribune supports ACL tokens, and so can decode
+    /// "permission denied" errors. No answer is needed.
     KnowsTokens,
     /// Like `Signal` (a request to the leader, such as a session renewal), but with an ACL token.
     SignalOf(Caller, Signal),
@@ -178,8 +180,8 @@ pub enum Reply {
     Login(LoginOutcome),
     /// The outcome of `AgentWork::Call`.
     Called(CallOutcome),
-    /// A server's signed list of all instances of a service, and the signature. It is sent to an
-    /// agent that has subscribed to the service with `wants_seals`.
+    /// A list of all instances of a service, and the server's signature of it. A subscribing agent
+    /// can ask for this list, in order to pass it on to other agents while no server is reachable.
     Seal(Seal, Bytes),
 }
 

@@ -30,8 +30,11 @@ pub async fn connect(
     timeout(HANDSHAKE_TIME_MAX, access.dial(address, purpose)).await?
 }
 
-/// Introduces a client agent. Returns the reason if the server refuses it. `hop` is given if the
-/// connection crosses datacenters.
+/// Sends a client agent's first message to a server, and reads the reply. Returns the reason if the
+/// server refuses the agent.
+///
+/// `hop` is set only for a connection to another datacenter. It either asks the server to relay the
+/// connection, or says that a server has opened it.
 pub async fn greet(
     stream: &mut Stream,
     greeting: &Greeting,

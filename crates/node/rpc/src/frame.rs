@@ -36,8 +36,8 @@ pub fn put_frame(into: &mut impl BufMut, content: &[u8]) -> bool {
     true
 }
 
-/// Builds one frame from the head and one part of an answer. The size is not checked, because both
-/// are far shorter than the limit.
+/// Builds a frame that contains `head`, the header of an answer, followed by `part`, a chunk of its
+/// body. The size is not checked, because both are far shorter than the limit for a frame.
 pub fn of_parts(head: &[u8], part: &[u8]) -> Vec<u8> {
     let length = u32::try_from(head.len() + part.len()).unwrap_or(u32::MAX);
     [&length.to_le_bytes(), head, part].concat()

@@ -85,7 +85,8 @@ pub(super) async fn check_signal(
             .get(*id)
             .map(|row| row.node.clone());
         if node.is_none() {
-            // This server may be behind, so ask the leader for the session.
+            // The session to renew is not in this server's state. The state may be out of date, so
+            // ask the leader.
             let read = Read {
                 source: Source::Agent,
                 ..Read::of(&Caller::Server)
@@ -143,7 +144,8 @@ pub(super) async fn filter_txn_results(
 ) -> Outcome {
     match server.permissions(caller, Consistency::Stale).await {
         Ok(permissions) => RowFilter::new(&permissions).filter_results(&mut outcome),
-        // The transaction is already applied, so hide its results instead of reporting an error.
+        // The caller's permissions cannot be looked up, so hide all results. Returning an error
+        // would be misleading, because the transaction has already been applied.
         Err(_) => outcome.results.clear(),
     }
     Outcome::Txn(outcome)

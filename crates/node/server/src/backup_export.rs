@@ -44,9 +44,11 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
     }
 
     let view = server.view();
-    // With ACLs disabled anybody may save a backup, so it normally omits the CA's secrets. They are
-    // included if a service mesh is in use, which needs them after a restore. But if the state
-    // contains ACL data, the secrets were once protected by ACLs, and are still omitted.
+    // Decide whether the backup includes the CA's secrets. With ACLs enabled, it always does. With
+    // ACLs disabled, anybody may save a backup, so both of these must hold:
+    //
+    // - A service mesh is in use, and will need the secrets after a restore.
+    // - The state has no ACL data. Such data would show that ACLs once protected the secrets.
     let has_mesh =
         view.mesh_endpoint_count() + view.entries().count() > 0 || view.mesh_ca().config.is_some();
     let has_acl_data = || view.acl().all().next().is_some();
@@ -112,7 +114,8 @@ impl AgentExports {
         Ok(reply)
     }
 
-    /// Removes and returns the backup with this id, if its next part starts at `offset`.
+    /// Removes and returns the unfinished backup `id`, which the agent is downloading in chunks.
+    /// Returns `None` if there is none, or if its next chunk does not start at `offset`.
     fn take(&self, id: u64, offset: u64) -> Option<Export> {
         let mut unfinished = self.lock();
         let position = unfinished

@@ -144,7 +144,7 @@ pub enum DataDirError {
          start, or its data will be missing"
     )]
     Removed {
-        /// The directory, or the part that is missing.
+        /// The missing or truncated file, or the data directory itself if all of it is gone.
         path: PathBuf,
     },
     /// A recovery of the cluster was interrupted, and cannot be completed.
@@ -159,8 +159,8 @@ impl DataDir {
     /// Opens a data directory. Creates it if it does not exist.
     ///
     /// # Errors
-    /// Fails if the directory is in use, belongs to Consul, or lacks a file that the options do not
-    /// accept as missing.
+    /// Fails if the directory is in use, or belongs to Consul. Also fails if a required file is
+    /// missing, unless the operator has named it with `-accept-missing`.
     pub fn open(path: &Path, options: &DataDirOptions) -> Result<DataDir, DataDirError> {
         refuse_consul(path)?;
         let lock = DirLock::acquire(path)?;
@@ -213,7 +213,8 @@ impl DataDir {
         }
     }
 
-    /// Records that all files exist. From then on, a start fails if one is missing.
+    /// Records in `identity.json` that the agent has created all required files of its data
+    /// directory. From then on, the agent refuses to start if one of them is missing.
     ///
     /// # Errors
     /// Fails if the identity cannot be written.
@@ -282,8 +283,11 @@ impl DirMonitor {
     }
 }
 
-/// Chooses the identity with which the agent starts. `accepted_loss` is the lost file whose absence
-/// the operator has accepted: `identity.json` if nothing is `saved`, and otherwise the log.
+/// Chooses the identity with which the agent starts. `saved` is the content of `identity.json`.
+///
+/// `accepted_loss` is set if a file is missing and the operator has allowed that with
+/// `-accept-missing`. If `saved` is `None`, the missing file is `identity.json`. Otherwise it is
+/// the Raft log.
 fn identity_for_start(
     path: &Path,
     options: &DataDirOptions,
@@ -303,8 +307,9 @@ fn identity_for_start(
     if !is_log_lost && (saved.is_complete || options.is_client || has_log(path)) {
         return Ok(saved);
     }
-    // The server starts a new log, which needs a new Raft id. This also happens if `leave_log` was
-    // interrupted.
+    // This server has no Raft log: it was lost, was never created, or was set aside in order to
+    // join another cluster. The server starts a new log, so it needs a new Raft id. It keeps its
+    // node id.
     Ok(Identity::fresh(Some(saved.node_id)))
 }
 
@@ -406,7 +411,8 @@ fn check_registrations(
     if options.has_accepted(REGISTRATIONS_FILE) {
         return Ok(());
     }
-    // The registrations file is never empty, and does not change after a clean stop.
+    // The file must still have the size that was recorded at the last clean stop. If no size was
+    // recorded, it must at least not be empty, because the agent never writes an empty file.
     let file = path.join(REGISTRATIONS_FILE);
     match identity.registrations_bytes {
         Some(expected) if found != expected => Err(DataDirError::Truncated {

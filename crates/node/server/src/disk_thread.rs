@@ -37,9 +37,11 @@ pub(crate) struct DiskThread<D: Disk> {
     /// A second handle to the log directory, for the threads that fill the next segment in advance.
     disk: D,
     jobs: Receiver<DiskJob>,
-    /// Sends jobs to this thread. Prefill threads use it to report their results.
+    /// Sends jobs to this thread. The helper threads that create the log's next segment file in
+    /// advance use it to report their results.
     pub job_sender: Sender<DiskJob>,
-    /// Queues inputs for the replica. Its field `turns` runs the replica on the calling thread.
+    /// The queue of inputs for Raft and the state machine. Through `replica.turns`, this thread can
+    /// also process that queue itself, instead of waking another thread.
     replica: JobSender,
     clock: Clock,
 }
@@ -77,9 +79,11 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         }
     }
 
-    /// Waits up to `wait` for the next disk job. Meanwhile, each `DiskJob::Turn` is handled here,
-    /// by running the consensus core. That does not extend the wait, so it cannot delay the log
-    /// writer's timed work.
+    /// Waits up to `wait` for the next disk job.
+    ///
+    /// While it has no disk work, this thread also runs Raft and the state machine whenever a
+    /// `DiskJob::Turn` asks for that. Such a job does not restart the timeout, so a stream of them
+    /// cannot postpone the log writer's timers.
     fn next_job(&self, wait: Duration) -> Result<DiskJob, RecvTimeoutError> {
         let until = self.clock.now() + wait;
         while let Some(remaining) = until.checked_sub(self.clock.now()) {
@@ -123,7 +127,7 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
                 }
             };
             match job {
-                // `next_job` handles turns itself, and never returns one.
+                // This arm is never reached, because `next_job` handles `DiskJob::Turn` itself.
                 Ok(DiskJob::Turn) => {}
                 Ok(DiskJob::Log(job)) => writer.run(job, clock.now(), &mut handle_output)?,
                 Ok(DiskJob::Prefilled(filled)) => {
@@ -142,7 +146,8 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
 fn log_event(event: LogEvent) {
     match event {
         LogEvent::Appended { .. } => {}
-        // The agent itself logs which files were removed, and what to do about it.
+        // Files of the Raft log were deleted. Log nothing here, because the task that monitors the
+        // data directory already reports which files are missing, and what to do.
         LogEvent::AppendWaits(Obstacle::Removed) => {}
         LogEvent::AppendWaits(Obstacle::ReadOnly) => tracing::error!(
             "the disk of the data directory is read-only: no writes are accepted. Check the disk, \
@@ -179,7 +184,8 @@ fn start_prefill<D: Disk + Clone + 'static>(
     match spawned {
         Ok(thread) => Some(thread),
         Err(error) => {
-            // After a failed prefill, the log writer creates the segment itself.
+            // Report that the next segment file could not be created in advance. The log writer
+            // then creates the file itself.
             let error = DiskError::Io {
                 call: "starting a thread to fill",
                 name: "the next log file".to_owned(),

@@ -56,8 +56,8 @@ const LEAVE_MAX: Duration = Duration::from_secs(5);
 const SUPERSEDED: &str = "this cluster is in standby, and Consul's servers may have newer data, \
     so it answers only stale reads. Run `tribune status` to see why";
 
-/// Explains a "no leader" error when the leader does not answer. It replaces `SUPERSEDED`, which
-/// blames a migration from Consul, if a test read shows that the leader is unreachable.
+/// Explains a "no leader" error if the cluster knows a leader, but the leader does not answer.
+/// During a migration from Consul, this message takes precedence over `SUPERSEDED`.
 const LEADER_SILENT: &str =
     "no leader answers this server in time. Run `tribune status` on the other servers";
 
@@ -150,8 +150,8 @@ impl Server {
         }
     }
 
-    /// Counts a write against the rate limits. Writes that keep services and locks correct are
-    /// exempt.
+    /// Counts a write against the rate limits. Essential writes are exempt, such as destroying a
+    /// session, deregistering a service, or an agent's anti-entropy updates.
     fn check_write_rate(&self, command: &Command, write: &Write) -> Result<(), ClusterError> {
         match Priority::of_write(command, write.source) {
             Priority::Essential => Ok(()),
@@ -223,7 +223,8 @@ impl Server {
         let needs_current_data = needs_current_data(&query, &read);
         let request = ReadRequest::new(query, read);
         let mut reading = ActiveRead { shared, request };
-        // `Park` registers a blocking query and sets this channel, on which `Wait` then waits.
+        // The channel that wakes a blocking query when its data changes. The step `ReadStep::Park`
+        // below creates it, and `ReadStep::Wait` waits on it.
         let mut wakeup = None;
         let mut step = reading.request.begin(shared);
         loop {
@@ -326,8 +327,8 @@ impl Server {
         })
     }
 
-    /// Sends the local leader a request for data that only it holds in memory, such as the renewal
-    /// of a session. Filters the outcome by the caller's permissions.
+    /// Sends this datacenter's leader a request that it handles in memory without the Raft log,
+    /// such as renewing a session. Filters the outcome by the caller's permissions.
     pub(super) async fn signal_here(
         &self,
         signal: Signal,
@@ -374,8 +375,10 @@ impl Server {
         self.shared.ending.cancel();
     }
 
-    /// Records whether Consul's servers in the gossip pool could elect a leader. Only the task that
-    /// sets the pool's `ServingPolicy` may call this, so that the two stay in agreement.
+    /// Records whether Consul's servers in the gossip pool could elect a leader.
+    ///
+    /// The gossip pool stores the same fact in its `ServingPolicy`. Call this only from the task
+    /// that updates that policy, so that both copies always have the same value.
     pub fn set_consul_quorum(&self, consul_quorum: ConsulQuorum) {
         let can_elect = consul_quorum == ConsulQuorum::Electable;
         let could_elect = self.consul_can_elect.swap(can_elect, Ordering::SeqCst);
@@ -508,8 +511,9 @@ impl ClusterStatus for Server {
             if cause.is_some() || !self.is_superseded() {
                 return cause;
             }
-            // This read is allowed even while Consul's servers may be in charge, so it fails only
-            // if there really is no leader.
+            // During a migration, most reads fail with "no leader" because Consul's servers may
+            // have newer data. `Query::System` is exempt from that rule, so use it to test whether
+            // the leader really is unreachable.
             let read = Box::pin(self.ask_here(Query::System, Read::of(&Caller::Server)));
             let cause = match tokio::time::timeout(LEADER_PROBE_MAX, read).await {
                 Ok(Err(ClusterError::NoLeader | ClusterError::LeadershipLost)) | Err(_) => {

@@ -20,9 +20,9 @@ pub struct Identity {
     /// Identifies the Raft log in this data directory. A new log gets a new value. The upper 64
     /// bits are the server's Raft id.
     pub incarnation: Uuid,
-    /// The next value of `incarnation`, saved while `tribune recover` gives this server a new Raft
-    /// id. It takes effect only once the log contains the new id, so a crash cannot leave the two
-    /// inconsistent.
+    /// The server's new Raft identity while `tribune recover` is in progress. It replaces
+    /// `incarnation` only once the log contains the new Raft id. So after a crash, this file and
+    /// the log still agree on the id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered: Option<Uuid>,
     /// How many times an agent has started with this directory.
@@ -46,7 +46,7 @@ pub struct Identity {
     pub log_mark: Option<u64>,
 }
 
-/// The format that this program writes.
+/// The version of the `identity.json` format that this program writes.
 const FORMAT: u32 = 1;
 
 /// The name of the identity file within the data directory.

@@ -62,7 +62,8 @@ pub(crate) struct ReceivedMessage {
 }
 
 impl ReceivedMessage {
-    /// Returns the message, after deducting the time that it was queued from its remaining time.
+    /// Returns the message. If it is a request with a timeout, the time that it has spent in the
+    /// queue is subtracted from that timeout.
     pub fn into_message(mut self) -> ServerMessage {
         self.message.waited(self.received_at.elapsed());
         self.message

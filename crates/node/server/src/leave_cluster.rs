@@ -33,8 +33,9 @@ pub fn leave_log(path: &Path, successor: ClusterId) -> Result<(), DataDirError> 
         return Ok(());
     };
 
-    // Record which cluster to join before renaming the log. A crash between the two steps is
-    // harmless, because the record is ignored while a log exists.
+    // First record that the server joins `successor` at its next start. Only afterwards is the Raft
+    // log of the old cluster moved aside. A crash in between is harmless, because the record is
+    // ignored while a log exists.
     let remembered = RememberedCluster {
         id: successor,
         earlier: None,
@@ -42,7 +43,8 @@ pub fn leave_log(path: &Path, successor: ClusterId) -> Result<(), DataDirError> 
     };
     own_cluster::write(path, &remembered)?;
 
-    // Mark the directory as incomplete, so that a start does not report the renamed log as lost.
+    // The Raft log is about to be moved aside. Mark the data directory as incomplete first, so that
+    // a start after a crash does not report the log as lost.
     identity.is_complete = false;
     identity.save(&mut root)?;
 

@@ -51,7 +51,8 @@ pub enum ConsulProtocol {
     Calls,
     /// Saves or restores one snapshot.
     Snapshot,
-    /// A single call that asks for a certificate.
+    /// A connection on which a Consul agent makes one RPC call, to get its TLS certificate through
+    /// `auto_encrypt`.
     AutoEncrypt,
     /// gRPC, which Consul 1.10 and later use to stream the health of services.
     Streaming,

@@ -216,7 +216,9 @@ impl PortAccess {
         datacenter: &str,
         address: impl ToSocketAddrs + Copy,
     ) -> io::Result<OpenConnection> {
-        // The purpose byte also selects the key: `CLIENT_AGENTS` stands for that of the local pool.
+        // The first byte of the handshake tells the server which gossip key to expect:
+        // `WITH_WAN_KEY` for the WAN pool's key, or `CLIENT_AGENTS` for the LAN pool's key. Begin
+        // with the WAN key only if this datacenter is known to need it.
         let (first_purpose, second_purpose) = if self.wan_key_users().contains(datacenter) {
             (WITH_WAN_KEY, CLIENT_AGENTS)
         } else {
@@ -284,7 +286,8 @@ impl PortAccess {
             let needs_tls = tls.settings.verifies_outgoing;
             let authenticate = async |mut stream| {
                 let is_proven = self.prove(tls, &mut stream, purpose).await?;
-                // Only the accepting end admits its peer in a role.
+                // `admitted_as` records what the peer of an incoming connection is allowed to do.
+                // This connection is outgoing, so there is nothing to record.
                 let admitted_as = None;
                 let mut session = Session::new(&stream, tls_changes.clone(), admitted_as);
                 session.datacenter = datacenter.map(str::to_owned);
@@ -444,7 +447,8 @@ impl PortAccess {
             None => self.admit_old(purpose, endpoints)?,
         }
 
-        // Which key was used matters only during the handshake.
+        // `WITH_WAN_KEY` is the same kind of connection as `CLIENT_AGENTS`, but authenticated with
+        // the WAN pool's gossip key. Authentication is over, so treat both alike from here on.
         let purpose = if purpose == WITH_WAN_KEY {
             CLIENT_AGENTS
         } else {
@@ -503,7 +507,8 @@ impl PortAccess {
 
         let error = match TlsAcceptor::from(tls.acceptor.clone()).accept(socket).await {
             Ok(mut stream) => {
-                // For Consul's auto-encrypt, the byte before the handshake identified the protocol.
+                // The byte that selects the protocol normally follows the TLS handshake. Consul's
+                // auto-encrypt sends it before the handshake, so it has already been read.
                 let byte = if first_byte == [consul::AUTO_ENCRYPT] {
                     consul::AUTO_ENCRYPT
                 } else {
@@ -548,8 +553,9 @@ impl PortAccess {
         if endpoints.peer_may_be_at(old_addresses) {
             return Ok(());
         }
-        // While gossip accepts plain text, anybody can pass the handshake without a key. So there
-        // is no point in requiring the peer to have the address of an old agent.
+        // The peer's address is not that of an agent with an older version of Tribune. Accept the
+        // peer anyway if such agents exist and unencrypted gossip is allowed. In that case no key
+        // is needed to connect, so checking the address would protect nothing.
         if accepts_plain_gossip && !old_addresses.is_empty() {
             return Ok(());
         }

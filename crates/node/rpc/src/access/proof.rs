@@ -11,7 +11,8 @@ use tribune_gossip::{GossipKey, Keyring};
 /// The length in bytes of the random challenge that each end sends in the handshake, and of the
 /// HMAC with which it proves that it knows the gossip key.
 pub(super) const NUMBER_BYTES: usize = 32;
-/// The key that stands for unencrypted gossip.
+/// If gossip is not encrypted, the handshake on the server port uses this empty key in place of the
+/// gossip key.
 const EMPTY_KEY: &[u8] = &[];
 /// Separates this use of the gossip key from all others.
 const KEY_LABEL: &[u8] = b"tribune server port 1";
@@ -29,13 +30,15 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    /// Signs this claim with the key with which the agent sends gossip.
+    /// Computes the HMAC of this handshake data, which proves that this agent knows the gossip key.
+    /// It uses the key with which the agent encrypts its outgoing gossip.
     pub fn prove(&self, keyring: &Keyring) -> hmac::Tag {
         let gossip_key: &[u8] = keyring.outgoing().map_or(EMPTY_KEY, GossipKey::bytes);
         hmac::sign(&derive_key(gossip_key), &self.signed_bytes())
     }
 
-    /// True if `proof` is a signature of this claim with a key that the agent accepts.
+    /// True if `proof` is a valid HMAC of this handshake data under one of the gossip keys that
+    /// this agent accepts.
     pub fn is_proven(&self, keyring: &Keyring, proof: &[u8]) -> bool {
         let is_signed_with =
             |key: &[u8]| hmac::verify(&derive_key(key), &self.signed_bytes(), proof).is_ok();

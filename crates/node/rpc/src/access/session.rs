@@ -22,15 +22,18 @@ pub struct Session {
     pub(super) datacenter: Option<String>,
     /// The peer's certificates, or `None` if the connection does not use TLS.
     chain: Option<Vec<CertificateDer<'static>>>,
-    /// Certificates are checked against this time, so that one that has expired since the
-    /// connection was opened does not close it.
+    /// When the connection was opened. After the TLS settings change, the peer's certificate is
+    /// verified again as of this time. So a certificate that has expired in the meantime does not
+    /// close the connection.
     began_at: UnixTime,
     settings: watch::Receiver<Arc<PortTls>>,
 }
 
 impl Session {
-    /// Creates a session. The connection is checked again whenever `settings` reports a change. So
-    /// the last value that this receiver has seen must be the TLS settings used in the handshake.
+    /// Creates a session, which checks the connection again whenever the TLS `settings` change.
+    ///
+    /// Pass the same receiver from which the settings for the handshake were read. A new receiver
+    /// would miss a change that happened during the handshake.
     pub(super) fn new(
         stream: &Stream,
         settings: watch::Receiver<Arc<PortTls>>,
@@ -68,7 +71,8 @@ impl Session {
             let is_allowed = match &self.admitted {
                 // This agent has opened the connection, so the peer is a server.
                 None => tls.trusts(chain, self.datacenter.as_deref(), self.began_at),
-                // The peer's certificate is from the built-in CA, which a reload does not remove.
+                // The connection stays allowed, because the peer's certificate is from the built-in
+                // CA. Reloading the TLS settings does not affect that CA.
                 Some((_, PeerRole::Node(_))) => true,
                 Some((purpose, _)) => {
                     let built_in_roots = &[];
@@ -80,7 +84,8 @@ impl Session {
                 return io::Error::other("the TLS settings have changed");
             }
         }
-        // The settings can no longer change, so the connection stays allowed.
+        // The sender of the TLS settings was dropped, so they will never change again. Nothing can
+        // forbid the connection any more, so wait forever.
         pending().await
     }
 }

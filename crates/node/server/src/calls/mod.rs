@@ -83,8 +83,8 @@ const HOUR_MS: u64 = 3_600_000;
 /// The lifetime of a permit with which client agents exchange service instances during an outage,
 /// if ACLs are enabled and the server has checked the agent's token.
 const PERMIT_MS_WITH_ACLS: u64 = HOUR_MS;
-/// The lifetime of a permit with which client agents exchange service instances during an outage,
-/// if ACLs are disabled.
+/// A client agent needs a permit from a server to share cached service instances with other agents
+/// during an outage. This is how long the permit is valid if ACLs are disabled.
 const PERMIT_MS_WITHOUT_ACLS: u64 = 7 * 24 * HOUR_MS;
 
 /// How long a call waits for a backup before it answers `Pending`. This is shorter than the time
@@ -268,7 +268,8 @@ async fn save_backup(server: &Server, id: u64) -> CallOutcome {
         return CallOutcome::Done;
     };
     let (reply, outcome) = oneshot::channel();
-    // While the backup task is busy, the request is dropped and the caller repeats it.
+    // If the backup task's queue is full, `try_send` drops the message. The caller then gets
+    // `Pending`, and asks again.
     let _ = backups.try_send((id, server.clone(), reply));
     match tokio::time::timeout(BACKUP_WAIT, outcome).await {
         Ok(Ok(outcome)) => outcome,
@@ -329,9 +330,9 @@ async fn change_keys(
     Ok(CallOutcome::Keyring(keys::carry_out(&pools, request).await))
 }
 
-/// Signs a permit that lets the agent with this certificate serve cached service instances to other
-/// agents during an outage, and fetch instances from them. `is_checked` is true if ACLs applied to
-/// the agent's token.
+/// Signs a permit for the client agent with this certificate. The permit lets it share cached
+/// service instances with other agents during an outage, in both directions. `is_checked` is true
+/// if ACLs are enabled, so that the agent's token was checked.
 ///
 /// Returns `None` if this server knows no leader, or cannot sign with the CA's active root.
 fn sign_keeper_permit(
@@ -351,7 +352,8 @@ fn sign_keeper_permit(
     };
     let view = server.view();
     let root = view.connect().active()?;
-    // A server without a leader may not know that a token has lost its permissions.
+    // Do not sign without a leader. This server's state may then be outdated, and the agent's token
+    // may have lost its permissions.
     if !server.contact().known_leader {
         return None;
     }
@@ -372,7 +374,8 @@ async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
             .or_else(|error| error.into_outcome());
     }
 
-    // Some server runs a version without the mesh, so use the older command that it understands.
+    // At least one server runs an older version of Tribune without service mesh support. Rotate the
+    // root with `ConnectCommand::Rotate`, which that version understands too.
     let active = roots
         .iter()
         .find(|root| root.active)
@@ -417,8 +420,11 @@ pub(super) async fn sign(
     issue(server, request).await
 }
 
-/// Checks that the agent belongs to this datacenter and has `node:write` for its node. If the
-/// agent's token is unknown and the request asks to add a new node, this creates the token first.
+/// Checks that the agent belongs to this datacenter, and that its token has `node:write` for its
+/// node.
+///
+/// A new agent's token may not exist yet. It is created here if the request also contains a shared
+/// token that is allowed to add nodes (`new_node`).
 async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<(), AgentRefusal> {
     let CertificateRequest {
         node,
@@ -482,8 +488,9 @@ async fn issue(server: &Server, request: &CertificateRequest) -> Result<String, 
     Ok(certificate + &chain)
 }
 
-/// Signs an agent's certificate like [`sign`], but within the CA's rate limit, and returns it as
-/// the outcome of a call. The certificate includes its chain. Only the server itself may call this.
+/// Handles `ServerCall::SignAgent`. Signs an agent's certificate like [`sign`], but applies the
+/// CA's rate limit. The returned certificate includes its chain. Fails unless `caller` is
+/// `Caller::Server`.
 async fn sign_agent(
     server: &Server,
     request: &CertificateRequest,
@@ -607,8 +614,8 @@ async fn add_node(
     .into())
 }
 
-/// Builds the ACL token of a new node, whose secret is the one that the agent has sent. Returns the
-/// token's accessor id and its row.
+/// Builds the ACL token for a new node. The node's agent has chosen the token's secret, and sent it
+/// in `request`. Returns the token's accessor id and its row.
 fn new_node_token(server: &Server, request: &CertificateRequest) -> (String, AclRow) {
     let CertificateRequest { node, caller, .. } = request;
     let datacenter = server.profile.datacenter.clone();

@@ -33,15 +33,19 @@ use crate::{Server, access};
 /// Both Consul's and Tribune's agents retry their failed writes when they get this event.
 pub const NEW_LEADER_EVENT: &str = "consul:new-leader";
 
-/// The time limit for the connection attempt that checks whether a Consul server has stopped. It is
-/// short because during this step of a migration, neither Consul nor Tribune accepts writes. A
+/// The time limit for the connection attempt that checks whether a Consul server has stopped. A
 /// stopped server refuses at once, but a machine that is switched off takes the whole time.
+///
+/// The limit is short because the check runs while Tribune takes over from Consul, when neither of
+/// them accepts writes.
 const PROBE_TIME_MAX: Duration = Duration::from_millis(250);
 /// After the cluster switches to serving or to withdrawn (hidden from Consul's agents), how long to
 /// wait for the gossip tags of all servers to show the switch.
 const TAGS_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Why a request to switch the cluster between serving, standby and withdrawn is refused.
+/// Why an operator's request to change the cluster's mode is refused. During a migration from or to
+/// Consul, the mode says whether this cluster accepts writes, and whether Consul's agents can see
+/// its servers.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum ModeRefusal {
     #[error(
@@ -87,7 +91,9 @@ pub(super) async fn call(
     answer(server, change, NeedsData::Yes, caller).await
 }
 
-/// Applies `change`, even if the cluster would then start serving without having received data.
+/// Changes the cluster's mode as the operator's `-force` flag demands. Unlike `call`, this lets an
+/// empty cluster start to accept writes before any data was migrated from Consul or restored from a
+/// snapshot.
 pub(super) async fn force(
     server: &Server,
     change: ModeChange,
@@ -138,16 +144,20 @@ async fn catch_up(server: &Server) -> Result<(), ClusterError> {
     }
 }
 
-/// Waits until this server has caught up with a leader. Only then can it be sure whether the
-/// cluster is serving, on standby or withdrawn.
+/// Waits until this server has caught up with a leader. Only then does it know the cluster's
+/// current mode, which says whether the cluster accepts writes during a migration from or to
+/// Consul.
 pub async fn await_current(server: &Server) {
     while catch_up(server).await.is_err() {
         tokio::time::sleep(PROBE_TIME_MAX).await;
     }
 }
 
-/// Changes the cluster's mode. The outer error means that the cluster has failed, for example for
-/// lack of a leader. The inner one explains to the operator why the change is refused.
+/// Changes the cluster's mode, which says whether it accepts writes and whether Consul's agents can
+/// see its servers.
+///
+/// The outer error means that the cluster could not process the request, for example for lack of a
+/// leader. The inner error explains to the operator why the change is refused.
 async fn carry_out(
     server: &Server,
     change: &ModeChange,
@@ -201,9 +211,12 @@ async fn carry_out(
     Ok(Ok(()))
 }
 
-/// Prepares the gossip pool for a change of the cluster's mode, such as taking over from Consul.
-/// Verifies that the Consul servers that must be stopped really are, and tells all agents so. Also
-/// fails if Consul's client agents would be left with a server that does not answer them.
+/// Prepares the gossip pool for a step of a migration, such as taking over from Consul. Verifies
+/// that the Consul servers that should be stopped really are, and then announces by gossip that
+/// they have stopped.
+///
+/// A takeover also fails if Consul's client agents are in the pool, and a Tribune server has
+/// `serve_consul_agents` disabled.
 async fn prepare_pool(
     pool: &PoolHandle,
     datacenter: &str,
@@ -326,9 +339,10 @@ async fn await_tags(pool: &PoolHandle, serves: bool) {
     drop(timeout(TAGS_WAIT_MAX, members.wait_for(have_all_switched)).await);
 }
 
-/// True if a server's gossip tags are up to date. If the cluster `serves`, the tags must advertise
-/// it as a server to Consul's agents, unless it is not configured to answer them. Otherwise the
-/// tags must hide it from those agents.
+/// True if the gossip tags of `server` match the cluster's new mode. `serves` is true if the
+/// cluster has started to accept writes. The tags must then show Consul's agents that `server` is a
+/// server, provided that it has `serve_consul_agents` enabled. If `serves` is false, the tags must
+/// hide that it is a server.
 fn has_switched(server: &ModeServer, serves: bool) -> bool {
     if serves {
         server.offered || !server.serves_consul_agents
@@ -443,9 +457,9 @@ fn mode_server(member: &Member) -> Option<ModeServer> {
         address: server_address(member)?.to_string(),
         name: member.name.to_string(),
         alive: member.status != MemberStatus::Failed,
-        // `offered` means that Consul's agents treat this node as a server. It is false in a pool
-        // with a gossip label, which Consul's agents cannot join. Servers in such a pool lack the
-        // `TRIBUNE_ROLE` tag.
+        // `offered` is true if Consul's agents treat this node as a server. Checking for the
+        // `TRIBUNE_ROLE` tag rules out a pool with a gossip label. Consul's agents cannot join such
+        // a pool, and its members do not set the tag.
         offered: tags.get(ROLE) == Some(ROLE_SERVER) && tags.get(TRIBUNE_ROLE).is_some(),
         serves_consul_agents: tags.get(SERVES_CONSUL).is_some(),
     })

@@ -40,10 +40,12 @@ const FAILOVER_TIME_MAX: Duration = Duration::from_secs(4);
 enum Purpose {
     /// A single lookup. Instances that are equally near are returned in random order.
     Lookup,
-    /// A watch. Instances are not shuffled, because the watch would take a new order for a change.
+    /// A watch. Instances are not shuffled, because every new order would look like a changed
+    /// result.
     Watch,
-    /// A mesh proxy looks up the instances of an upstream. They are not shuffled. If they are
-    /// proxies themselves, the failover depends on the health of the service behind them.
+    /// A mesh proxy looks up the instances of an upstream. They are not shuffled. If the query
+    /// returns sidecars or gateways, the health of the service behind them also counts in the
+    /// decision to fail over.
     Upstream,
 }
 
@@ -52,7 +54,8 @@ struct Candidate {
     found: Execution,
     /// The index of the catalog's answer.
     index: Index,
-    /// The condition of the instances. Lower is better, and `Normal` can serve requests.
+    /// How suitable the instances in `found` are for receiving traffic. `Normal` is best. Higher
+    /// ranks, such as `Drained`, make the query look for a better datacenter or service.
     rank: FailoverRank,
 }
 
@@ -195,7 +198,8 @@ fn shuffle(found: &mut Execution, seed: u64) {
     });
 }
 
-/// Selects the instances of one target from the catalog of its datacenter.
+/// Runs `query` for one `target`, which names a service and a datacenter. Reads the service's
+/// instances from that datacenter's catalog, and keeps those that match the query.
 async fn candidate(
     cluster: &dyn Cluster,
     target: &QueryTarget,
@@ -329,7 +333,8 @@ async fn fail_over(
             Ok(Some(Err(error))) => tracing::debug!(%error, "a failover skips a datacenter"),
             // Every target has answered or failed.
             Ok(None) => break,
-            // The requests so far are slow. They keep running while the next target is asked.
+            // No datacenter has answered in time. Ask the next one in the failover order, and keep
+            // waiting for the earlier ones too.
             Err(_elapsed) => {}
         }
     }
@@ -340,7 +345,8 @@ async fn fail_over(
     }
 }
 
-/// Stores the index of `answer` next to the target that it came from.
+/// Finds the service and datacenter of `answer` in `targets`, and stores the catalog index of
+/// `answer` there. A watch uses that index for its next blocking query.
 fn record_index(targets: &mut [(QueryTarget, Option<Index>)], answer: &Candidate) {
     let found = &answer.found;
     for (target, index) in targets {

@@ -9,7 +9,8 @@ use tribune_metrics::Trends;
 use tribune_state::Permissions;
 use tribune_state::acl::Resource;
 
-/// Returns the trend of the cluster. `server` is the name of this server.
+/// Returns the cluster's metrics over the last hour, such as its write rate. `server` is the name
+/// of this server.
 pub(super) fn cluster(
     trends: &Trends,
     server: String,

@@ -209,8 +209,9 @@ struct CountedConnection {
 impl CountedConnection {
     /// Counts a new connection, or refuses it if its IP address has too many.
     ///
-    /// Agents of other datacenters connect through their own servers, so many of them have the same
-    /// address. One total limit applies to all of them instead.
+    /// The limit per address does not apply to agents of other datacenters. Their own servers relay
+    /// their connections, so many of them have the same address. Together they may have
+    /// `REMOTE_AGENTS_MAX` connections.
     fn of(
         counts: &ConnectionCounts,
         first: &FirstMessage,
@@ -219,7 +220,8 @@ impl CountedConnection {
     ) -> Result<CountedConnection, AgentRefusal> {
         let is_remote = matches!(first, FirstMessage::Greeting(_, Some(Hop::FromServer)));
         if is_remote {
-            // All these agents are counted under 0.0.0.0, which no real peer has.
+            // Count all agents of other datacenters together under 0.0.0.0, an address that no real
+            // peer has.
             let shared_address = Ipv4Addr::UNSPECIFIED.into();
             let limit = REMOTE_AGENTS_MAX;
             return CountedConnection::new(counts, shared_address, limit)

@@ -93,7 +93,8 @@ impl<W: AsyncWrite + Unpin> Frames<W> {
     /// Writes the queued frames until the connection fails.
     pub async fn write(&self, mut outgoing: mpsc::Receiver<Vec<u8>>) -> io::Result<()> {
         loop {
-            // Wait for a queued frame, or for a direct write that must be completed.
+            // Wait until a frame is queued, or until a sender that bypassed the queue leaves its
+            // frame partly written.
             let (first_frame, mut dequeued) = tokio::select! {
                 Some(queued) = outgoing.recv() => (queued, 1),
                 () = self.has_remainder.notified() => (Vec::new(), 0),

@@ -52,7 +52,8 @@ impl AgentsMemory {
         }
     }
 
-    /// Reads the content of a frame, and reserves memory for a long one step by step.
+    /// Reads a frame's content, which has `length` bytes. For a long frame, memory is reserved from
+    /// the shared budget one chunk at a time, as the bytes arrive.
     pub(super) async fn read(
         &self,
         reader: &mut (impl AsyncRead + Unpin),

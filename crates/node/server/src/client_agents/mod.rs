@@ -54,8 +54,8 @@ pub(super) const AGENTS_MAX: usize = 8192;
 /// before this limit is reached.
 const AGENT_BYTES_MAX: usize = 16 << 20;
 
-/// The bytes charged for each request on top of its encoded size. This limits the number of small
-/// requests.
+/// The bytes that each request takes from its agent's memory budget, on top of its encoded size.
+/// This limits how many small requests can be pending.
 const REQUEST_FIXED_BYTES: usize = 1 << 10;
 
 /// The bytes that each blocking query takes from its agent's memory budget, on top of its encoded
@@ -86,7 +86,7 @@ struct Agent {
     long_answer: Semaphore,
     /// The backups that this agent is downloading.
     exports: AgentExports,
-    /// False for an agent that runs a version from before access control.
+    /// False if the agent runs an older version of Tribune that does not support ACLs.
     knows_tokens: AtomicBool,
     /// Notified when the agent asks for the server's status.
     asked_status: Notify,
@@ -108,7 +108,8 @@ struct RequestMemory {
 }
 
 impl Agent {
-    /// Reserves memory for a request. Returns `None` if a budget is exhausted.
+    /// Reserves memory for a request. Returns `None` if that would exceed this agent's memory
+    /// limit, or the limit for all agents together.
     fn reserve(&self, work: &AgentWork, bytes: usize) -> Option<RequestMemory> {
         let is_blocking =
             matches!(work, AgentWork::Read(read) | AgentWork::OwnRead(read) if read.after > 0);
@@ -293,8 +294,9 @@ impl AgentConnection {
     }
 }
 
-/// Converts a request that may lack its caller or its origin (the id of a write) to the `...Of`
-/// variant that has it. A missing caller is anonymous, and a missing origin is `own_origin`.
+/// Converts the short form of a request to its full form, for example `Signal` to `SignalOf`. The
+/// full form adds either the caller, which defaults to anonymous, or the id of the write, which
+/// defaults to `own_origin`.
 fn with_caller_and_origin(work: AgentWork, own_origin: Origin) -> AgentWork {
     match work {
         AgentWork::Signal(signal) => AgentWork::SignalOf(Caller::Anonymous, signal),
@@ -407,8 +409,9 @@ impl RequestHandler {
             ..Read::of(&caller)
         };
 
-        // If the caller's permissions change during a blocking query, the answer may differ
-        // although its index is the same.
+        // Compare the caller's permissions before and after a blocking query. If they have changed,
+        // send the full answer, because it may contain different rows even though its index is the
+        // same.
         let permissions = || {
             if is_blocking {
                 known_permissions(&self.agent.server, &caller)
@@ -545,10 +548,11 @@ impl RequestHandler {
     }
 
     fn status_frame(&self) -> Vec<u8> {
-        // The frame's header and the cluster's status both name the leader, which may change in
-        // between, so build the header first. The agent fetches the status again only when a later
-        // header names a different leader. With a header newer than the status, it would not notice
-        // that the status is outdated.
+        // Build the header before reading the status. Both name the leader, and the agent refreshes
+        // the status only when a later header names a different one.
+        //
+        // In the opposite order, an election between the two steps would pair a new header with an
+        // old status. The agent would then keep that old status.
         let head = self.head(Content::Reply);
         let reply = Reply::Status(Box::new(self.agent.server.status()));
         frame::of_parts(&head, &agent_message::encode(&reply))
@@ -582,8 +586,11 @@ impl RequestHandler {
     }
 
     /// Sends encoded changes to a subscribed agent if that is possible without waiting, and returns
-    /// whether it did. From time to time the cluster's status goes into the same packet. This saves
-    /// the agent from asking for it, which would cost two packets and a wake-up.
+    /// whether it did.
+    ///
+    /// Every `STATUS_INTERVAL_S` seconds, the cluster's status is sent along with the changes. The
+    /// agent then need not poll for the status, which would cost two more packets and wake a
+    /// thread.
     fn send_now(&self, rows: &[u8]) -> bool {
         if rows.len() > PART_BYTES {
             return false;

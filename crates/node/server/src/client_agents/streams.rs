@@ -27,7 +27,8 @@ use crate::Server;
 /// The maximum memory for all streams of one agent.
 pub(super) const AGENT_STREAMS_BYTES_MAX: usize = 48 << 20;
 
-/// The bytes charged for each stream on top of its encoded query.
+/// The bytes that each subscription to changes takes from its agent's memory budget, on top of the
+/// size of its encoded query.
 const STREAM_FIXED_BYTES: usize = 2 << 10;
 
 /// How often the server signs a service's instance list again, even if nothing has changed, for an
@@ -67,7 +68,8 @@ async fn follow(
     let service_to_seal = if wants_seals { single_service } else { None };
     let sends_seals = service_to_seal.is_some();
     if !sends_seals {
-        // No seal has to follow the changes, so they can be sent without waking this task.
+        // This task has no signed instance list to send after each batch of changes. So let the
+        // changes go straight to the agent's connection, without waking this task.
         let handler = handler.clone();
         reader.send_directly(Arc::new(move |rows| handler.send_now(rows)));
     }
@@ -124,15 +126,18 @@ async fn send_seal(handler: &RequestHandler, service: &ServiceName, caller: &Cal
     }
 }
 
-/// Signs the list of a service's current instances with the key of the CA's active root
-/// certificate. Returns `None` if this server may be behind, or if the caller may not read the
-/// whole catalog.
+/// Signs the list of a service's current instances with the key of the CA's active root. The
+/// signature lets other agents trust the list when it is passed on during an outage.
+///
+/// Returns `None` if this server's state may be outdated, or if the caller may not read the whole
+/// catalog.
 fn signed_seal(server: &Server, service: &ServiceName, caller: &Caller) -> Option<(Bytes, Seal)> {
     let contact = server.contact();
     let role = server.shared.role();
     let view = server.shared.view();
     let permissions = known_permissions(server, caller)?;
-    // A server that is not in step with a leader cannot tell how old its state is.
+    // The signed list states the time at which it was up to date. A server knows that time only if
+    // it has a leader and has caught up with it.
     let is_current = contact.known_leader && role.caught_up && !role.is_stuck();
     if !is_current || !permissions.reads_catalog() {
         return None;

@@ -48,7 +48,8 @@ pub(super) struct Inbox {
     delivered: Notify,
     /// The free bytes for Raft's messages. They are counted apart, so requests cannot use them up.
     consensus_budget: Arc<Semaphore>,
-    /// The free bytes for all other messages.
+    /// Limits the memory of queued messages that are not part of Raft, such as forwarded requests.
+    /// It has one permit for each byte.
     requests_budget: Arc<Semaphore>,
 }
 
@@ -114,7 +115,9 @@ impl Inbox {
     pub async fn process(&self) {
         loop {
             self.delivered.notified().await;
-            // Run the replica's queued jobs on this thread, unless another thread is doing so.
+            // Process the queued messages on this thread, by running Raft and the state machine. If
+            // another thread is already running them, this does not wait, and the messages are
+            // processed later.
             self.replica.turns.take();
         }
     }

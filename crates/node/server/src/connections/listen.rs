@@ -50,7 +50,8 @@ const FIRST_MESSAGE_BYTES_MAX: usize = 32 << 10;
 
 /// The purpose of a connection that carries Raft's own messages.
 const CONSENSUS: u8 = Channel::Consensus as u8;
-/// The purpose of a connection that carries the other messages between servers.
+/// The handshake byte for a connection between servers that carries messages outside Raft, such as
+/// forwarded requests.
 const REQUESTS: u8 = Channel::Requests as u8;
 
 /// The connection of a client agent that is waiting for the answer to its first message.
@@ -213,8 +214,8 @@ impl ServerPort {
         let mut has_warned = false;
         while let Some(length) = read_length(&mut stream).await? {
             match self.peers.inbox.read(channel, &mut stream, length).await? {
-                // A Raft id belongs to one data directory, so this message may be meant for a
-                // server that used this address before.
+                // The message is addressed to a different Raft id. This happens if another server,
+                // or this one with a different data directory, used this address before.
                 Ok(received) if received.message.to != self.peers.id => {
                     tracing::debug!(
                         to = received.message.to,

@@ -33,7 +33,8 @@ pub(super) struct Peers {
     pub access: Arc<PortAccess>,
     pub runtime: Handle,
     pub inbox: Inbox,
-    /// The encoded introduction of this server, or `None` until the replica has supplied one.
+    /// The encoded message with which this server identifies itself at the start of each
+    /// connection. It is `None` until the consensus core has supplied it.
     introduction: watch::Sender<Option<Vec<u8>>>,
     /// The servers to which messages can be sent, by their Raft ids.
     by_id: Mutex<HashMap<u64, Peer>>,
@@ -150,9 +151,9 @@ impl Peers {
         // The peers that are still in `old_peers` are not in the new list.
         for (id, mut peer) in old_peers.into_iter().filter(|(_, peer)| peer.is_found) {
             if peer.is_listed {
-                // The consensus core has dropped this peer from its list and has forgotten it, but
-                // the peer is still in the gossip pool. Reconnect, because servers identify
-                // themselves to each other at the start of a connection.
+                // The consensus core has forgotten everything about this peer, but the peer is
+                // still in the gossip pool. Open a new connection, so that the peer identifies
+                // itself again and the core learns about it anew.
                 peer = Peer::dial(self, id, &peer.address);
                 peer.is_found = true;
             }
@@ -281,7 +282,8 @@ impl Dialler {
                     }
                     let connected_at = Instant::now();
                     let error = self.send(open).await;
-                    // After a connection that has lasted, the back-off starts over.
+                    // If the connection stayed up for longer than the maximum retry delay, reset
+                    // the back-off.
                     if connected_at.elapsed() > RETRY_DELAY_MAX {
                         retry = Retry::new(RETRY_DELAY_MAX);
                     }

@@ -33,7 +33,8 @@ pub(super) async fn follow_pool(
     // The task that dials each server, by address. Removing an entry aborts its task.
     let mut dial_tasks = HashMap::new();
     loop {
-        // Read the flag before the members, because it is set only after the members are complete.
+        // Read `knows_pool` before `members`. It becomes true only after `members` lists the whole
+        // pool, so in this order a partial list is never mistaken for a complete one.
         let is_complete = *knows_pool.borrow_and_update();
         let (servers, agents) = {
             let members = members.borrow_and_update();
@@ -46,8 +47,9 @@ pub(super) async fn follow_pool(
             agents,
             is_complete,
         }));
-        // A server that is alone in the pool does not dial itself if TLS is required, so that it
-        // needs no certificate that other servers would accept.
+        // `servers` includes this server, so it normally dials its own address too. Skip that if it
+        // is the only server and TLS is required. A single server can then run without a
+        // certificate that is valid between servers.
         let skips_dialling = servers.len() == 1 && peers.access.needs_tls();
         let servers = if skips_dialling {
             BTreeSet::new()

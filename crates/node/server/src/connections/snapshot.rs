@@ -22,8 +22,8 @@ use tribune_storage::batch::SnapshotMeta;
 use tribune_storage::snapshot_file::read_part;
 use tribune_storage::{Disk, SnapshotDownload, SnapshotError, SnapshotPart, SnapshotReader};
 
-/// The purpose byte of a connection that copies snapshots. Other connections between servers send
-/// the number of their `Channel` instead.
+/// The handshake byte that opens a connection for downloading a snapshot. Other connections between
+/// servers send the number of their `Channel` instead.
 pub(super) const SNAPSHOTS: u8 = 3;
 /// The maximum number of bytes of the snapshot file in one answer.
 const PART_BYTES_MAX: usize = 1 << 20;
@@ -87,7 +87,8 @@ enum Progress {
 pub(super) struct SnapshotTransfers {
     /// The Raft id of this server.
     raft_id: u64,
-    /// Opens connections to other servers, and knows which of them may copy a snapshot.
+    /// Opens connections to other servers, and knows which of them may download a snapshot from
+    /// this server.
     access: Arc<PortAccess>,
     /// The directory of the snapshots, or `None` if the server keeps everything in memory.
     disk: Option<SharedDisk>,
@@ -106,8 +107,11 @@ impl SnapshotTransfers {
         }
     }
 
-    /// Answers requests for parts of snapshots until the connection closes. `is_proven` is false if
-    /// the other server speaks the first version of the protocol.
+    /// Answers requests for parts of snapshots until the connection closes.
+    ///
+    /// `is_proven` is true if the other server proved in the handshake that it knows the gossip
+    /// key. Only older versions of Tribune skip that proof, and they also use a shorter request
+    /// format.
     pub async fn serve(
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),

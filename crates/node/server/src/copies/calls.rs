@@ -32,7 +32,8 @@ use crate::{Server, mesh};
 
 const PRIMARY_CHANGED: &str = "the primary was changed at the same time: try again";
 
-/// Tells `store` that the commands originate here, and are not copied from another datacenter.
+/// The value for the `source` argument of the function `store` when a write originates in this
+/// datacenter, instead of being replicated from another one.
 const NO_SOURCE: &str = "";
 
 pub fn call(server: &Server, call: CopyCall, caller: Caller) -> PendingResult<'_, CallOutcome> {
@@ -127,8 +128,10 @@ pub async fn replication_tokens(server: &Server, caller: &Caller) -> Vec<u64> {
 }
 
 /// Checks whether this datacenter can become the primary datacenter, and starts making it the
-/// primary. If the old primary is reachable, it is asked to give up its role. Unless the promotion
-/// is forced, a background task then completes the change.
+/// primary. If the old primary is reachable, it is asked to give up its role.
+///
+/// A forced promotion takes effect before this function returns. Otherwise, a background task
+/// completes it.
 async fn promote(
     server: &Server,
     caller: &Caller,
@@ -184,7 +187,9 @@ async fn promote(
         }
     }
 
-    // Become the primary at once. The write is retried if the state has changed in the meantime.
+    // Make this datacenter the primary right away, instead of leaving that to the background task.
+    // The command is conditional, so build it again and retry if a concurrent write has changed the
+    // state.
     for _ in 0..ATTEMPTS_MAX {
         let command =
             promotion::take_over(CurrentContext::of(server).context(), Some(claim.clone()));
@@ -292,9 +297,10 @@ async fn hand_over(
     })
 }
 
-/// Records in this datacenter's state that the datacenter in `claim` is the new primary.
+/// Records in this datacenter's state that `claim.primary` is the new primary datacenter.
 async fn follow_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
-    // Each round first checks whether the claim is stored, so a successful write ends the next one.
+    // Each iteration first checks whether the new primary is already recorded. After a successful
+    // write, the following iteration therefore returns.
     for _ in 0..ATTEMPTS_MAX {
         let current = CurrentContext::of(server);
         if current.context().claim() == Some(claim) {

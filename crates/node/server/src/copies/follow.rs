@@ -112,7 +112,8 @@ impl ScopeCopy<'_> {
                 }
                 () = until_outdated(POLL_INTERVAL), if is_interruptible => FollowInput::Woken,
             },
-            // The source runs an earlier version of Tribune, so all of its rows must be read.
+            // The datacenter that we replicate from runs an older version of Tribune, which cannot
+            // report only what has changed. So read all of its rows.
             FollowStep::AskEarlier(waits_for_change) => {
                 let remote: Arc<dyn Cluster> = link(server, source).await.map_err(source_error)?;
                 let index = follower.status().index;

@@ -47,8 +47,8 @@ const REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a write waits while the role of primary passes from one datacenter to another. A client
 /// agent waits slightly longer for the write.
 pub(super) const MOVE_WAIT_MAX: Duration = Duration::from_secs(6);
-/// How long a request waits for the primary to confirm its token, and how long a write that was
-/// sent to the primary waits for its result to be copied back.
+/// The time limit for short waits on another datacenter. For example, a secondary waits this long
+/// to look up an unknown ACL token in the primary, or for a forwarded write to be replicated back.
 pub(super) const COPY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Why a call about replication between datacenters has failed. `Failed` carries a message for the
@@ -94,9 +94,11 @@ pub fn is_primary(server: &Server) -> bool {
     CurrentContext::of(server).context().is_primary()
 }
 
-/// True if this datacenter must record deletions for the datacenters that replicate from it, even
-/// of rows that it does not have. This applies to a primary datacenter that is not alone, once all
-/// its servers support those records.
+/// True if this datacenter must record a deletion even when the row does not exist here, because a
+/// secondary datacenter may still have the row.
+///
+/// This holds if this datacenter is the primary, is federated with other datacenters, and has no
+/// server that is too old to record deletions.
 pub fn is_source(server: &Server) -> bool {
     let current = CurrentContext::of(server);
     current.context().is_primary()
@@ -204,8 +206,8 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
                     follow::changes(server, context.primary(), query, &token, no_wait).await?;
                 answer.is_some_and(|answer| !answer.has_news)
             }
-            // ACL replication has not completed its first pass yet. That counts as current, because
-            // the mesh, which calls this function, can start without the tokens.
+            // The first replication of the ACL data has not finished yet. Report it as up to date
+            // anyway, because the mesh, which calls this function, can start without the tokens.
             None if scope == CopyScope::Access => true,
             None => state(server)
                 .status(&scope)

@@ -17,7 +17,8 @@ use tribune_state::{Caller, Key};
 use super::{COPY_WAIT_MAX, CurrentContext, link, reconcile, state, wait_briefly_while};
 use crate::Server;
 
-/// The time for another datacenter to answer: enough to connect, and to wait for the purge there.
+/// How long to wait for another datacenter to confirm that it has erased old KV values too. This
+/// covers connecting to it, and its own wait for the erasure to be replicated.
 const ASK_TIME_MAX: Duration = DIAL_LONGEST.saturating_add(COPY_WAIT_MAX);
 const EARLIER_VERSION: &str = "a server runs an earlier version. Repeat the command there";
 
@@ -44,8 +45,9 @@ pub(super) async fn unreached(server: &Server, keys: &Key, caller: &Caller) -> V
     results.into_iter().flatten().collect()
 }
 
-/// Returns the reason why the datacenter `name` may still have the purged values. Returns `None` if
-/// it does not have them.
+/// After old values under the prefix `keys` were erased from the local KV history, checks whether
+/// the datacenter `name` has erased them too. Returns `None` if it has none of them, and otherwise
+/// the reason why it may still have some.
 async fn why_unreached(
     server: &Server,
     name: &str,
@@ -74,8 +76,9 @@ async fn why_unreached(
         }
     }
 
-    // A server here or in the remote datacenter is too old to track which writes were replicated.
-    // So only ask whether the remote datacenter replicates the purged keys at all.
+    // A server here or in the remote datacenter is too old to tell whether the erasure has been
+    // replicated. So assume that the remote datacenter still has the old values if it replicates
+    // any key under `keys`.
     let outcome = remote
         .call(ServerCall::Report(keys.to_string()), caller.clone())
         .await?;
@@ -126,9 +129,10 @@ fn is_any_copy_behind(
         let is_behind = if direct_source == source {
             !copies.seen(&scope).knows(&RowId::Key(common_prefix), write)
         } else {
-            // These keys do not come directly from `source`, so the arrival of the write cannot be
-            // checked. If they come from it through a third datacenter, assume that the write is
-            // missing only while their replication fails or has not started.
+            // This prefix is not replicated directly from the datacenter `source`, so there is no
+            // way to check whether `write` has arrived. The prefix may still come from `source`
+            // through a third datacenter. In that case, assume that `write` has arrived, unless
+            // replication is failing or has not started.
             let stream = copies.streams().get(&scope);
             let comes_from_source =
                 stream.is_some_and(|stream| stream.upstream.iter().any(|name| name == source));

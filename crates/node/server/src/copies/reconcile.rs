@@ -27,8 +27,8 @@ use tribune_state::copies::CopyScope;
 use super::{Announcement, CurrentContext, POLL_INTERVAL, follow, link, lock, state, store};
 use crate::Server;
 
-/// The pause between two rounds of `run` while there are no other datacenters. A change of the
-/// settings or of the WAN gossip pool ends the pause early.
+/// How often the replication setup is checked while there are no other datacenters. A change of the
+/// settings or of the WAN gossip pool triggers a check at once.
 const ALONE_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of attempts at a conditional write. The write is rebuilt from the current
 /// state and tried again whenever a concurrent write has broken its precondition.
@@ -66,8 +66,9 @@ pub(super) async fn run(server: Server) {
             continue;
         }
 
-        // While this datacenter is alone, the pause is long, and a change of the WAN pool ends it.
-        // Otherwise `has_pool_changed` yields false, which `select!` ignores.
+        // If there are no other datacenters (`is_quiet`), sleep for longer, but wake up when the
+        // WAN gossip pool changes. If there are others, poll often, and do not wait for changes of
+        // the pool.
         let pause = if is_quiet {
             ALONE_INTERVAL
         } else {
@@ -97,8 +98,9 @@ fn newest_promotion(members: &[Member]) -> Option<(u64, &str)> {
     promotions.max()
 }
 
-/// Performs `step`, and then each further action that the `OwnershipReconciler` asks for. Stops
-/// when it has nothing left to do, or after the first write. Returns true if that write succeeded.
+/// Performs the I/O for the `OwnershipReconciler`, the state machine that decides which datacenter
+/// is the primary. Starts with `step`, and continues until the state machine is idle or asks for a
+/// write to the Raft log. Returns true if there was such a write and it succeeded.
 async fn carry_out(server: &Server, mut step: ReconcileStep) -> bool {
     let reconciler = &state(server).reconciler;
     loop {
@@ -142,8 +144,8 @@ pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> boo
         );
     }
 
-    // If this datacenter became the primary without the mesh's CA roots, it would start a new trust
-    // domain.
+    // Do not report success until this datacenter has the mesh's CA roots. If it became the primary
+    // without them, it would start a new trust domain.
     let current = CurrentContext::of(server);
     let context = current.context();
     let has_primary_roots = context.view.mesh_ca().primary.is_some();
@@ -151,8 +153,8 @@ pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> boo
     has_roots && results.iter().all(Result::is_ok)
 }
 
-/// Fetches and stores the last changes of one set of rows from the datacenter `peer`. Starts over
-/// if a concurrent write gets in between.
+/// Replicates the outstanding changes to the data in `scope`, such as ACLs, from the datacenter
+/// `peer`. Starts over if a concurrent local write prevents storing them.
 async fn catch_up_scope(
     server: &Server,
     peer: &str,
@@ -296,7 +298,8 @@ fn announce(server: &Server, context: ServerContext<'_>) {
     });
 }
 
-/// The running replication tasks, one for each set of rows.
+/// The running replication tasks. There is one for each kind of data that is replicated from
+/// another datacenter: ACLs, configuration entries, and each KV prefix.
 #[derive(Default)]
 struct Followers {
     by_scope: HashMap<CopyScope, Follower>,
@@ -310,7 +313,9 @@ struct Follower {
 }
 
 impl Followers {
-    /// Stops the tasks whose source has changed or is gone, and starts those that are missing.
+    /// Starts and stops replication tasks to match `context`, which says what data to replicate
+    /// from which datacenter. If data has to come from a different datacenter than before, its task
+    /// is restarted.
     fn update(&mut self, server: &Server, context: ServerContext<'_>) {
         let sources = context.sources();
         self.by_scope

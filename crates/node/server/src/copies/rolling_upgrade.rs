@@ -15,8 +15,9 @@ use tribune_state::{Caller, Index, Key, query};
 
 use super::source_error;
 
-/// The time limit of a blocking query to the replicated datacenter. When it expires, the
-/// replication task checks whether the rolling upgrade has finished.
+/// The time limit of a blocking query to the datacenter that we replicate from. Each time it
+/// expires, the replication task checks whether all servers have been upgraded, so that it can stop
+/// reading all rows for every change.
 const QUIET_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Waits for a change to the rows of `scope` in the datacenter `source`, with a blocking query at
@@ -28,7 +29,8 @@ pub(super) async fn change(
     index: Index,
 ) -> Result<(), ClusterError> {
     let query = match scope {
-        // The index of this query changes with every token, role and policy.
+        // Block on `own_rules` to detect any ACL change. Its index rises whenever any token, role
+        // or policy changes.
         CopyScope::Access | CopyScope::Policies => query::own_rules().query,
         CopyScope::Entries => query::entries(EntryQuery::Copies).query,
         CopyScope::Keys(prefix) => query::kv_list(prefix.clone()).query,
@@ -64,7 +66,8 @@ pub(super) async fn rows(
 }
 
 async fn read_acl_rows(source: &dyn Cluster, token: &Caller) -> Result<EarlierRows, ClusterError> {
-    // The index of this query changes with every token, role and policy.
+    // Get the index for the next blocking query. `own_rules` is used because its index rises
+    // whenever any token, role or policy changes.
     let index = source
         .read(query::own_rules(), Read::of(token))
         .await?
@@ -82,7 +85,8 @@ async fn read_acl_rows(source: &dyn Cluster, token: &Caller) -> Result<EarlierRo
         let rows = source
             .read(query::acl(AclQuery::List(kind)), Read::of(token))
             .await?;
-        // The creation time of the anonymous token identifies the source cluster.
+        // Each cluster creates its own anonymous token. So record the token's creation time, which
+        // reveals if the cluster that we replicate from is replaced by another one.
         let anonymous = rows.iter().filter(|row| row.id == ANONYMOUS_ID);
         collected
             .origins
@@ -119,8 +123,9 @@ async fn read_keys(
         .read(query::kv_list(prefix.clone()), Read::of(token))
         .await;
     let rows = rows.map_err(source_error)?;
-    // The `kv_list` query above silently omits keys that the token may not read. This query fails
-    // unless the token may read the whole prefix, so an incomplete list is never replicated.
+    // `kv_list` silently omits keys that the token may not read, whereas `keys_origin` fails unless
+    // the token may read the whole prefix. Running both ensures that an incomplete list is never
+    // replicated.
     let origin = source
         .read(query::keys_origin(prefix.clone()), Read::of(token))
         .await;

@@ -26,17 +26,21 @@ use super::reconcile::{self, ATTEMPTS_MAX};
 use super::{CallError, CurrentContext, follow, link, source_error, store, wait_briefly_while};
 use crate::Server;
 
-/// The heads that other datacenters have reported for one scope.
+/// What other datacenters have reported about one kind of replicated data, such as ACLs or a KV
+/// prefix. Each report (a `SourceHead`) has the datacenter's log position, and says which writes it
+/// has seen.
 struct ScopeHeads {
     scope: CopyScope,
     source: String,
     source_head: SourceHead,
-    /// The heads of the datacenters other than the source, by name. An error counts only if the
-    /// scope turns out to have a selected conflict.
+    /// The name and report of every other datacenter, apart from the one that we replicate from. An
+    /// error in fetching the reports is ignored, unless a row of this data is about to be
+    /// overwritten.
     peer_heads: Result<Vec<(String, SourceHead)>, SettleError>,
 }
 
-/// Lists the differences in the rows that `is_wanted` accepts.
+/// Lists the rows that differ between this datacenter and the datacenters that it replicates from.
+/// Includes only the rows that `is_wanted` accepts.
 pub(super) fn list(
     server: &Server,
     permissions: &Permissions,
@@ -63,8 +67,9 @@ pub(super) async fn settle(
         let mut heads = Vec::new();
         let is_for_all_rows = settlement.names.is_empty();
         for (scope, stream) in current.view.copies().streams() {
-            // Skip the sets of replicated rows that have no selected conflict. If no conflict is
-            // selected at all, skip none, because replication may not have compared the rows yet.
+            // `chosen` has the conflicting rows that the operator wants to resolve. Skip replicated
+            // data that contains none of them. But if `chosen` is empty, skip nothing: replication
+            // may not have detected the conflicts yet.
             if !chosen.is_empty() && !has_chosen_row(scope, &chosen) {
                 continue;
             }
@@ -83,7 +88,8 @@ pub(super) async fn settle(
             });
         }
 
-        // The conflicts may have changed while replication caught up, so select them again.
+        // While we waited for replication to catch up, other rows may have come into conflict or
+        // ceased to. So look up again which rows to resolve.
         (current, chosen) = choose(server, permissions, settlement)?;
         for scope_heads in heads {
             if is_for_all_rows && has_chosen_row(&scope_heads.scope, &chosen) {
@@ -126,8 +132,9 @@ pub(super) async fn settle(
     Ok(settled)
 }
 
-/// Fails if the source or another datacenter has seen a write that may be newer than this
-/// datacenter's version of a row in `chosen`.
+/// Checks that the local version of the rows in `chosen` can safely overwrite the version in other
+/// datacenters. Fails if `heads` shows that another datacenter may have a newer write to one of
+/// those rows.
 fn check_heads(
     current: &CurrentContext,
     chosen: &BTreeSet<RowId>,
@@ -141,7 +148,8 @@ fn check_heads(
     Ok(())
 }
 
-/// Returns the current state, and the conflicting rows in it that `settlement` selects.
+/// Finds the rows that differ from the datacenter that we replicate from, and that the operator's
+/// request `settlement` asks to resolve. Returns the current state, and the ids of those rows.
 fn choose(
     server: &Server,
     permissions: &Permissions,
@@ -165,15 +173,18 @@ impl From<SettleError> for CallError {
     }
 }
 
-/// Waits until this datacenter has replicated all changes to `scope` from the datacenter `source`,
-/// and returns the log position and history that `source` reports. Otherwise, resolving a conflict
-/// in favour of the local rows could undo a later change there, such as the revocation of a token.
+/// Waits until this datacenter has replicated all changes to `scope` from the datacenter `source`.
+/// Returns the log position of `source`, and which writes it has seen.
+///
+/// Without this wait, overwriting the rows in `source` with the local ones could undo a recent
+/// change there, such as the revocation of a token.
 async fn await_changes(
     server: &Server,
     scope: &CopyScope,
     source: &str,
 ) -> Result<SourceHead, CallError> {
-    // The position in the source's log up to which this datacenter has replicated the scope.
+    // How far this datacenter has replicated the data in `scope`, as a position in the log of the
+    // datacenter `source`.
     let cursor = || {
         server
             .view()
@@ -208,7 +219,9 @@ async fn await_changes(
     }
 }
 
-/// The message that refuses `-keep=copy` because the copy may be behind its source.
+/// Builds the error message for refusing `-keep=copy`, the flag that overwrites the rows in the
+/// datacenter `source` with the local ones. It is refused because recent changes in `source` may
+/// not have been replicated here yet.
 fn outdated_copy(source: &str, reason: &dyn Display) -> String {
     format!(
         "this copy may lack changes of {source}, which -keep=copy would undo: {reason}. Nothing \
@@ -216,9 +229,8 @@ fn outdated_copy(source: &str, reason: &dyn Display) -> String {
     )
 }
 
-/// Asks every other known datacenter except `source` which writes it has seen to the rows in
-/// `scope`. A datacenter is left out if it is too old to track that, or has access control
-/// disabled.
+/// Asks every other known datacenter except `source` how up to date its data in `scope` is. Leaves
+/// out a datacenter that has ACLs disabled, or whose version of Tribune is too old to answer.
 async fn heads_of_other_copies(
     server: &Server,
     scope: &CopyScope,
@@ -288,7 +300,9 @@ async fn overwrite_source(
     Ok(())
 }
 
-/// Stores the operator's decision in this datacenter. Retries if the rows change at the same time.
+/// Applies the local part of resolving the replication conflicts of the rows in `chosen`. `keep`
+/// says whether the local version or that of the datacenter `source` wins. Retries if a concurrent
+/// write changes those rows.
 async fn settle_here(
     server: &Server,
     scope: &CopyScope,

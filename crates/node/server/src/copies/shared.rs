@@ -23,9 +23,11 @@ pub struct CopiesState {
     /// Wakes the task that starts and stops replication, after the settings have changed or another
     /// datacenter has become the primary.
     pub(super) changed: Notify,
-    /// Decides whether this datacenter follows another primary, or becomes the primary itself.
+    /// The state machine that decides which datacenter this one treats as the primary, and when
+    /// this one takes over that role. A background task runs it periodically.
     pub(super) reconciler: Mutex<OwnershipReconciler>,
-    /// The latest state of replication for each set of copied rows.
+    /// The latest replication status for each kind of data that comes from another datacenter:
+    /// ACLs, configuration entries, and each KV prefix.
     pub(super) statuses: Mutex<HashMap<CopyScope, CopyStatus>>,
     pub(super) announcement: watch::Sender<Announcement>,
     /// Limits how many unknown tokens are looked up in the primary at once.

@@ -33,7 +33,8 @@ struct Condition {
     failure: Option<String>,
 }
 
-/// Returns the lag and the failure of one copy. `permissions` limit what an error text reveals.
+/// Returns how far the replication of `scope` from the datacenter `source` lags, and why it fails
+/// if it does. `permissions` limit what the error text reveals.
 fn condition(
     server: &Server,
     current: &CurrentContext,
@@ -150,8 +151,9 @@ pub fn report(
         }
 
         let Condition { lag, failure } = condition(server, &current, &scope, &source, permissions);
-        // If the replication token of another server does not work, report that only once: in the
-        // first item that has no failure of its own.
+        // `others_failure` is set if another server of this datacenter has a broken replication
+        // token. Report that only once, in the first entry of `replication` that has no error of
+        // its own.
         let failure = failure.or_else(|| others_failure.take());
         let problems: Vec<String> = failure
             .into_iter()
@@ -178,8 +180,9 @@ pub fn report(
     }
 }
 
-/// Returns the replication status of every set of rows, for diagnosing the cluster. The error
-/// messages in the result do not name individual rows.
+/// Returns the status of each kind of data that this datacenter replicates (ACLs, configuration
+/// entries, and each KV prefix), for diagnosing the cluster. The error messages do not name
+/// individual rows.
 pub(crate) fn states(server: &Server) -> Vec<CopyState> {
     let current = CurrentContext::of(server);
     let now_ms = wall_ms();
@@ -224,10 +227,11 @@ fn other_servers_failure(server: &Server, may_name: bool) -> Option<String> {
     ))
 }
 
-/// Decides whether this datacenter's status names the primary datacenter. With access control, it
-/// always does. Without it, each datacenter may be its own primary, so the name matters only if the
-/// mesh is enabled. Even then it is shown only if the primary has changed, or if the datacenters
-/// disagree about it.
+/// Decides whether this datacenter's status should name the primary datacenter. With ACLs enabled,
+/// it always does.
+///
+/// With ACLs disabled, only the mesh uses a primary. The status then names it only if the mesh is
+/// enabled, and the primary has changed or the datacenters disagree about it.
 fn should_report_primary(server: &Server, current: &CurrentContext) -> bool {
     if current.settings.has_acl {
         return true;
@@ -239,9 +243,12 @@ fn should_report_primary(server: &Server, current: &CurrentContext) -> bool {
     has_moved || is_disputed(server, current) == Some(true)
 }
 
-/// Returns whether a living server of another datacenter announces a different primary. Only
-/// servers with the same `acl.enabled` count. Returns `None` if none of them announces a primary,
-/// or if this datacenter has neither access control nor a mesh.
+/// Returns whether another datacenter disagrees with this one about which is the primary, judging
+/// by the gossip tags of its live servers. Servers whose `acl.enabled` differs from ours are
+/// ignored.
+///
+/// Returns `None` if no such server names a primary, or if this datacenter has neither ACLs nor a
+/// mesh.
 fn is_disputed(server: &Server, current: &CurrentContext) -> Option<bool> {
     if !current.settings.has_acl && !current.settings.has_mesh {
         return None;
@@ -263,8 +270,11 @@ pub fn primary(current: &CurrentContext) -> Option<String> {
         .then(|| current.context().primary().to_owned())
 }
 
-/// Returns the status of token replication, for `/v1/acl/replication`. Replication still counts as
-/// running if some rows differ, because all other rows are copied.
+/// Returns the status of ACL replication, for `/v1/acl/replication`.
+///
+/// A token or policy may conflict with the primary's version, and wait for an operator to choose
+/// between them. Replication still counts as running then, because all other ACL objects are
+/// replicated.
 pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> ReplicationStatus {
     let current = CurrentContext::of(server);
     let scope = CopyScope::Access;
@@ -303,8 +313,8 @@ pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> Replicat
         .get(&scope)
         .is_some_and(|stream| stream.is_foreign);
     let mut failure = condition(server, &current, &scope, &status.source, permissions).failure;
-    // Rows that differ from the primary's count as a failure only if the primary is an unrelated
-    // cluster, which shares no history with the local rows.
+    // Conflicts with the primary's ACL data normally do not mean that replication has failed. They
+    // do if the primary is an unrelated cluster, from which the local data never came.
     if failure.is_none() && is_foreign {
         failure = differences.clone();
     }
@@ -312,8 +322,11 @@ pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> Replicat
     response
 }
 
-/// Sets the error text, and adjusts the time of the last error so that it is before the last
-/// success exactly when replication works. A client can then tell the status by comparing the two.
+/// Sets the error text of `status`, and adjusts the time of its last error.
+///
+/// Clients compare the times of the last error and the last success to tell whether replication
+/// works. So the error is dated before the success if there is no `failure`, and no earlier than
+/// the success if there is one.
 fn set_error(status: &mut ReplicationStatus, failure: Option<String>, differences: Option<String>) {
     if let Some(reason) = failure {
         status.last_error_ms = status.last_error_ms.max(status.last_success_ms);

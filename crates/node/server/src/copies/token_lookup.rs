@@ -57,8 +57,8 @@ pub async fn prepare(
     Ok(None)
 }
 
-/// Copies the caller's token from the primary, if the primary has it. Otherwise the token stays
-/// unknown.
+/// If this secondary datacenter does not know the caller's ACL token, tries to fetch it from the
+/// primary and store it. A failure is not reported: the token simply remains unknown here.
 pub async fn look_up(server: &Server, caller: &Caller) {
     // Do not ask the primary datacenter for the token while ACL replication fails. The primary may
     // be down, or may have been replaced by an unrelated cluster.
@@ -94,8 +94,8 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
         } else {
             None
         };
-        // If either datacenter is too old to track which writes were replicated, fall back to the
-        // query that older versions of Tribune understand.
+        // There is no answer if this datacenter or the primary runs an older version of Tribune. In
+        // that case, fetch the token with the plain ACL query, which every version understands.
         let mut legacy_token = None;
         if answer.is_none() {
             let remote: Arc<dyn Cluster> = link(server, &primary).await.ok()?;
@@ -106,7 +106,8 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
             legacy_token = rows.first().cloned();
         }
 
-        // Act on the primary's answer. Leaving this inner loop asks the primary again.
+        // Act on the primary's answer. A `break` returns to the outer loop, which sends the primary
+        // a new query.
         loop {
             let current = CurrentContext::of(server);
             let step = match &answer {

@@ -78,9 +78,10 @@ pub async fn write(
         };
         match sender {
             WriteSender::Secondary => return Ok(outcome),
-            // This datacenter cannot apply the write, because it is not the primary. A command for
-            // configuration entries was computed from the local entries, so it cannot be retried
-            // unchanged. The caller must compute it again.
+            // The write was refused because it did not reach the primary datacenter. Other commands
+            // are retried below, but a change to configuration entries was computed from the
+            // entries as they were, and may be outdated. Return the refusal, so that the caller
+            // computes the change again.
             _ if matches!(command, Command::Entries(_)) => return Ok(outcome),
             WriteSender::Client if Instant::now() < until => sleep(POLL_INTERVAL).await,
             _ => {
@@ -143,7 +144,8 @@ async fn attempt(
         Route::Primary => pass_on(server, primary, command, write, origin).await,
         Route::PrimaryAndHere => {
             let outcome = write_here().await?;
-            // The local outcome counts, even if the primary fails or is slow.
+            // Send the write to the primary too, but ignore an error or a timeout there. The client
+            // gets the result of the local write.
             let _ = timeout(
                 COPY_WAIT_MAX,
                 pass_on(server, primary, command, write, origin),
@@ -211,9 +213,11 @@ async fn await_copy(server: &Server, command: &Command, outcome: &Outcome) {
     wait_briefly_while(|| !is_copied(server.view().acl(), change, outcome, lacks_tokens)).await;
 }
 
-/// True if `change`, which the primary datacenter has applied with `outcome`, has been replicated
-/// to the local `tables`. With `lacks_tokens`, this datacenter stores only the tokens that were
-/// used here, so a missing token counts as replicated.
+/// True if the local `tables` already reflect `change`, which the primary datacenter has applied
+/// with `outcome`.
+///
+/// `lacks_tokens` means that this datacenter fetches tokens only when they are used here. A token
+/// that is missing locally will then not arrive by itself, so the result is true for it too.
 fn is_copied(
     tables: &AclTables,
     change: &AclCommand,

@@ -28,8 +28,9 @@ use super::LocalServer;
 /// sides know the gossip key. It equals the limit for requests, so that a slow link that works is
 /// not reported as broken.
 const DIAL_TIME_MAX: Duration = DIAL_LONGEST;
-/// The time limit for having another server test its own connections between the datacenters. It
-/// covers connecting to that server, the tests themselves, and the messages in between.
+/// The time limit for asking another server whether it can connect to the servers of the opposite
+/// datacenter. It covers our connection to that server, its own connection attempts, and the
+/// request and reply.
 const ASK_TIME_MAX: Duration = DIAL_TIME_MAX
     .saturating_mul(2)
     .saturating_add(Duration::from_secs(1));
@@ -56,7 +57,8 @@ impl Direction<'_> {
         }
     }
 
-    /// Marks gossip and every stage of opening a connection as untested.
+    /// Returns an `Untested` result with this `reason` for each connectivity test: gossip, the
+    /// server port, TLS and the gossip key.
     fn untested(self, reason: &str) -> Vec<LinkTest> {
         let links = [Link::Gossip].into_iter().chain(STAGES);
         links
@@ -90,7 +92,8 @@ pub async fn test_all(server: &LocalServer<'_>, other: &str, caller: &Caller) ->
         .servers
         .iter()
         .map(|remote| (inbound, remote.node.clone(), remote.address.to_string()));
-    // Every other server, here and there, is asked to test its own connections.
+    // Ask every other server in both datacenters to test its connections to the opposite
+    // datacenter.
     let requests: Vec<_> = local_peers
         .chain(remote_servers)
         .map(|(direction, node, address)| async move {
@@ -371,8 +374,9 @@ async fn test_data(
         .unwrap_or_default();
     let has_acl_here = server.primary.is_some();
     let has_acl_there = members.iter().any(has_acl);
-    // Each side reports which datacenter it regards as the primary. If neither has access control,
-    // the two names are compared only if both are set.
+    // Check that both datacenters name the same primary. A datacenter with ACLs disabled normally
+    // counts as having no primary (""). The exception is when both have ACLs disabled and both
+    // report a primary, as they may for the mesh.
     let are_both_set = !local_report.primary.is_empty() && !remote_report.primary.is_empty();
     let compares_without_acl = are_both_set && !has_acl_here && !has_acl_there;
     let primary_here = if has_acl_here || compares_without_acl {

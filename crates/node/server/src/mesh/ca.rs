@@ -32,7 +32,8 @@ use tribune_state::{Command, Secret, View};
 
 use super::{MeshError, MeshHost, ledger, newest_view, promotion, propose};
 
-/// The burst that the signing rate limit allows: a server may sign this much time's quota at once.
+/// The burst size of the rate limit for signing certificates, expressed as a time. With a limit of
+/// 50 per second, a burst of one second lets a server sign about 50 certificates at once.
 const BURST: Duration = Duration::from_secs(1);
 const NAME_BYTES_MAX: usize = 256;
 
@@ -109,8 +110,8 @@ pub(super) fn configuration(server: &dyn MeshHost, view: &View) -> Result<MeshOu
         defaults.insert(key.to_owned(), text.into());
     }
 
-    // The configuration predates every root, so it is reported as created just before the first
-    // one.
+    // The CA configuration has no stored `CreateIndex`. It logically exists before any root
+    // certificate, so report the index just before that of the first root.
     let create_index = view
         .connect()
         .roots()
@@ -212,7 +213,8 @@ async fn change(
         ca.cross_signed = cross_sign(server, old, new).await?;
     }
 
-    // Record a time by which all leaves that were signed under the old configuration have expired.
+    // Record a time by which all service certificates from the old CA configuration will have
+    // expired. Twice their lifetime leaves a safety margin.
     let leaves_end_s = wall_ms() / 1000 + 2 * settings(server, view).lifetimes.leaf.as_secs();
     ca.earlier_leaves_end_s = ca.earlier_leaves_end_s.max(leaves_end_s.cast_signed());
     let is_rotation = root.is_some();
@@ -228,7 +230,8 @@ async fn change(
 /// key.
 async fn check_primary_can_sign(server: &dyn MeshHost, view: &View) -> Result<(), MeshError> {
     let current = server.context();
-    // A secondary has joined the primary's mesh if it has its roots, or was once the primary.
+    // A secondary datacenter has joined the mesh if it has received the primary's CA roots, or if
+    // it was once the primary itself.
     let has_joined = view.mesh_ca().primary.is_some() || current.context().was_primary();
     if current.context().is_primary() || !has_joined || !server.mesh().settings.is_enabled {
         return Ok(());
@@ -275,8 +278,10 @@ async fn cross_sign(
     Ok(plan_rotation(server, &view, &signature)?)
 }
 
-/// Returns the chain of cross-signed certificates for a new root, given the old root's `signature`.
-/// Fails with the datacenters that are not known to have the active root yet.
+/// Returns the chain of cross-signed certificates for a new CA root. `signature` is the new root's
+/// certificate as signed by the old root.
+///
+/// Fails if some datacenters may not have received the current root yet. The error lists them.
 fn plan_rotation(
     server: &dyn MeshHost,
     view: &View,
@@ -346,8 +351,9 @@ fn signing_interval(settings: &CaSettings) -> Duration {
 /// the request would exceed the limit.
 pub(crate) fn may_sign_now(server: &dyn MeshHost) -> bool {
     let interval = signing_interval(&settings(server, &server.state()));
-    // The time at which the earlier requests would all be done, if each took `interval`. A request
-    // is allowed unless that time is more than `BURST` ahead.
+    // Each allowed request moves `busy_until` forward by `interval`, starting from the present at
+    // the earliest. A request is refused if `busy_until` is already more than `BURST` in the
+    // future.
     let mut busy_until = server
         .mesh()
         .signing_until
@@ -457,7 +463,8 @@ fn leaf_spec(
     let datacenters = server.datacenter_names();
     let is_server_name = |name: &str| gateway::is_name_of_server(name, domain, &datacenters);
     LeafSpec {
-        // The precisions truncate both names, because a common name has at most 64 characters.
+        // `:.36` and `:.8` truncate the service name and the trust domain, because a common name
+        // has at most 64 characters.
         common_name: format!(
             "{short_name:.36}.svc.default.{:.8}.consul",
             identity.trust_domain

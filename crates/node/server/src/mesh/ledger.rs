@@ -20,12 +20,12 @@ use super::{MeshError, MeshHost, ask_datacenter, ca, promotion};
 /// This is how long it waits for that write.
 const HOLD_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Records that the CA root must stay trusted for longer than the certificate that is about to be
-/// signed.
+/// Records that the CA root must stay trusted until after the certificate that is about to be
+/// signed has expired.
 ///
-/// A failure is only logged, because a cluster must still sign when it cannot write, as during a
-/// migration or with full disks. That cluster cannot retire a root either, and its leader extends
-/// the time once it can write again.
+/// A failure is only logged, because signing must work even while the cluster cannot write, as
+/// during a migration or with full disks. This is safe, since removing a root needs a write too.
+/// Once writes work again, the leader records the later time.
 pub(crate) async fn hold_root(server: &dyn MeshHost, view: &View, kind: LeafKind) {
     let Some(command) = holds::before_signing(ca::context(server, view), kind) else {
         return;
@@ -41,8 +41,9 @@ pub(crate) async fn hold_root(server: &dyn MeshHost, view: &View, kind: LeafKind
     );
 }
 
-/// Asks these datacenters which CA roots they trust and need, and records which of them have the
-/// active root. Returns their answers.
+/// Asks each datacenter in `names` which CA roots it trusts, and which ones are still needed to
+/// verify its certificates. Records which datacenters have received the current signing root, and
+/// returns their answers.
 pub(super) async fn survey(
     server: &dyn MeshHost,
     names: Vec<String>,
@@ -140,7 +141,8 @@ pub(crate) async fn forget(
     Ok(())
 }
 
-/// Removes a datacenter from the ledger of this datacenter only.
+/// Removes the datacenter `name` from the CA's list of datacenters for which old roots are kept.
+/// This changes only the local list, not the primary's.
 pub(super) async fn forget_here(server: &dyn MeshHost, name: &str) -> Result<(), ClusterError> {
     let is_listed = server
         .state()

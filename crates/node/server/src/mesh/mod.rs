@@ -194,8 +194,9 @@ async fn carry_out(
     }
     let are_all_upgraded = server.await_upgrade().await;
     if !are_all_upgraded {
-        // `await_upgrade` also fails in a cluster that has not elected a leader yet. This read then
-        // returns "no leader", instead of the misleading error about versions.
+        // Either a server runs an older version of Tribune, or the cluster has no leader yet.
+        // `newest_view` fails without a leader, so call it first to return the right error in that
+        // case.
         newest_view(server).await?;
         return Err("the service mesh needs this version on all servers".into());
     }
@@ -253,9 +254,12 @@ fn require_secondary(permissions: &tribune_state::Permissions) -> Result<(), Den
         .or_else(|_| require_operator(permissions))
 }
 
-/// Stores a write of configuration entries. If the write changed nothing and another datacenter has
-/// become the primary meanwhile, fails with `NotPrimary` so that it is retried there. The new
-/// primary may have different entries, which the write would change.
+/// Applies a change to configuration entries in the primary datacenter.
+///
+/// Another datacenter may have become the primary meanwhile. A write that changes something is then
+/// refused when it is proposed. A write that changes nothing here is never proposed, but could
+/// still change the new primary's entries. So this function fails with `NotPrimary` for it, and the
+/// caller retries there.
 async fn store_as_primary(
     server: &dyn MeshHost,
     permissions: &tribune_state::Permissions,
@@ -290,8 +294,9 @@ fn store<'a>(
             let command = if !keys.is_empty() {
                 Some(Command::Entries(changes.into()))
             } else if server.is_source() {
-                // The write changes nothing in this datacenter. If it is a deletion, record it
-                // anyway, because a secondary datacenter may still have the entry.
+                // The write changes nothing in this datacenter. If it deletes an entry that does
+                // not exist here, still commit the deletion. Replication then removes the entry
+                // from any secondary datacenter that has it.
                 absent_deletion(&write, &changes)
             } else {
                 None
@@ -311,8 +316,8 @@ fn store<'a>(
     })
 }
 
-/// Checks a write without storing it. A dry run takes the same lock as a real write, so that many
-/// checks cannot occupy all cores.
+/// Validates a write without storing it. Validation is expensive, so dry runs take the same lock as
+/// real writes. They then run one at a time, and cannot occupy all cores.
 async fn dry_run(
     server: &dyn MeshHost,
     permissions: &tribune_state::Permissions,
@@ -408,15 +413,16 @@ fn ask_datacenter<'a>(
 
 /// Returns a view of the state that includes every acknowledged write.
 async fn newest_view(server: &dyn MeshHost) -> Result<View, ClusterError> {
-    // Only the log position of this answer matters, not its rows.
+    // Make a consistent read to learn the newest committed log position. The rows that it returns
+    // are not needed.
     let newest_position = server
         .ask(query::trust().query, Read::of(&Caller::Server))
         .await?
         .answer()
         .at;
     let view = server.state();
-    // If this server is a follower that lags far behind, the leader has answered the read for it.
-    // The local state is then too old to return.
+    // A follower that lags far behind forwards the consistent read above to the leader, instead of
+    // catching up. Its own state is then too old to return.
     if view.at() < newest_position {
         return Err(ClusterError::Overloaded);
     }

@@ -18,11 +18,15 @@ use super::{MeshError, MeshHost, ask_primary, store};
 use crate::copies::COPY_WAIT_MAX;
 
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// A check-and-set index that no entry has, so that a write with it is refused.
+/// A check-and-set index that no entry has. A write is forwarded with this index if the primary's
+/// entry differs from the local one that the client saw, so that the check-and-set fails.
 const UNMATCHABLE_INDEX: u64 = u64::MAX;
 
-/// Sends a write to the primary datacenter. If it deletes an entry that differs from the primary's,
-/// also applies it here.
+/// Forwards a write of configuration entries from this secondary datacenter to the primary.
+///
+/// Replication normally brings the result back. It may not do so for the deletion of an entry that
+/// exists only here, or that conflicts with the primary's version. So such a deletion is also
+/// applied locally.
 pub(super) async fn write(
     server: &dyn MeshHost,
     write: &EntryWrite,
@@ -31,29 +35,33 @@ pub(super) async fn write(
     let current_route = || entry_route(server.context().context(), write, &|id| server.is_own(id));
     let write_at_primary = send_to_primary(server, write, caller.clone());
     match current_route() {
-        // This datacenter became the primary after the caller chose to forward the write. Despite
-        // its name, `NotPrimary` is the error that makes the caller retry, and the retry stores the
-        // write here.
+        // This datacenter has just become the primary, so there is nowhere to forward the write to.
+        // Return `NotPrimary` only because that error makes the caller retry. The retry then stores
+        // the write locally.
         EntryRoute::Here => {
             return Err(MeshError::NotPrimary(
                 server.mesh().settings.datacenter.clone(),
             ));
         }
         EntryRoute::Primary => return write_at_primary.await,
-        // Only this datacenter has the entry, so it is deleted here whatever the primary answers.
+        // The write deletes a configuration entry that the primary never had. Tell the primary
+        // anyway, so that other secondaries with this entry delete it too. The local deletion below
+        // does not depend on the answer.
         EntryRoute::PrimaryAndHere => {
             let _ = timeout(COPY_WAIT_MAX, write_at_primary).await;
         }
-        // The entry here differs from the primary's, so the primary must answer first.
+        // The write deletes an entry that has different content here and in the primary. Delete it
+        // in the primary first, and keep the local entry if the primary cannot be asked.
         EntryRoute::PrimaryThenHere => match write_at_primary.await {
-            // A refusal means that the primary has no such intention, which may still exist here.
+            // The primary refuses to delete an intention that it does not have. Ignore that,
+            // because the intention may exist in this datacenter, and must then be deleted below.
             Ok(_) | Err(MeshError::Refused(_)) => {}
             Err(error) => return Err(error),
         },
     }
 
-    // The primary has been asked to delete the entry. If replication has removed the local entry in
-    // the meantime, nothing is left to delete here.
+    // While we waited for the primary, replication may have removed the local entry. The route then
+    // changes to `Primary`, which means that nothing is left to delete here.
     if current_route() == EntryRoute::Primary {
         return Ok(MeshOutcome::Written(Vec::new()));
     }

@@ -51,7 +51,8 @@ fn failing_calls_to_service(view: &View, callers: &[PairCalls]) -> Vec<FailingCa
     failing_calls
 }
 
-/// Describes the calls of one pair in the last minute, if any of them were denied.
+/// Summarises the last minute's calls from one service to another. Returns `None` if none of them
+/// were denied.
 fn denied_calls(pair: &PairCalls) -> Option<DeniedCalls> {
     if pair.minute.denied == 0 {
         return None;
@@ -64,8 +65,8 @@ fn denied_calls(pair: &PairCalls) -> Option<DeniedCalls> {
     })
 }
 
-/// Looks up what the current intentions decide for each pair of services in `calls`. The calls may
-/// have been counted by an earlier leader. `default` applies to the pairs without an intention.
+/// Looks up whether the current intentions allow or deny each pair of services in `calls`.
+/// `default` applies to the pairs without an intention.
 pub(super) fn decisions(
     view: &View,
     calls: &TroubledCalls,

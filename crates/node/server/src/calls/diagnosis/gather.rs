@@ -51,7 +51,7 @@ pub(super) async fn leader_facts(server: &Server, was_leaderless: bool) -> Leade
     if has_leader || was_leaderless {
         return facts;
     }
-    // Whether or not a leader is elected in time, the next call reports the outcome.
+    // Ignore a timeout. If there is still no leader, `current_leader_facts` below reports that.
     drop(timeout(ELECTION_WAIT_MAX, server.await_writable()).await);
     current_leader_facts(server).await
 }
@@ -97,8 +97,11 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
     }
 }
 
-/// Updates the offset from the leader's clock that this server announces. The leader's clock showed
-/// `leader_s` at some point while this server's clock went through `own_s`.
+/// Updates how far this server's clock is ahead of the leader's, which the server announces by
+/// gossip.
+///
+/// `leader_s` is the time in the leader's reply. `own_s` is the range from sending the request to
+/// receiving the reply, on this server's clock.
 fn update_clock_offset(server: &Server, own_s: &RangeInclusive<i64>, leader_s: i64) {
     let offset_s = &server.profile.calls.diagnosis.clock_offset_s;
     let announced_s = *offset_s.borrow();

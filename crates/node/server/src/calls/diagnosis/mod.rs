@@ -30,9 +30,9 @@ use crate::Server;
 
 /// The longest time for which the facts gathered for one diagnosis are reused for further requests.
 const ROUND_AGE_MAX: Duration = Duration::from_millis(500);
-/// Once the cluster has changed, the facts gathered for a diagnosis are reused only until their age
-/// is this multiple of the time that gathering them took. So a small cluster shows a write at once,
-/// and a large one spends little of its time on gathering.
+/// Limits how often a busy cluster is diagnosed. If a diagnosis took 1 ms, it is reused for this
+/// many milliseconds, even if the cluster changes. So a small cluster shows a write at once, and a
+/// large one spends little of its time on diagnoses.
 const OUTDATED_ROUND_FACTOR: u32 = 20;
 /// How often the server diagnoses the cluster when nobody asks it to. These background runs track
 /// how long problems have lasted, and update the `problems` metric.
@@ -88,7 +88,9 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
         before: term_before,
         after: server.shared.role().term,
     };
-    // A new leader knows little at first, so fill in what earlier leaders have reported.
+    // Some problems, such as failing calls between services, are tracked only in the leader's
+    // memory. A new leader has not heard of them yet, so add those that the previous leader told
+    // this server about.
     memory
         .handover
         .complete(&mut leader_facts, terms, wall_ms());
@@ -140,17 +142,17 @@ pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
     let make_rounds = async {
         let mut leader_changes = server.watch_leader();
         loop {
-            // Gathering the facts fails only if the server is stopping, so ignore the error.
+            // Diagnose the cluster. This fails only if the server is stopping, so ignore the error.
             drop(fresh_round(server).await);
             sleep(ROUND_AGE_MAX).await;
 
-            // Drop the cached facts once they are outdated. They refer to an old version of the
-            // state, which keeps deleted rows in memory.
+            // Drop the cached diagnosis once it is outdated. It refers to an old version of the
+            // cluster's state, and so keeps deleted rows in memory.
             let mut memory = diagnosis_state(server).memory.lock().await;
             drop(memory.round.take_if(|round| !is_fresh(round, server)));
             drop(memory);
 
-            // Wait until the next round is due, or until the leader changes.
+            // Wait until the next periodic diagnosis is due, or until the leader changes.
             drop(timeout(IDLE_INTERVAL - ROUND_AGE_MAX, leader_changes.changed()).await);
         }
     };
@@ -180,7 +182,8 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
     gauges
 }
 
-/// Returns true if the facts of `round` may be reused for another request.
+/// Returns true if `round`, a cached diagnosis of the cluster's problems, is recent enough to
+/// answer another request.
 fn is_fresh(round: &Round, server: &Server) -> bool {
     let age = round.made_at.elapsed();
     let basis = current_basis(server);
@@ -192,7 +195,8 @@ fn is_fresh(round: &Round, server: &Server) -> bool {
     is_too_soon_to_repeat || is_cluster_unchanged
 }
 
-/// Returns the values of the cluster whose change makes a diagnosis outdated.
+/// Returns the current leader, catalog index and similar values. A cached diagnosis is outdated
+/// once any of them changes.
 fn current_basis(server: &Server) -> Basis {
     let role = server.shared.role();
     let view = server.view();

@@ -24,8 +24,9 @@ type CertificateExpiry = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 #[derive(Default)]
 pub struct DiagnosisState {
-    /// Returns the expiry date of this server's certificate, if it is near. Used only without a
-    /// gossip pool, because the date is otherwise read from the server's gossip tags.
+    /// A function that returns the expiry date of this server's certificate, if it expires soon. It
+    /// is used only if there is no gossip pool. Otherwise the date is read from the server's gossip
+    /// tags.
     pub(super) certificate_expiry: Option<CertificateExpiry>,
     /// The data that carries over from one diagnosis of the cluster to the next. It stays locked
     /// while the facts for a new diagnosis are collected.
@@ -56,19 +57,23 @@ impl fmt::Debug for DiagnosisState {
 
 #[derive(Default)]
 pub(super) struct Memory {
-    /// The latest run of the diagnosis, which answers requests until it is outdated.
+    /// The latest diagnosis of the cluster's problems. It is reused for further requests until it
+    /// is outdated.
     pub round: Option<Arc<Round>>,
-    /// Since when each problem exists, and which causes have just ended.
+    /// Records when each of the cluster's current problems began, and when a failed service or
+    /// datacenter recovered.
     pub history: Arc<History>,
     pub checks: NotableChecks,
-    /// What the previous leader knew. It counts until the new leader has learned the same things.
+    /// The problems that the previous leader reported from its memory, such as failing calls
+    /// between services. After an election, they are still shown until the new leader has had time
+    /// to learn of them.
     pub handover: Handover,
     /// True if the previous diagnosis of the cluster found no leader.
     pub was_leaderless: bool,
 }
 
-/// One run of the diagnosis: the facts about the cluster's health at one moment, and the API
-/// responses that were computed from them.
+/// The result of examining the cluster for problems once: the facts about its health at that
+/// moment, and the API responses that were computed from them.
 pub(super) struct Round {
     pub made_at: Instant,
     /// How long it took to collect and evaluate the facts.
@@ -76,13 +81,15 @@ pub(super) struct Round {
     pub basis: Basis,
     pub facts: Facts,
     pub history: Arc<History>,
-    /// The cached JSON responses to requests for this diagnosis. Callers share a response if they
-    /// have the same ACL permissions, and their agents add the same restrictions (`Audience`).
+    /// The cached JSON responses for this diagnosis. A response shows only what its caller may see.
+    /// That depends on the caller's ACL permissions, and on the agent that received the request
+    /// (`Audience`), which may block some endpoints.
     pub answers: Mutex<SortedMap<(PermissionsId, Audience), Bytes>>,
 }
 
-/// Key values of the cluster at the time of a diagnosis. Callers can also see these values through
-/// other endpoints, so a cached diagnosis is outdated once one of them changes.
+/// The leader, catalog index and similar values at the time when the cluster's problems were
+/// diagnosed. The cached diagnosis is outdated once one of them changes, because it could then
+/// contradict what other API endpoints show.
 #[derive(PartialEq)]
 pub(super) struct Basis {
     /// The Raft id of the leader, or 0 if there is none.
@@ -92,8 +99,8 @@ pub(super) struct Basis {
     pub mode: Option<Mode>,
 }
 
-/// The checks that matter for the diagnosis, cached with the catalog index at which they were
-/// found, so that an idle server does not search the catalog again.
+/// A cache of the health checks that are failing, are flapping, or report on a proxy. It saves
+/// searching the catalog for every diagnosis while the catalog does not change.
 #[derive(Clone, Default)]
 pub(super) struct NotableChecks {
     /// The catalog index at which `rows` were found, or `None` before the first search.
