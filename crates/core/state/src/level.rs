@@ -34,12 +34,13 @@ pub const LEVEL_ACL: Level = Level(5);
 /// The version of the log format that adds the rotation of the built-in CA's root.
 pub const LEVEL_ROOTS: Level = Level(6);
 
-/// From this version of the log format on, the leader can forward a request to the agent of another
-/// node, and can report why it was elected.
+/// The cluster-wide format version that adds two requests to the leader. One asks the leader to
+/// forward a message to another node's agent, and the other asks why the leader was elected.
 pub const LEVEL_RELAY: Level = Level(7);
 
 /// The version of the log format that adds the change history of KV keys, and pushes (writes of
-/// many keys at one index). It also lets nodes report which version of the keys they are using.
+/// many keys at one index). Also, nodes that copy KV values to local files or programs can report
+/// their progress to the leader.
 pub const LEVEL_HISTORY: Level = Level(8);
 
 /// The version of the log format that adds three rules:
@@ -60,9 +61,13 @@ pub const LEVEL_MESH: Level = Level(11);
 /// also records the origin and version of the rows that are replicated between datacenters.
 pub const LEVEL_COPIES: Level = Level(12);
 
-/// From this version of the log format on, the primary datacenter records the deletion of a row
-/// even if it does not have the row, because another datacenter may. After a restore, it also
-/// records earlier deletions again, for datacenters that have missed them.
+/// The version of the log format that adds two rules for replicating deletions to other
+/// datacenters:
+///
+/// - The primary datacenter records a deletion even if it does not have the row. Another datacenter
+///   may still have the row, and must delete it.
+/// - After a restore, the primary announces its earlier deletions again, in case a datacenter has
+///   missed them.
 pub const LEVEL_DELETIONS: Level = Level(13);
 
 /// The version of the log format that adds three rules:
@@ -88,20 +93,20 @@ pub const LEVEL_ADDRESSES: Level = Level(17);
 
 /// The version of the log format that adds these rules about when old state becomes invalid:
 ///
-/// - The KV history, tokens and lock delays are removed according to how long the cluster has been
-///   running, instead of the date.
-/// - Each new leader marks the start of its part of the log. A replicating datacenter uses these
-///   marks to notice that its source has returned to an earlier state.
-/// - The deletion of an auth method revokes its tokens in every datacenter.
+/// - The KV history, tokens and lock delays expire by a clock that counts the cluster's running
+///   time. A jump of the wall clock does not affect them.
+/// - Each new leader writes a marker to the log. Datacenters that replicate from this one use the
+///   markers to notice when it has lost writes, for example in a restore.
+/// - Deleting an auth method revokes its tokens in every datacenter.
 /// - The CA records how long each root is still needed. A restore keeps the roots that were created
 ///   after the backup.
 pub const LEVEL_EXPIRY: Level = Level(18);
 
-/// From this version of the log format on, a log entry updates the indexes of a node's instances
-/// only once, however many of the node's checks it changes.
+/// From this version of the log format on, a log entry raises the indexes of a node's service
+/// instances only once, even if it changes several of the node's checks.
 ///
-/// All servers must adopt this optimisation together. It changes the list of changes that applying
-/// an entry reports, and servers compare a hash of that list to detect divergence.
+/// All servers must adopt this optimisation together, because it makes an entry emit fewer events.
+/// Servers compare a hash of those events, and would otherwise conclude that their states differ.
 pub const LEVEL_TOUCH_ONCE_PER_ENTRY: Level = Level(19);
 
 /// The newest version of the log format that this build of Tribune supports.

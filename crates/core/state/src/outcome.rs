@@ -60,7 +60,7 @@ pub enum Refusal {
     /// A check in a registration refers to a different node than the registration does.
     #[error("Node '{other}' for check '{check}' doesn't match register request node '{node}'")]
     OtherNode {
-        /// The check's node.
+        /// The node name given in the check, which differs from `node`.
         other: String,
         check: String,
         /// The registration's node.
@@ -126,8 +126,8 @@ pub enum Refusal {
     /// A push (a write of many keys) or an undo conflicts with another write.
     #[error("{0}")]
     Conflict(String),
-    /// The rows are copies, and the named datacenter owns the originals. The server forwards the
-    /// write to that datacenter.
+    /// The write would change data that this datacenter only replicates from the named datacenter.
+    /// The server forwards the write there.
     #[error("the primary datacenter {0:?} must make this change")]
     NotOwner(String),
 }

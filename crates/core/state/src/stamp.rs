@@ -36,7 +36,7 @@ pub struct Origin {
     pub answered: u64,
 }
 
-/// The component that sent a write.
+/// Where a write came from: the HTTP API, an agent's anti-entropy, or a server's own tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, DeserializePositional)]
 pub enum Source {
     /// The server itself made the write, for example in a periodic task or right after becoming
@@ -47,8 +47,8 @@ pub enum Source {
     Http,
     /// An agent's anti-entropy, which syncs its local services and checks to the catalog.
     Agent,
-    /// The HTTP API, with the IP address of the client. This variant is used only in the metadata
-    /// of a log entry (`Stamp`). A request on its way to the leader carries `Http`, and the address
-    /// in a separate field.
+    /// The write came through the HTTP API, from a client with this IP address. Only the leader
+    /// uses this variant, when it writes the log entry. Agents that forward a write to the leader
+    /// send `Source::Http`, and pass the address separately.
     Client(std::net::IpAddr),
 }

@@ -16,7 +16,7 @@ use crate::store::Tables;
 pub const NODES_MAX: usize = 500;
 /// The maximum number of service instances that the overview of the state (`Summary`) lists.
 pub const INSTANCES_MAX: usize = 1_000;
-/// The maximum number of keys in a summary.
+/// The maximum number of KV keys that the overview of the state (`Summary`) lists.
 pub const KEYS_MAX: usize = 500;
 
 /// An overview of the state: the number of rows in each table, and the first rows of each.
@@ -24,8 +24,8 @@ pub const KEYS_MAX: usize = 500;
 pub struct Summary {
     /// The number of services.
     pub services: usize,
-    /// The nodes, ordered by name with failing ones first. Each includes its node checks, but not
-    /// its services.
+    /// The nodes with a failing check, followed by the healthy nodes. Both groups are sorted by
+    /// name. Each node includes its node checks, but not its services.
     pub nodes: First<NodeInfo>,
     /// The service instances, ordered by service, node and id, with failing ones first.
     pub instances: First<Instance>,
@@ -33,7 +33,8 @@ pub struct Summary {
     pub keys: First<Key>,
 }
 
-/// The first rows of a table.
+/// A list that is cut off after a fixed number of rows for an overview page, together with its full
+/// length.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct First<T> {
     /// The total number of rows, including those that are not in `rows`.

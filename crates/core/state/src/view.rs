@@ -135,8 +135,8 @@ impl View {
                 Body::BackupSchedule(self.backup_schedule()),
             ),
             Query::TxnBytes(query) => {
-                // The size is only an estimate, and operations that cannot be decoded return no
-                // rows.
+                // Estimate the size of a transaction's response. Operations that cannot be decoded
+                // would return no rows, so treat them as an empty transaction.
                 let ops = codec::decode_ops(&query.ops).unwrap_or_default();
                 (
                     NON_BLOCKING_INDEX,
@@ -284,9 +284,12 @@ impl View {
         })
     }
 
-    /// Decides whether a backup includes a row. Versions of Tribune that predate ACLs cannot
-    /// restore CA roots. So the roots are included only once ACLs have been initialised, or all
-    /// servers are new enough to support the service mesh.
+    /// Decides whether a backup includes a row.
+    ///
+    /// Old versions of Tribune cannot restore a backup that contains CA roots. The roots are
+    /// therefore left out until there is proof that all servers are newer. Initialised ACLs are
+    /// proof, because the affected versions had no ACLs. So is a format version that supports the
+    /// service mesh.
     fn is_in_backup(&self, row: &backup::Row) -> bool {
         match row {
             backup::Row::CaRoot(_) => {
@@ -337,7 +340,8 @@ impl View {
         &self.journal
     }
 
-    /// Returns the size of the journal, which holds the recent changes that the feed can send.
+    /// Returns the size of the journal, the buffer of recent changes from which client agents
+    /// update their caches.
     pub fn journal_bytes(&self) -> usize {
         self.journal.bytes()
     }
@@ -381,9 +385,9 @@ impl View {
         copies::find_rows(&self.tables, scope).map(|row| self.copies().with_version(row))
     }
 
-    /// Returns the place in the log of the last command that purged old values from the KV history
-    /// or limited how many it keeps. A datacenter that has replicated the keys up to that place has
-    /// seen all of these commands.
+    /// Returns the log position of the last command that erased old values from the KV history,
+    /// either by a purge or by a limit on how many are kept. A datacenter that has replicated the
+    /// keys up to this position has missed no erasure.
     pub fn last_erasure(&self) -> copies::EpochIndex {
         self.copies()
             .own_write(RowFamily::Keys, self.copies().erased_at)
@@ -456,8 +460,8 @@ impl View {
         self.tables.settings.feature_gates.as_ref()
     }
 
-    /// Returns the cluster's mode, which says whether it accepts ordinary writes, or `None` if the
-    /// mode was never set.
+    /// Returns the cluster's mode, which says whether it accepts all writes or only restores from a
+    /// backup. Returns `None` if the mode was never set.
     pub fn mode(&self) -> Option<system::Mode> {
         self.mode_row().map(|row| row.mode)
     }

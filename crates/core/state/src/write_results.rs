@@ -87,9 +87,10 @@ impl WriteResults {
         was_seen.then_some(Outcome::Refused(Refusal::ResultUnknown))
     }
 
-    /// Updates the record of the agent process that sent a write. Call this before applying the
-    /// write. It also frees the stored results up to `origin.answered`, because the sender will not
-    /// retry those writes.
+    /// Notes that an agent process has sent a write. Call this before applying the write.
+    ///
+    /// In `origin.answered`, the agent reports the sequence number up to which it will not retry
+    /// its writes. The stored results of those writes are freed.
     pub fn begin(&mut self, at: LogIndex, origin: &Origin) {
         let Origin {
             process: id,
@@ -106,8 +107,8 @@ impl WriteResults {
         }
     }
 
-    /// Removes the records of the agent processes that have not sent a write for the longest time,
-    /// together with the stored results of their writes.
+    /// Forgets the agent processes that have gone longest without sending a write. This frees the
+    /// sequence numbers and write results that were kept to recognise and answer their retries.
     fn drop_idle_processes(&mut self) {
         let mut by_age: Vec<(LogIndex, u64)> = self
             .processes
@@ -151,7 +152,8 @@ impl WriteResults {
         self.results.insert(id, result);
     }
 
-    /// Restores from a snapshot the record that tracks the writes of one agent process.
+    /// Loads from a snapshot what is known about the earlier writes of one agent process. This is
+    /// used to recognise a retry, so that no write is applied twice.
     pub fn load_process(&mut self, id: u64, process: Process) {
         self.processes.insert(id, process);
     }
@@ -181,9 +183,9 @@ impl WriteResults {
 }
 
 impl Process {
-    /// Returns true if the write with this sequence number must be treated as a duplicate although
-    /// its result is not stored. Either the sender has finished with the write, or its result was
-    /// evicted.
+    /// Returns true if the write with this sequence number must not be applied again, although its
+    /// result is not stored. There are two cases: the sender has promised not to retry the write,
+    /// or the result was evicted to save memory.
     fn contains(&self, sequence: u64) -> bool {
         let in_range = |(first, last): &(u64, u64)| (*first..=*last).contains(&sequence);
         sequence <= self.answered || self.dropped.iter().any(in_range)

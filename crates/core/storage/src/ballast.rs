@@ -20,9 +20,10 @@ pub const HEADROOM_BYTES: u64 = 4 << 20;
 /// is full.
 pub const NAME: &str = "ballast";
 const TEMPORARY_NAME: &str = "tmp-ballast";
-/// The first bytes of a space-reserving file that was created with [`Disk::reserve`]. A file
-/// without this mark comes from an older version of Tribune and is recreated. It contains only
-/// zeroes, which some file systems store without reserving any space.
+/// The first bytes of the file that reserves disk space, if it was created with [`Disk::reserve`].
+///
+/// Older versions of Tribune wrote a file of only zeroes, which some file systems store without
+/// using any space. A file without this mark is therefore created again.
 const MARK: &[u8] = b"reserved";
 
 /// A file that reserves space in the log's directory. When the disk is full, the log deletes the
@@ -40,7 +41,8 @@ enum BallastState {
     Absent,
     /// The file exists, and reserves its space.
     Held,
-    /// The disk was full, so the file has been deleted or could not be created.
+    /// No space is reserved, because the disk was full. The file that reserves it was deleted to
+    /// make room, or could not be created.
     Released,
 }
 
@@ -111,7 +113,8 @@ impl Ballast {
         match self.create_file(disk) {
             Ok(()) => self.state = BallastState::Held,
             Err(DiskError::Full) => {
-                // The disk is too full to reserve the space, so make `is_space_low` return true.
+                // The disk is too full to reserve any space. Record that in the state, so that the
+                // log reports low disk space.
                 self.state = BallastState::Released;
                 remove_if_there(disk, TEMPORARY_NAME)?;
             }

@@ -196,7 +196,8 @@ fn checked_header(header: &[u8], location: FrameLocation) -> Option<(u8, FrameHe
     read_header(header_fields.get(MARKER.len()..)?).ok()
 }
 
-/// Reads the version and the other fields of a header. `bytes` starts after the marker.
+/// Parses the header of a record in the log file, and returns its format version and its other
+/// fields. `bytes` must start after the header's four magic bytes (`MARKER`).
 fn read_header(mut bytes: &[u8]) -> Result<(u8, FrameHeader), TryGetError> {
     let version = bytes.try_get_u8()?;
     let flags = bytes.try_get_u8()?;

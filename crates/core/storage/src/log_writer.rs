@@ -36,8 +36,8 @@ pub enum LogJob {
 /// An event that the replica must know of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogEvent {
-    /// The batch of log entries is durable. `is_space_low` is true if the disk is so full that the
-    /// log has no reserve of free space left.
+    /// The batch of log entries is durable. `is_space_low` is true if the disk is too full for the
+    /// placeholder file that the log normally keeps to free space in an emergency.
     Appended { is_space_low: bool },
     /// The log cannot be written at the moment, for example because the disk is full. If a batch is
     /// pending, the writer retries it, and accepts no other batch until it is durable. If someone
@@ -53,7 +53,8 @@ pub enum LogEvent {
 pub enum LogOutput {
     /// Pass this event on to the server's consensus code.
     Event(LogEvent),
-    /// Run this plan on another thread, then call [`LogWriter::prefilled`].
+    /// Create the next log file in advance: run the `SegmentPlan` on another thread, where it fills
+    /// the file with zeroes. Then call [`LogWriter::prefilled`].
     Prefill(SegmentPlan),
     /// Log this failure. The writer will retry.
     Failed {
@@ -114,9 +115,12 @@ impl<D: Disk> LogWriter<D> {
         }
     }
 
-    /// Returns how long to wait for the next job before calling [`LogWriter::time_out`], or `None`
-    /// if there is nothing left to do. The driver can still call `time_out` now and then, so that
-    /// the writer notices if the log files were removed.
+    /// Returns how long the caller should wait for the next `LogJob` before it calls
+    /// [`LogWriter::time_out`]. That method retries a failed append, or does maintenance while the
+    /// log is idle.
+    ///
+    /// Returns `None` if no timeout is needed. An occasional call to `time_out` is still useful
+    /// then, because it detects that the log files were removed.
     pub fn wait_max(&self) -> Option<Duration> {
         match &self.waiting {
             Some(WaitingBatch::ForSegment(_)) => None,
@@ -173,8 +177,9 @@ impl<D: Disk> LogWriter<D> {
             return Ok(());
         }
 
-        // Append an empty record that proves to crash recovery that the last batch was durable. The
-        // record is optional, so temporary errors such as a full disk are ignored.
+        // Append an empty record after the last batch. A record is written only once the previous
+        // one is synced, so crash recovery can then tell that the batch was durable. The record is
+        // optional, so temporary errors such as a full disk are ignored.
         let closed = self.wal.close_frame();
         if let Err(error) = closed
             && error.obstacle().is_none()
@@ -201,7 +206,8 @@ impl<D: Disk> LogWriter<D> {
         };
         let adopted = filled.and_then(|()| self.wal.adopt_segment(plan));
         if let Err(error) = adopted {
-            // The log will create the segment itself when it needs one.
+            // Preparing the next log file in the background has failed. This is not fatal, because
+            // an append creates the file if it is missing.
             self.upkeep_paused_until = now + RETRY_AFTER;
             report("prepare the next log file", error, emit)?;
         }
@@ -251,11 +257,12 @@ impl<D: Disk> LogWriter<D> {
         }
     }
 
-    /// Appends a batch, or keeps it for a retry if the disk cannot be written at the moment.
-    /// Only the first `attempt` reports the problem.
+    /// Appends a batch, or keeps it for a retry if the disk cannot be written at the moment. Only
+    /// the first `attempt` reports the problem.
     ///
     /// After a successful append, this also prepares the next log file and reserves emergency disk
-    /// space if needed. `time_out` does the same, but is never called on a busy log.
+    /// space if needed. That maintenance cannot wait for an idle moment, because a busy log may
+    /// never have one.
     fn append(
         &mut self,
         batch: Batch,

@@ -11,13 +11,15 @@ use bytes::{Buf, BufMut};
 use crate::disk::{Disk, DiskError, remove_if_there};
 use crate::frame::FrameLocation;
 
-/// The offset of the first frame: one page, which is the largest sector in use.
+/// The offset of the first record in a log file. Disk sectors are at most 4096 bytes, so a torn
+/// write of a record cannot damage the file's header.
 pub(crate) const FRAMES_OFFSET: u64 = 4096;
 
 /// The prefix of incomplete files. Recovery removes those that a crashed process left.
 pub(crate) const TEMPORARY_PREFIX: &str = "tmp-";
 
-/// The temporary name of a segment that the log creates itself, in the middle of an append.
+/// The temporary name of a log file that an append has to create on the spot, because no file was
+/// prepared in the background.
 pub(crate) const TEMPORARY_INLINE: &str = "tmp-wal-inline";
 /// The temporary name of a segment that a background thread prepares in advance. It differs from
 /// [`TEMPORARY_INLINE`] because an append may have to create a segment while that thread is still

@@ -152,7 +152,8 @@ impl Segments {
             match segment_file::prefill(disk, &segment, TEMPORARY_INLINE) {
                 Ok(()) => break segment,
                 Err(DiskError::Full) if size > needed_bytes => {
-                    // Halve the size down to `smallest`. The last attempt is for `needed_bytes`.
+                    // The disk is full, so retry with a log file of half the size, but at least
+                    // `smallest`. If even that size has failed, try exactly `needed_bytes`.
                     let half = whole_pages(size / 2).max(smallest);
                     size = if half < size { half } else { needed_bytes };
                 }
@@ -243,7 +244,8 @@ fn numbered_segment(options: &WalOptions, number: u64, capacity_bytes: u64) -> S
     Segment::new(number, salt, capacity_bytes)
 }
 
-/// The size of the smallest segment that can hold a frame and its closing frame.
+/// Returns the size of the smallest log file that can hold a record of `frame_bytes`. This includes
+/// room for the empty record that may follow to mark it as durable.
 pub(crate) fn segment_bytes(frame_bytes: u64) -> u64 {
     whole_pages(FRAMES_OFFSET + frame_bytes + FRAME_HEADER_BYTES as u64)
 }

@@ -196,13 +196,13 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
     };
 }
 
-/// Returns the base configurations in which to test the field at `pointer`. Several are needed,
-/// because some fields have an effect only together with others, and some exclude each other:
+/// Returns the mesh configurations in which to test the field at `pointer`. One is not enough,
+/// because some fields work only together with others, and some exclude each other.
 ///
-/// - the fixture's `mesh`, unchanged;
-/// - `mesh` with one of `changes` applied, for each change to the configuration entry or proxy that
-///   contains the field;
-/// - `mesh` with one field of the same JSON object removed, for each of that object's fields.
+/// The first configuration is the fixture's `mesh`. Each of the others differs from it in one way:
+///
+/// - One of `changes` is applied. Only changes to the field's own config entry or proxy are used.
+/// - One field is removed from the JSON object that contains the tested field.
 fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value> {
     let owner: String = pointer.split_inclusive('/').take(3).collect();
     let changed = changes
@@ -246,8 +246,9 @@ fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Opti
     let mut moves_envoy = false;
     for (position, mut mesh) in surroundings(fixture, pointer).into_iter().enumerate() {
         let before = if position == 0 { None } else { outcome(&mesh) };
-        // If this base configuration is invalid until the tested field is set, it has no output to
-        // compare with. Use `plain`, the output of the unchanged fixture, instead.
+        // The test compares the proxy's configuration before and after setting a field. Some
+        // variants of `mesh` are invalid without that field, so `before` is `None`. Compare with
+        // `plain`, the result for the unchanged fixture, in that case.
         let old = before.as_ref().unwrap_or(plain);
         for value in values {
             set(&mut mesh, pointer, value);

@@ -24,8 +24,9 @@ const RESTART_TIME_MAX: Duration = Duration::from_secs(30);
 pub struct Inputs {
     pub(crate) plan: Option<Box<Plan>>,
     pub(crate) certificates: Vec<Certificate>,
-    /// The mesh's trust domain. It arrives with the first certificate, or with the notice that the
-    /// proxy's token has lost its permission, and is `None` until then.
+    /// The mesh's trust domain, or `None` until the agent has sent it. It normally comes with the
+    /// first certificate. A proxy whose token has lost its permission gets no certificate, so
+    /// `Update::Revoked` carries the domain too.
     trust_domain: Option<String>,
     /// The time from the signing of the newest certificate to its expiry. None until the first one.
     pub(crate) certificate_life: Option<Duration>,
@@ -36,15 +37,15 @@ pub struct Inputs {
     is_revoked: bool,
 }
 
-/// The instances of one source.
+/// The current instances of one upstream, such as a service in one datacenter or a prepared query.
 #[derive(Default)]
 pub(crate) struct Pool {
     source: Source,
     /// The service name that the certificates of these instances contain.
     pub service: String,
     pub selection: Selection,
-    /// Set while the service has no usable instance, but possibly only because agents are
-    /// restarting. Until this time, the xDS client keeps the endpoints that it already has.
+    /// A deadline that is set when the service seems to have no usable instance. Its agents may
+    /// just be restarting, so the xDS client keeps its old endpoints until the deadline.
     doubtful_until: Option<Duration>,
 }
 
@@ -72,8 +73,9 @@ impl Inputs {
                 self.trust_domain.get_or_insert(trust_domain);
                 return vec![REVOKED_WARNING.to_owned()];
             }
-            // Nothing needs to be closed: the agent sends this update only while it has no proxy
-            // configuration, and without one, nothing is sent to Envoy.
+            // The proxy is not registered, but there are no listeners to close. The agent sends
+            // `Unregistered` only while it has no configuration for the proxy, and then nothing is
+            // sent to Envoy.
             Update::Unregistered => {}
             Update::Instances(instances) => {
                 let pool = self.ensure_pool(&instances.source);
@@ -90,8 +92,9 @@ impl Inputs {
         Vec::new()
     }
 
-    /// Stores a new plan, and drops the certificates and instances that it does not need. Returns
-    /// the warnings that the previous plan did not have.
+    /// Stores a new `plan` (the listeners, routes and upstreams that the agent has computed for the
+    /// proxy). Drops the certificates and instances that the new plan does not use. Returns the
+    /// warnings that the previous plan did not have.
     fn replace_plan(&mut self, mut plan: Box<Plan>) -> Vec<String> {
         plan.warnings
             .extend(unsupported::warning(&plan, self.is_grpc));
@@ -141,9 +144,9 @@ impl Inputs {
         self.pools.iter().filter_map(Pool::deadline).min()
     }
 
-    /// Handles the deadlines that have passed, and returns true if there were any. It drops
-    /// instances whose agents have been unreachable for too long, and stops waiting for instances
-    /// to reappear after an agent's restart.
+    /// Ends the grace periods that have run out, and returns true if there were any. During a grace
+    /// period, the xDS client keeps its endpoints although their agents are unreachable or may be
+    /// restarting. Afterwards, those endpoints are dropped.
     pub fn expire(&mut self, now: Duration) -> bool {
         let mut has_expired = false;
         for pool in &mut self.pools {
@@ -173,7 +176,8 @@ impl Inputs {
         self.pools.iter().find(|pool| pool.source == *source)
     }
 
-    /// Returns the pool of `source`, creating it if needed. The pool moves to the end of the list.
+    /// Returns the entry of `self.pools` that holds the instances of the upstream `source`, and
+    /// creates it if needed. The order of `self.pools` may change.
     fn ensure_pool(&mut self, source: &Source) -> &mut Pool {
         let pool = match self.pools.iter().position(|pool| pool.source == *source) {
             Some(at) => self.pools.swap_remove(at),
@@ -188,8 +192,8 @@ impl Inputs {
 }
 
 impl Pool {
-    /// Returns true if the instances are not known yet, or may be missing only because their agents
-    /// have just restarted.
+    /// Returns true if this upstream's list of instances cannot be trusted yet. Either the list has
+    /// not arrived, or it is empty and the service's agents may just be restarting.
     pub fn is_doubtful(&self) -> bool {
         !self.selection.is_known || self.doubtful_until.is_some()
     }

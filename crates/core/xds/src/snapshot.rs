@@ -31,9 +31,9 @@ pub struct Snapshot {
     pub is_loading: bool,
     /// True if the client must keep the resources that are missing from this snapshot.
     pub(crate) is_partial: bool,
-    /// The snapshot contains every listener whose name starts with one of these prefixes, even if
-    /// `is_partial` is set. If the client has a listener with such a name that the snapshot lacks,
-    /// that listener may be removed.
+    /// Name prefixes for which this snapshot has all listeners, even if it is otherwise incomplete
+    /// (`is_partial`). A client's listener may be removed if its name has one of these prefixes and
+    /// is not in the snapshot.
     pub(crate) listener_prefixes: Vec<String>,
 }
 
@@ -119,9 +119,9 @@ pub(crate) struct Resource {
     /// Without it, the client would keep its old version, and would miss new intentions that deny
     /// traffic.
     pub fallback: Option<Arc<Resource>>,
-    /// An equivalent resource with different bytes, which is sent on every second retry. If Envoy
-    /// gets the same bytes for a secret that it has just rejected, it accepts them without reading
-    /// the secret's files again.
+    /// For a TLS secret, the same secret with its file paths written differently. Retries alternate
+    /// between the two forms. If Envoy got identical bytes twice, it would report success without
+    /// trying to read the files again.
     pub respelled: Option<Arc<Resource>>,
 }
 
@@ -187,7 +187,8 @@ impl ResourceType {
         format!("{self:?}").to_lowercase()
     }
 
-    /// Returns true if Envoy may wait for resources of this type before it opens a listener's port.
+    /// Returns true if Envoy might start listening on a port after it accepts resources of this
+    /// type. A listener opens only once Envoy also has its routes and TLS secrets.
     pub fn may_open_ports(self) -> bool {
         matches!(self, Self::Listeners | Self::Routes | Self::Secrets)
     }

@@ -199,7 +199,8 @@ impl From<DeltaRequest> for Request {
 
 impl From<DiscoveryRequest> for Request {
     fn from(sent: DiscoveryRequest) -> Request {
-        // A client that reports a version has these resources from an earlier stream.
+        // If the request has a version, the client received the resources in `resource_names`
+        // earlier, perhaps before it reconnected.
         let known = if sent.version_info.is_empty() {
             Vec::new()
         } else {
@@ -272,7 +273,9 @@ impl From<messages::Node> for Node {
             program: shortened(&sent.user_agent_name),
             zone: shortened(&sent.locality.unwrap_or_default().zone),
             token: metadata("token").map(text).unwrap_or_default(),
-            // Only the bootstrap file of a mesh proxy has a namespace and no list of services.
+            // Recognise a sidecar or gateway by the node metadata from its bootstrap file: it has a
+            // `namespace`, but no `services`. Other xDS clients, such as gRPC applications, never
+            // have that combination.
             is_proxy: metadata("namespace").is_some() && services.is_none(),
             services: services.unwrap_or_default(),
         }

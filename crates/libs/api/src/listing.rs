@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 pub struct Page<T> {
     /// The number of rows on all pages.
     pub total: usize,
-    /// The number of rows in each health state, even if the request selects only one state. Keys
-    /// have no health state.
+    /// The number of rows in each health state, even if the request selects only one state. In a
+    /// list of KV keys, all counts are 0.
     pub counts: HealthCounts,
     pub rows: Vec<T>,
 }

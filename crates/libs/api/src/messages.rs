@@ -447,9 +447,11 @@ pub fn unsupported_service_kind(kind: &str) -> String {
 
 /// The reason that an agent records in the history for an undo, if the user gives none.
 pub const UNDO_REASON: &str = "undo";
-/// Replaces [`UNDO_REASON`] for an undo to a given index. The index follows these words.
+/// The reason that an agent records in the KV history for an undo to a given index, if the user
+/// gives none. The index is appended, as in `undo to index 42`. Other undos get [`UNDO_REASON`].
 pub const UNDO_TO_INDEX_REASON: &str = "undo to index ";
-/// Follows a list of errors about gossip keys, if no gossip pool has applied the change.
+/// When a change of the gossip keys fails, the error message lists the errors. This sentence is
+/// added after the list if no gossip pool has applied the change.
 pub const KEYRING_UNCHANGED: &str = "Nothing was changed.";
 /// Follows a list of errors about gossip keys, and precedes the pools that applied the change.
 pub const KEYRING_CHANGED_IN: &str = "The change was made in ";

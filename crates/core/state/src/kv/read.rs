@@ -41,9 +41,10 @@ pub enum KvBody {
 impl KvQuery {
     /// Returns the key or prefix whose changes wake this query when it blocks.
     ///
-    /// As in Consul, a list of a prefix without keys reports the index of the whole KV table. It
-    /// also wakes when a key with a similar name changes: see `shared_with_neighbours`. Clients
-    /// that read several prefixes one after the other rely on this behaviour of Consul.
+    /// If no key has the listed prefix, the query reports the index of the whole KV table, and
+    /// watches a shorter prefix (see `shared_with_neighbours`). For example, an empty list of
+    /// `app/db/` may wake when `app/web` changes. Consul behaves the same way, and some clients
+    /// that read several prefixes in turn depend on it.
     pub(crate) fn topics(&self, tables: &KvTables) -> Vec<Topic> {
         match self {
             KvQuery::Get(key) => vec![Topic::KvKey(key.clone())],
@@ -120,7 +121,8 @@ fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index
     }
     let prefix_bytes = prefix.as_bytes().len();
     let mut has_own_index = newest.is_some();
-    // `floor` stands in for the deletions whose tombstones are gone.
+    // Old tombstones are removed eventually, and `tables.floor` is at least the index of every
+    // removed one. Starting there keeps the index of the prefix from decreasing.
     let mut index = newest.unwrap_or_default().max(tables.floor);
     for tombstone in tables.tombstones_under(prefix) {
         let is_from_wider_delete = tombstone

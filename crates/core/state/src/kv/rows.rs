@@ -29,8 +29,8 @@ pub struct KvRow {
     bytes: Box<[u8]>,
     pub create_index: Index,
     pub modify_index: Index,
-    /// Who created the key and when. The KV history stores this here for a new key, instead of
-    /// allocating a list of changes. It is not serialised.
+    /// Who created the key and when, for the KV history. Keeping this in the row saves an
+    /// allocation for each key that has never changed. It is not serialised.
     pub(crate) creation: CreationSlot,
 }
 
@@ -332,9 +332,12 @@ impl KvTables {
         rows.take_while(move |row| row.full_key().starts_with(&first))
     }
 
-    /// Returns the distinct top-level names, where `name_of` cuts a key after its first separator.
-    /// At most two keys are visited for each name. Seeking past a name's keys costs more than one
-    /// step, so the iterator seeks only when a second key has the same name.
+    /// Lists the top level of the key hierarchy. For example, the keys `a/1`, `a/2` and `b` give
+    /// `a/` and `b`. `name_of` must cut a key after its first separator.
+    ///
+    /// When a second key has the same top-level name, the scan jumps past all remaining keys with
+    /// that name. It does not jump after the first key, because a jump costs more than reading one
+    /// more key.
     pub(crate) fn top_names(&self, name_of: impl Fn(&[u8]) -> &[u8]) -> Vec<Key> {
         let tenancy = full_key(&[]);
         let mut rows = self.rows.starting_at(tenancy.as_slice());
@@ -354,9 +357,12 @@ impl KvTables {
         names
     }
 
-    /// Shortens a prefix that has no keys, so that it covers existing keys with similar names. The
-    /// result covers the keys that share the most leading bytes with `prefix`, and also those that
-    /// share the second most, if they share any.
+    /// Returns the prefix that a blocking query should watch when no key starts with `prefix`.
+    ///
+    /// Existing keys are ranked by how many leading bytes they share with `prefix`. The result is
+    /// short enough to cover both the best and the second-best matches. For example, with the keys
+    /// `app/dns` and `app/web`, the prefix `app/db/` becomes `app/`. Keys that share no byte do not
+    /// count as matches. If nothing matches, the result is empty and covers all keys.
     pub(crate) fn shared_with_neighbours(&self, prefix: &Key) -> Key {
         let shared_len = self.longest_match_outside(prefix.as_bytes(), prefix.as_bytes());
         if shared_len == 0 {
@@ -364,8 +370,8 @@ impl KvTables {
         }
         let best_match = prefix.as_bytes().get(..shared_len).unwrap_or_default();
         let second_best_len = self.longest_match_outside(best_match, prefix.as_bytes());
-        // Keep at least one byte, because an empty prefix would also cover completely unrelated
-        // keys.
+        // Keep at least one byte of `prefix`. A blocking query watches the result, and an empty
+        // prefix would wake it for every write to the KV store.
         Key(prefix.0.slice(..second_best_len.max(1)))
     }
 
@@ -423,8 +429,10 @@ impl KvTables {
         }
     }
 
-    /// Removes up to `count_max` of the oldest tombstones whose index is at most `through`. This
-    /// raises `floor`, so that the index of a prefix does not decrease.
+    /// Removes up to `count_max` of the oldest tombstones whose index is at most `through`.
+    ///
+    /// Their highest index is remembered in `floor`, and KV list queries report at least that
+    /// index. Otherwise, removing a tombstone could make a query's index go backwards.
     pub(crate) fn reap(&mut self, through: Index, count_max: u32) {
         for _ in 0..count_max {
             let Some((index, key)) = self.tombstones_by_index.get_min().cloned() else {
@@ -491,7 +499,8 @@ fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     end
 }
 
-/// Puts the default tenancy in front of a key, which gives its key in the table.
+/// Returns the bytes under which `key` is stored in the table: the id of the default namespace and
+/// partition, followed by `key`.
 fn full_key(key: &[u8]) -> SmallVec<[u8; 128]> {
     let mut bytes = SmallVec::with_capacity(TENANCY_BYTES + key.len());
     bytes.extend_from_slice(&Tenancy::default().0.to_be_bytes());

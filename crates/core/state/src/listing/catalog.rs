@@ -30,11 +30,12 @@ use crate::filter::Budget;
 use crate::ids::{NodeName, ServiceName};
 use crate::table::{Section, seconds_of, section};
 
-/// The maximum number of tags that one listed row shows.
+/// The maximum number of tags that a list shows for each service or instance.
 const TAGS_MAX: usize = 8;
 /// The tags of a listed service are collected from at most this many of its instances.
 const TAGGED_INSTANCES_MAX: usize = 100;
-/// Tags, check names and the output of a row's worst check are truncated to this length.
+/// Lists truncate each tag and check name to this many bytes. The same limit applies to the check
+/// output that is shown next to an unhealthy node or service.
 const TEXT_BYTES_MAX: usize = 200;
 /// In the list of checks, outputs are truncated to this length, which is the default of
 /// `check_output_max_size`.
@@ -43,7 +44,7 @@ const OUTPUT_BYTES_MAX: usize = 4096;
 const NODE_ITSELF: &str = "";
 
 /// The context for answering one `ListQuery` from the catalog. The methods that build a page return
-/// `None` if the query's filter exceeds its budget.
+/// `None` if evaluating the query's filter expression takes too many steps.
 pub(super) struct Listing<'a> {
     tables: &'a CatalogTables,
     query: &'a ListQuery,
@@ -144,15 +145,16 @@ impl<'a> Listing<'a> {
         }
     }
 
-    /// Returns true if a service needs no row of its own, because all of its instances are sidecars
-    /// of services that are listed.
+    /// Returns true if the service `name` can be left out of the list of services. That is the case
+    /// if all its instances are sidecar proxies, and the services behind them are in the list.
     fn is_shown_with_destinations(&self, name: &ServiceName) -> bool {
         let mut last_destination = None;
         for row in self.tables.instances(name) {
             if !is_sidecar(row) {
                 return false;
             }
-            // Sidecars with the same name usually share a destination, so it is looked up once.
+            // The sidecars usually all proxy the same service. Skip the lookup if this sidecar
+            // proxies the same service as the previous one.
             let destination = &row.proxy_destination;
             if last_destination != Some(destination) && !self.has_own_row(destination) {
                 return false;
@@ -457,9 +459,9 @@ impl<'a> Listing<'a> {
         Some(nodes.collect_set())
     }
 
-    /// Returns true if passing rows are needed only for their total: the query lists only failing
-    /// rows, and neither ACLs nor a search exclude any row. The total can then be computed without
-    /// visiting the passing rows.
+    /// Returns true if healthy nodes or instances can be counted without visiting each one. This
+    /// requires that the query lists only unhealthy ones, and that neither ACLs nor a search hide
+    /// any.
     fn only_counts_passing(&self) -> bool {
         use StatusSelection::{Failing, Only};
         let lists_only_failing = matches!(
@@ -494,7 +496,8 @@ impl<'a> Listing<'a> {
                 _ => {}
             }
             total += 1;
-            // `false` sorts first, and so does worse health.
+            // Exact matches of the search sort first, because `false` is less than `true`. Ties are
+            // ordered from critical to passing.
             let rank = (!is_exact, health);
             let kept = kept_by_rank.entry(rank).or_default();
             if *kept < self.query.end() {
@@ -541,8 +544,9 @@ impl<'a> Listing<'a> {
         })
     }
 
-    /// Returns the instances that have to be visited. If the token may read everything and the
-    /// filter only matches certain service names, all other services are skipped.
+    /// Returns the service instances that might match the query. Normally these are all instances.
+    /// But if the filter accepts only certain service names, and the token may read everything,
+    /// only the instances of those services are returned.
     fn candidates(&self) -> Section<'a, &'a Arc<ServiceRow>> {
         let tables = self.tables;
         let possible_names = match &self.query.filter {

@@ -58,8 +58,9 @@ pub(super) fn folder<'a>(
     })
 }
 
-/// Returns the name under which a key appears in the folder that its first `prefix_bytes` name. For
-/// the folder `a/`, the key `a/b` appears as itself, and the key `a/b/c` as the subfolder `a/b/`.
+/// Returns the name under which `key` appears in a folder listing. The folder is the first
+/// `prefix_bytes` bytes of `key`. In the folder `a/`, the key `a/b` appears as itself, and the key
+/// `a/b/c` as the subfolder `a/b/`.
 fn entry_name(key: &[u8], prefix_bytes: usize) -> &[u8] {
     let below_prefix = key.get(prefix_bytes..).unwrap_or_default();
     let segment_bytes = match memchr::memchr(b'/', below_prefix) {

@@ -33,9 +33,11 @@ impl<T> Sidecars<T> {
         Sidecars { by_destination }
     }
 
-    /// Where several sidecars serve the same instances, keeps only the one for which `key` is
-    /// lowest. This keeps lookups fast: a node may have thousands of sidecars without a destination
-    /// id, and `of` would return all of them for every instance of their service.
+    /// If several sidecars serve the same instances, keeps only the sidecar for which `key` is
+    /// lowest.
+    ///
+    /// This keeps lookups fast. A sidecar that does not name a specific instance matches every
+    /// instance of its service on the node, and a node may have thousands of these sidecars.
     #[must_use]
     pub fn keep_lowest_by<K: Ord>(mut self, key: impl Fn(&T) -> K) -> Self {
         for values in self.by_destination.values_mut() {

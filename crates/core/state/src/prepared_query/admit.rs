@@ -14,7 +14,8 @@ use crate::outcome::Outcome;
 use crate::secret::HIDDEN;
 use crate::store::Tables;
 
-/// Limits a query's failover targets, because watching it holds one blocking query per target.
+/// The maximum number of failover targets in a prepared query. Watching the query's result takes
+/// one blocking query for each target.
 pub(super) const FAILOVER_TARGETS_MAX: usize = 64;
 /// Limits the total size of all prepared queries. It is enough for the maximum number of queries,
 /// each with a few tags and datacenters.

@@ -65,7 +65,8 @@ pub struct QueryTarget {
 pub struct Dependencies {
     /// The index of the table of prepared query definitions.
     pub definitions: Index,
-    /// Each target that was queried, with the index of its answer, or `None` if it did not answer.
+    /// Each service and datacenter that was queried, with the Raft index that its response
+    /// reported. The index is `None` if there was no response.
     pub targets: Vec<(QueryTarget, Option<Index>)>,
     /// True if the targets were queried for mesh endpoints.
     pub connect: bool,

@@ -33,8 +33,9 @@ pub enum PreparedError {
     Invalid(String),
 }
 
-/// Answers a read. `filter` hides the listed queries that the caller may not read, while a read of
-/// a single such query is denied.
+/// Returns the definitions of the prepared queries that `read` asks for. A list omits the
+/// definitions that the caller may not read, using `filter`. Asking for one of them by id or name
+/// fails with `Denied`.
 pub(crate) fn answer(
     tables: &PreparedTables,
     read: &PreparedRead,

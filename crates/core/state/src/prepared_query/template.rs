@@ -99,7 +99,8 @@ fn bad_regexp(error: FilterError) -> TemplateError {
 /// The values of the template variables for one queried name.
 struct Variables<'a> {
     name: &'a str,
-    /// The name of the template.
+    /// The value of `${name.prefix}`. This is the template's own name, which is a prefix of the
+    /// queried `name`.
     prefix: &'a str,
     /// The capture groups of the template's regular expression in `name`, if it has one.
     groups: Option<Groups<'a>>,

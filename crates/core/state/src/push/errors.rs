@@ -21,7 +21,8 @@ pub(super) const RESTORED: &str = "a backup was restored";
 /// Replaces an error message that the caller's token may not read.
 const HIDDEN: &str =
     "a node has failed. Details are hidden: the token cannot read the node or some of its keys";
-/// Replaces a stored error message that has been erased.
+/// The text that is stored in place of a node's error message when the message is erased, because
+/// it might quote a KV value that must not be kept.
 const PURGED: &str = "the error may contain values that are purged or have no history";
 
 /// Why a rollout (a KV change that reaches the nodes in steps) has ended. The log and the snapshots
@@ -30,14 +31,15 @@ const PURGED: &str = "the error may contain values that are purged or have no hi
 enum EndReason<'a> {
     /// The KV change has been rolled out to all nodes without an error.
     Completed,
-    /// An operator has cancelled the KV change, either by stopping it or by restoring a backup.
+    /// An operator has cancelled the rollout (a KV change that reaches the nodes in steps), either
+    /// directly or by restoring a backup.
     Requested,
     /// One of the keys that were being rolled out to the nodes was changed by an unrelated write.
     Conflict,
     /// The node with this name failed while a KV change was being rolled out to it.
     NodeFailed(&'a str),
-    /// Rolling out the KV change failed, but the stored error message names no node and no known
-    /// cause.
+    /// The rollout (a KV change that reaches the nodes in steps) has failed, but the cause could
+    /// not be parsed from its error message.
     Unknown,
 }
 
@@ -97,11 +99,14 @@ pub(super) fn filtered(rollout: &Rollout, filter: &RowFilter<'_>) -> Rollout {
     visible
 }
 
-/// Erases the stored error messages of failed rollouts (KV changes that reach the nodes in steps)
-/// if they may quote a value that must not be kept. This applies to the keys of `target`, and to
-/// keys that are configured to keep no old values.
+/// Erases stored error messages that might reveal old KV values. When a node fails during a rollout
+/// (a KV change that reaches the nodes in steps), its error message may quote the values that it
+/// uses.
+///
+/// A message is erased if it might quote a key in `target`, or a key whose history is turned off.
 pub(crate) fn purge(tables: &mut Tables, target: Option<&KeyOrPrefix>) {
-    // Log entries from before the upgrade that introduced this erasure must replay unchanged.
+    // Older versions of Tribune did not erase error messages. Log entries from that time must give
+    // the same result when they are replayed, so erase nothing for them.
     if !tables.has_safety_rules() {
         return;
     }
@@ -124,18 +129,18 @@ pub(crate) fn purge(tables: &mut Tables, target: Option<&KeyOrPrefix>) {
     }
 }
 
-/// Returns the placeholder for a node's error message that `purge` erases. It starts with the
-/// node's name, like the original, so the failed node can still be identified.
+/// Returns the text that replaces an erased error message from `node`. Like the original message,
+/// the text starts with the node's name, so the failed node can still be identified.
 fn purged_error(node: &str) -> String {
     format!("{node}: {PURGED}")
 }
 
-/// Returns true if `scope` contains a key that is configured to keep no old values. The key must
-/// either exist or be changed by `rollout`.
+/// Returns true if the KV history is turned off for some key in `scope`. Only two kinds of keys are
+/// considered: those in the KV store, and those that `rollout` writes or deletes.
 fn applies_keys_without_history(tables: &Tables, rollout: &Rollout, scope: &KeyOrPrefix) -> bool {
     tables.history.prefixes_off().any(|prefix_off| {
-        // If two prefixes overlap, the keys under both are those under the longer one, which sorts
-        // last.
+        // Find the keys that are under both `prefix_off` and `scope`. For `a/` and `a/b/`, these
+        // are the keys under `a/b/`. The longer prefix sorts last, so `max` picks it.
         let overlap = prefix_off.max(&scope.key);
         if !scope.overlaps(prefix_off) || !tables.history.is_off(&overlap.0) {
             return false;
@@ -154,9 +159,9 @@ fn failed_node(rollout: &Rollout) -> Option<&str> {
     Some(node)
 }
 
-/// Returns the prefix of the keys that nodes read when they receive the KV change `rollout`. A
-/// node's error message may quote the value of any of these keys. If the prefix is unknown, the
-/// result covers all keys.
+/// Returns the key prefix whose values might appear in the error message of `rollout` (a KV change
+/// that reaches the nodes in steps). The message may come from a failed node, and can quote any
+/// value that the node reads. If the prefix is unknown, the result covers all keys.
 fn scope(rollout: &Rollout) -> KeyOrPrefix {
     KeyOrPrefix::prefix(rollout.scope.clone().unwrap_or_default())
 }

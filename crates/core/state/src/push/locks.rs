@@ -42,8 +42,8 @@ fn is_direct_child(key: &[u8], directory: &[u8]) -> bool {
     !key.iter().skip(directory.len()).any(|byte| *byte == b'/')
 }
 
-/// True unless `edit` would change a held key. The rule applies only once the cluster's format
-/// version includes it, which `has_lock_rule` tells.
+/// Returns false if `edit` would change a key that is in use as a lock or semaphore. Always returns
+/// true until the cluster has been upgraded to a format version with this rule (`has_lock_rule`).
 pub(super) fn allows(tables: &Tables, edit: &Edit) -> bool {
     !(tables.has_lock_rule() && is_held(tables, edit.row.key()))
 }

@@ -32,7 +32,8 @@ pub fn commands(
         parts.reserve(encoded_bytes(&edit));
         parts.edits.push(edit);
     }
-    // Leave room for `plan`, which is sent in the `Finish` command below.
+    // The final command also carries `plan`, the optional schedule for delivering the change to the
+    // nodes. Count its size too, so that the command does not become too large.
     parts.reserve(encoded_bytes(&plan));
 
     let mut commands = parts.commands;
@@ -50,19 +51,20 @@ pub fn commands(
 struct Parts {
     id: u64,
     prefix: Key,
-    /// The commands that are already full, one for each log entry.
+    /// The `Part` commands that have been built so far. Each becomes one log entry.
     commands: Vec<PushCommand>,
     /// The total number of key writes and deletions in `commands`.
     staged_count: u64,
     /// The key writes and deletions collected for the next command.
     edits: Vec<Edit>,
-    /// The encoded size of what has been collected for the next command.
+    /// The encoded size, so far, of the Raft command that is being filled with `edits`.
     bytes: usize,
 }
 
 impl Parts {
-    /// Adds `bytes` to the size of the next command. If that would exceed `PART_BYTES`, the edits
-    /// collected so far are first moved into a command of their own.
+    /// Makes room for `bytes` more bytes in the Raft command that is being filled. If the command
+    /// would grow beyond `PART_BYTES`, it is added to `commands` as it is, and a new one is
+    /// started.
     fn reserve(&mut self, bytes: usize) {
         if self.bytes + bytes > PART_BYTES && !self.edits.is_empty() {
             let edits = std::mem::take(&mut self.edits);

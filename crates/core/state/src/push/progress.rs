@@ -27,8 +27,8 @@ pub struct NodeReport {
     pub listeners: Vec<Listener>,
 }
 
-/// A node's report of the KV keys that it uses, as the leader holds it in memory, together with the
-/// report's age.
+/// The latest report from one node, as the leader keeps it in memory. The report says how far the
+/// node has got in copying KV values to its files and programs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct HeldReport {
     pub report: Arc<NodeReport>,
@@ -88,8 +88,9 @@ pub struct Follower {
     pub is_down: bool,
     /// True if one of the node's checks is critical. Only `PushQuery::Followers` sets this field.
     pub is_critical: bool,
-    /// The key prefixes that the node syncs to local files or programs, limited to those that
-    /// overlap the queried prefix. Each maps to the index of the newest change within the overlap.
+    /// The key prefixes that the node copies to local files or programs. Only those that overlap
+    /// the prefix in the caller's query are included. Each maps to the index of the newest change
+    /// to a key that is under both prefixes.
     pub prefixes: SortedMap<Key, Index>,
     /// The ids of the running rollouts (KV changes that reach the nodes in steps). The node may
     /// already be using their new values.
@@ -120,23 +121,24 @@ impl Follower {
     }
 }
 
-/// The version of the keys that a node is expected to have applied.
+/// The state of the KV store that a node's files and programs must reflect for the node to count as
+/// up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetVersion {
-    /// The node is expected to have synced all changes to its keys up to this index.
+    /// The node's files and programs must have received all KV changes up to this index.
     Index(Index),
-    /// The node is expected to use the new values from the rollout (a KV change that reaches the
-    /// nodes in steps) with this id.
+    /// The node's files and programs must have received the values of one rollout (a KV change that
+    /// reaches the nodes in steps). The field is the rollout's id.
     Rollout(Index),
-    /// The node is expected to use the keys exactly as they were at this index. A newer version
-    /// does not count, because later writes have overwritten some of the values.
+    /// The node's files and programs must have the KV values from exactly this index. The caller is
+    /// waiting for the write at this index, but later writes have overwritten some of its values. A
+    /// node with newer data therefore does not have those values.
     Replaced(Index),
 }
 
 impl TargetVersion {
-    /// Returns the version of the keys that a node must have synced to count as having received a
-    /// write of several keys. `intact` is the number of written keys that have not changed again
-    /// since.
+    /// Returns the condition under which a node counts as having received a KV write. The write
+    /// changed `keys` keys at `index`, and `intact` of them have not been changed again since.
     pub fn written(Written { index, keys }: Written, intact: u64) -> TargetVersion {
         if intact < keys {
             TargetVersion::Replaced(Index(index))
@@ -145,9 +147,11 @@ impl TargetVersion {
         }
     }
 
-    /// Returns true if a node that has synced `version` of a key prefix has the version that `self`
-    /// expects. `newest` is the index of the newest change under the prefix. `running` holds the
-    /// ids of the KV changes that are still being rolled out in steps.
+    /// Returns true if a node is up to date, with `self` as the goal. The node copies the KV values
+    /// under one prefix to files or a program, and `version` says which values it has.
+    ///
+    /// `newest` is the index of the newest change under that prefix. `running` has the ids of the
+    /// unfinished rollouts (KV changes that reach the nodes in steps).
     fn is_reached_by(self, version: &KeysVersion, newest: Index, running: &[Index]) -> bool {
         match self {
             TargetVersion::Index(index) => {
@@ -187,7 +191,8 @@ pub fn progress(
         }
         for sync in syncs {
             let state = sync_state(sync, &reaches_goal);
-            // A worse state compares as greater.
+            // `NodeState` is ordered from best (`Current`) to worst (`Failed`). Report the error of
+            // the file or program that is in the worst state.
             let is_worst_so_far = state > NodeState::Current && state >= result.state;
             if is_worst_so_far && !sync.error.is_empty() {
                 result.error = format!("{}: {}", sync.name, sync.error);
@@ -209,8 +214,9 @@ pub fn progress(
     result
 }
 
-/// Returns the state of one sync. `reaches_goal` says whether a version of the keys is the expected
-/// one.
+/// Returns whether one file, directory or program that receives KV values is up to date, is behind,
+/// or has failed. `reaches_goal` tests whether a `KeysVersion` includes the change that the caller
+/// is waiting for.
 fn sync_state(sync: &SyncStatus, reaches_goal: &dyn Fn(&KeysVersion) -> bool) -> NodeState {
     let has_applied_goal = sync.applied.as_ref().is_some_and(reaches_goal);
     let Some(failed) = &sync.failed else {
@@ -220,7 +226,8 @@ fn sync_state(sync: &SyncStatus, reaches_goal: &dyn Fn(&KeysVersion) -> bool) ->
             NodeState::Behind
         };
     };
-    // A sync reports the index 0 if it can apply no version at all.
+    // The index 0 means that the failure is not specific to one set of KV values. For example, the
+    // node may lack permission to read the keys.
     let fails_every_version = failed.index == 0;
     if has_applied_goal || fails_every_version || reaches_goal(failed) {
         NodeState::Failed

@@ -29,16 +29,18 @@ pub enum PushQuery {
     /// Returns the rollouts (KV changes that reach the nodes in steps) that overlap the given
     /// prefix, newest first.
     Rollouts(Key),
-    /// Returns the changes under the given key prefix that the given node receives ahead of other
-    /// nodes, because they are being rolled out in steps.
+    /// Returns the KV changes under the given prefix that the given node should see, although they
+    /// are not in the KV store yet. They come from staged rollouts, which try new values on a few
+    /// nodes first.
     Steps(Key, NodeName),
     /// Returns the nodes that sync keys under the given prefix to local files or programs.
     Followers(Key),
     /// Counts the keys under the given prefix whose last write or deletion has the given index.
     /// Keys for which a newer change is still being rolled out to the nodes are not counted.
     Intact(Key, Index),
-    /// Returns the id of the cluster and the index of its last restore or recovery. A node uses
-    /// them to tell whether missing keys under the given prefix were deleted or lost.
+    /// Returns the id of the cluster and the index of its last restore or recovery. A node checks
+    /// these when keys under the given prefix disappear. If either has changed, the keys may have
+    /// been lost in a rebuild or restore, rather than deleted on purpose.
     Origin(Key),
     /// Returns the keys under the given prefix that are in use as locks or semaphores. Bulk writes,
     /// undos and partial restores skip these keys.
@@ -55,15 +57,15 @@ pub enum PushBody {
     Held(Vec<Arc<KvRow>>),
 }
 
-/// Identifies the cluster that holds the keys of a prefix.
+/// Tells a node which cluster it has read the keys of a prefix from.
 ///
-/// A node fetches the keys in a separate query, and the cluster may be rebuilt or restored between
-/// the two queries. To detect that, `first` is compared with the first key that the node has
-/// fetched.
+/// The node sends one query for the keys and another for this value. The cluster might be rebuilt
+/// or restored in between. To detect that, this value includes the lowest key under the prefix,
+/// which the node compares with the keys that it has read.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct OriginProof {
     origin: KeysOrigin,
-    /// The first key of the prefix, with the index of its creation.
+    /// The name and `CreateIndex` of the key that sorts first under the queried prefix.
     first: Option<(Key, Index)>,
 }
 
@@ -84,9 +86,11 @@ impl OriginProof {
         }
     }
 
-    /// Returns the identity of the cluster that `rows` were read from. If the first row does not
-    /// match `self.first`, the rows may come from a different cluster, and the default value
-    /// (unknown) is returned.
+    /// Returns the identity of the cluster that `rows` were read from, or the default value if it
+    /// is uncertain.
+    ///
+    /// `rows` and `self` come from separate queries for the same prefix. If they disagree about the
+    /// first key or its `CreateIndex`, the cluster may have been rebuilt or restored in between.
     pub fn of(&self, rows: &[Arc<KvRow>]) -> KeysOrigin {
         if rows.first().map(key_and_create_index) == self.first {
             self.origin.clone()
@@ -107,14 +111,16 @@ pub struct NodeSteps {
     /// The id and the edits of each rollout (a KV change that reaches the nodes in steps) that has
     /// reached this node, but is not yet written to the KV store.
     pending: Vec<(Index, Vec<Edit>)>,
-    /// The index at which a change that this node received early was last written to the KV store.
-    /// The node must not use keys read at a lower index, because it would revert to the old values.
+    /// The lowest index at which this node may read the keys. During a staged rollout, the node can
+    /// get new values before they are written to the KV store, and this is the index of the latest
+    /// of those writes. An older read would take the node back to the old values.
     pub keys_index_min: Index,
 }
 
 impl NodeSteps {
-    /// Returns the keys as this node should see them: the stored `rows`, with the edits in
-    /// `self.pending` applied on top.
+    /// Returns the keys as this node should see them. A staged rollout gives some nodes new values
+    /// before they reach the KV store. Those values (`self.pending`) are applied on top of the
+    /// stored `rows`.
     ///
     /// `rows` were read at `index` by a separate query, which may be older or newer than `self`.
     /// Returns `None` if `index` is below `keys_index_min`, because the rows then lack a change
@@ -130,9 +136,10 @@ impl NodeSteps {
         let mut keys: SortedMap<&[u8], _> = rows.iter().map(|row| (row.key(), row)).collect();
         let mut applied_ids = Vec::new();
         for (id, edits) in &self.pending {
-            // Skip this set of edits if a key does not have the modify index that its edit expects.
-            // Either `rows` are older than the edits, or the key has been written since, in which
-            // case the edits are already stored or will be rejected.
+            // Each edit expects its key to have a certain modify index. If one does not match,
+            // apply none of `edits` to `keys`. A mismatch means that `rows` are out of date, or
+            // that the key was written after the edits were prepared. In the second case, the edits
+            // are either in the KV store already or will be rejected.
             let fits = edits
                 .iter()
                 .all(|edit| edit.fits(keys.get(edit.row.key()).copied()));
@@ -162,7 +169,8 @@ pub(crate) fn answer(
     query: &PushQuery,
     filter: &RowFilter<'_>,
 ) -> (Index, PushBody) {
-    // The lowest index that any of these answers may have.
+    // Report at least this index, so that a blocking query's index does not go backwards when old
+    // records are evicted from `tables.pushes`.
     let floor = tables.pushes.floor;
     match query {
         PushQuery::Rollouts(prefix) => {
@@ -278,8 +286,9 @@ fn shows_prefix(filter: &RowFilter<'_>, prefix: &Key) -> bool {
     filter.shows_all_of(&KeyOrPrefix::prefix(prefix.clone()))
 }
 
-/// Counts the visible keys under `prefix` that were last changed at the index `written`, and that
-/// no later rollout is changing.
+/// Counts how many keys under `prefix` still have the change that was made at the index `written`.
+/// Keys that the caller may not read are left out. So are keys that are about to be overwritten by
+/// a newer rollout (a KV change that reaches the nodes in steps).
 fn count_intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>) -> u64 {
     let target = KeyOrPrefix::prefix(prefix.clone());
     let mut keys: SortedSet<&[u8]> = last_changes(&target, tables)
@@ -300,8 +309,9 @@ fn count_intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilte
         .count() as u64
 }
 
-/// Returns the nodes that sync keys under `prefix`. Each lists the prefixes that it syncs, with the
-/// index of the newest change that lies under both that prefix and `prefix`.
+/// Returns the nodes that copy keys under `prefix` to local files or programs. For each prefix that
+/// a node copies, the result has the index of the newest change. Changes outside `prefix` are
+/// ignored.
 fn all_followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
     // Many nodes sync the same key prefix, so the index of its newest change is cached here.
     let mut newest_by_prefix: SortedMap<&Key, Index> = SortedMap::new();

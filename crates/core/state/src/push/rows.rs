@@ -57,10 +57,11 @@ pub struct RolloutPlan {
     /// For each step, the lower-case names of the nodes that start to receive the new values. After
     /// these steps, a final step writes the values to the KV store, where all nodes see them.
     pub steps: Vec<BTreeSet<NodeName>>,
-    /// How long to wait before examining health checks, once all nodes of a step have confirmed
-    /// that they use the new values.
+    /// A rollout gives new KV values to one group of nodes at a time. Once a group has confirmed
+    /// the values, the leader waits this long before it examines the group's health checks.
     pub hold_ms: u64,
-    /// The longest time to wait for the nodes of a step to confirm that they use the new values.
+    /// A rollout gives new KV values to one group of nodes at a time. This is how long each group
+    /// has to confirm that it uses them.
     pub timeout_ms: u64,
 }
 
@@ -82,23 +83,29 @@ pub struct Rollout {
     pub begun: Vec<Index>,
     /// `None` while the rollout is running.
     pub end: Option<End>,
-    /// The health checks that were already critical before any node received the new values. Their
-    /// failure is not blamed on this change.
+    /// The health checks that were already critical when this rollout (a KV change that reaches the
+    /// nodes in steps) began. Unlike checks that turn critical later, they do not make the rollout
+    /// fail.
     #[serde(skip)]
     pub critical: Arc<SortedSet<(NodeName, CheckId)>>,
-    /// The key writes and deletions to roll out, sorted by key. Once they are written to the KV
-    /// store, they are replaced by the edits that would undo them. When `end` is set, the values
-    /// are dropped and only the key names remain useful.
+    /// Key writes and deletions, sorted by key. Their meaning depends on the progress of this
+    /// rollout (a KV change that reaches the nodes in steps):
+    ///
+    /// - At first, they are the change itself.
+    /// - After the change is written to the KV store, they are the edits that would undo it.
+    /// - After the rollout has ended, only their key names are kept.
     #[serde(skip)]
     pub edits: Arc<Vec<Edit>>,
-    /// The nodes that have received the new KV values, by lower-case name. Each maps to the
-    /// services that it had at that moment, so that a service that disappears afterwards is
-    /// noticed. The map is emptied when `end` is set.
+    /// The nodes that have received this rollout's new KV values, by lower-case name. Each maps to
+    /// the services that it was running at that moment. If one of those services disappears, the
+    /// new values may have broken it. The map is emptied when the rollout ends.
     #[serde(skip)]
     pub witnesses: Arc<SortedMap<NodeName, Instances>>,
-    /// The shortest key prefix that some node syncs and that contains the changed keys, or `None`
-    /// if it is unknown. A failing node's error message may quote any value under this prefix, so
-    /// the prefix decides who may read the message.
+    /// The key prefix whose values might appear in a failing node's error message, or `None` if it
+    /// is unknown. Only a caller who may read all keys under this prefix may see the message.
+    ///
+    /// Nodes copy whole prefixes to their files, so this is the shortest copied prefix that
+    /// contains the changed keys.
     #[serde(skip)]
     pub scope: Option<Key>,
 }
@@ -107,15 +114,16 @@ pub struct Rollout {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct End {
     pub index: Index,
-    /// Why the rollout has ended early. The string is empty if all steps have passed.
+    /// Why the rollout (a KV change that reaches the nodes in steps) was stopped, or an empty
+    /// string if it succeeded.
     pub error: String,
     /// True if the rollout was stopped, and the keys have their old values.
     pub is_undone: bool,
 }
 
 impl Rollout {
-    /// Returns the index at which the new values were written to the KV store, or `None` if they
-    /// have not been. That happens only after all steps in `plan` have passed.
+    /// Returns the index at which this rollout wrote its new values to the KV store. Returns `None`
+    /// until then, while only selected nodes are trying the values.
     pub fn written(&self) -> Option<Index> {
         self.begun.get(self.plan.steps.len()).copied()
     }
@@ -156,18 +164,18 @@ impl Rollout {
             .is_some_and(|edit| target.has(edit.row.key()))
     }
 
-    /// Returns an error message if a key in `self.edits` has been changed by an unrelated write in
-    /// the meantime.
+    /// Returns an error message if someone else has changed one of the keys in `self.edits` since
+    /// those edits were prepared.
     pub fn conflict(&self, kv: &KvTables) -> Option<String> {
         conflict(&self.edits, |key| kv.get(key))
     }
 
-    /// Returns the nodes that must confirm that they use the new KV values before the current step
-    /// can pass.
+    /// Returns the nodes whose confirmation this rollout is waiting for. A rollout tries new KV
+    /// values on more nodes in each step, and writes them to the KV store in the final step.
     ///
-    /// Until the values are written to the KV store, these are the nodes selected so far.
-    /// Afterwards, all other nodes that sync the changed keys are included too, unless they have
-    /// been down since before the first step.
+    /// Before the final step, the result has only the nodes that are trying the values. In the
+    /// final step, it also has all other nodes that copy the changed keys to files or programs,
+    /// except those that were already down when the rollout began.
     pub fn followers(&self, catalog: &CatalogTables, pushes: &PushTables) -> Vec<Follower> {
         let mut followers = Vec::new();
         let is_written = self.written().is_some();
@@ -196,8 +204,9 @@ impl Rollout {
         followers
     }
 
-    /// Describes which key prefixes `node` must confirm as up to date: those that it syncs and that
-    /// contain a changed key. If there are none, `fallback` is used instead.
+    /// Returns a `Follower` that lists the key prefixes for which `node` must confirm the new KV
+    /// values. A prefix is listed if the node copies it to files or a program, and this rollout
+    /// changes a key under it. If no prefix qualifies, the prefix `fallback` is listed, if given.
     fn follower(
         &self,
         catalog: &CatalogTables,
@@ -239,8 +248,9 @@ impl Rollout {
     }
 }
 
-/// Returns the critical checks, each with the lower-case name of its node. Maintenance checks are
-/// left out, because they do not show whether a KV change has broken a node.
+/// Returns the critical checks, each with the lower-case name of its node. A staged rollout of new
+/// KV values uses them to detect that the values have broken a node. Maintenance checks are left
+/// out, because they do not indicate a fault.
 pub(super) fn critical_checks(
     catalog: &CatalogTables,
 ) -> impl Iterator<Item = (&NodeName, &CheckId)> {
@@ -269,10 +279,10 @@ pub(super) fn conflict<'a>(
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Staged {
     pub prefix: Key,
-    /// When the most recent log entry of this bulk write arrived, on the clock of
-    /// [`crate::system::System::running_ms`].
+    /// When the latest part of this large KV write arrived. Despite the field's name, the time
+    /// comes from [`crate::system::System::running_ms`].
     pub wall_ms: u64,
-    /// The encoded size of the edits that have arrived.
+    /// The encoded size of `edits`, the key writes and deletions that have been buffered so far.
     pub bytes: u64,
     #[serde(skip)]
     pub edits: Arc<Vec<Edit>>,
@@ -295,9 +305,12 @@ pub struct PushTables {
     pub(super) follows: Table<NodeName, Arc<BTreeSet<Key>>>,
 }
 
-/// One piece of `PushTables` in a snapshot. New variants go at the end, because the order is part
-/// of the encoding. A leading `u64` is the id of a `Staged` write. A leading `Index` is the id of a
-/// `Rollout`, except in `Floor`.
+/// One record of `PushTables` in a snapshot. New variants go at the end, because the order is part
+/// of the encoding.
+///
+/// Many records belong to a larger item, and have its id as their first field. A `u64` id refers to
+/// a large KV write that has only partly arrived, and an `Index` id to a `Rollout`. The index in
+/// `Floor` is not an id, but the value of `PushTables::floor`.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) enum PushRecord {
     Floor(Index),

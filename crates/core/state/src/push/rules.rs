@@ -37,7 +37,8 @@ pub(crate) fn allow_purge(tables: &Tables, target: &KeyOrPrefix) -> Result<(), R
     })
 }
 
-/// Fails with a conflict if `is_in_the_way` is true for any running rollout.
+/// Refuses an operation that would interfere with a running rollout (a KV change that reaches the
+/// nodes in steps). `is_in_the_way` decides whether a given rollout conflicts with the operation.
 fn refuse_running(
     tables: &Tables,
     is_in_the_way: impl Fn(&Rollout) -> bool,
@@ -76,17 +77,22 @@ pub(crate) fn allow_undo_of_last(
             return Err(undo_refusal(rollout.id, obstacle, last));
         }
     }
-    // The loop above sees only recent rollouts (KV changes that reach the nodes in steps). If
-    // `last` is the rollback of an older one, only the reason text stored with `last` shows that.
+    // `last`, the change to undo, may itself be the rollback of a failed rollout (a KV change that
+    // reaches the nodes in steps). The loop above detects that only for recent rollouts. For older
+    // ones, check the reason text that is stored with `last`.
     if let ChangeReason::RolloutUndo(id) = ChangeReason::decode(&last.by.reason) {
         return Err(undo_refusal(id, ALREADY_UNDONE, last));
     }
     Ok(())
 }
 
-/// Returns an explanation if the change `last` must not be undone because `rollout` (a KV change
-/// that reaches the nodes in steps) has failed. Either the failed change is already reverted, or
-/// the undo would bring its values back.
+/// Returns a reason to refuse undoing the KV change `last`, or `None` if `rollout` gives none.
+///
+/// A rollout is a KV change that reaches the nodes in steps. If it has failed, the undo is refused
+/// in two cases:
+///
+/// - The rollout has already reverted itself, and the keys have not changed since.
+/// - The undo would bring back the values that made the rollout fail.
 fn undo_obstacle(
     rollout: &Rollout,
     target: &KeyOrPrefix,
@@ -99,8 +105,8 @@ fn undo_obstacle(
         return None;
     }
 
-    // True if the keys have not changed since `rollout` failed: their newest change is either older
-    // than `rollout`, or is the write that reverted it.
+    // True if `rollout` is the last thing that happened to the keys. Their newest change (`last`)
+    // then either dates from before `rollout` began, or is the write that reverted `rollout`.
     let is_unchanged_since = last.index < rollout.id || last.index == end.index;
     if end.is_undone && is_unchanged_since {
         return Some(ALREADY_UNDONE);
@@ -134,7 +140,8 @@ pub(super) fn undo_reason(rollout_id: Index) -> String {
     format!("{UNDO_REASON_PREFIX}{}", rollout_id.0)
 }
 
-/// The meaning of the free-form reason text that is stored with each change of a KV key.
+/// Tells rollbacks apart from other changes in the KV history. It is parsed from the reason text
+/// that is stored with each change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChangeReason {
     /// The change reverted the rollout (a KV change that reaches the nodes in steps) with this id.
@@ -145,10 +152,10 @@ enum ChangeReason {
 impl ChangeReason {
     /// Parses a reason text that [`undo_reason`] has produced.
     ///
-    /// A client can attach the same text to an ordinary write, which is then mistaken for an
-    /// automatic rollback. Checking the write's author would not help, because a rollback that an
-    /// operator triggers has that operator as its author. The mistake is harmless: `kv undo` merely
-    /// requires `-index` to revert that write.
+    /// A client can attach the same text to an ordinary write, which is then mistaken for a
+    /// rollback. This is harmless: a plain `kv undo` refuses to revert that write, but `kv undo
+    /// -index` still works. Checking the author would not help, because a real rollback can also
+    /// have an operator as its author.
     fn decode(reason: &str) -> ChangeReason {
         let Some(id) = reason.strip_prefix(UNDO_REASON_PREFIX) else {
             return ChangeReason::Other;

@@ -12,9 +12,11 @@ use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
 use crate::ids::NodeName;
 use crate::store::Tables;
 
-/// A staged rollout sends new KV values to the nodes in steps. When a step begins, this function
-/// records its nodes and their services in `rollout.witnesses`, so that the rollout can notice if
-/// one disappears. The final step records every live node that uses the changed keys.
+/// A staged rollout sends new KV values to one group of nodes after another. This function records
+/// the nodes of the next group, and their services, in `rollout.witnesses`. The rollout fails if a
+/// recorded node or service disappears later.
+///
+/// In the rollout's final step, every live node that uses the changed keys is recorded.
 pub(super) fn add(tables: &Tables, rollout: &mut Rollout) {
     let Tables {
         catalog, pushes, ..
@@ -22,7 +24,8 @@ pub(super) fn add(tables: &Tables, rollout: &mut Rollout) {
     let mut nodes: Vec<NodeName> = rollout.selected().cloned().collect();
     let is_final_step = rollout.written().is_some();
     if is_final_step {
-        // `follows` has the key prefixes that each node syncs.
+        // The final step gives the new values to everyone, so add all live nodes that use a changed
+        // key. `pushes.follows` lists the key prefixes that each node copies to files or programs.
         let uses_changed_keys = |node: &NodeName| {
             pushes
                 .follows(node)
@@ -56,8 +59,8 @@ pub fn lost_node(rollout: &Rollout, catalog: &CatalogTables) -> Option<String> {
     Some(format!("{node}: the node has left"))
 }
 
-/// Returns an error message if a service instance has deregistered from a node since the staged
-/// rollout sent the new KV values to that node.
+/// Returns an error message if a node has lost a service instance since it received the new KV
+/// values of `rollout`. The new values may have crashed the service, so the rollout must stop.
 pub fn lost_service(rollout: &Rollout, catalog: &CatalogTables) -> Option<String> {
     rollout.witnesses.iter().find_map(|(node, counts_before)| {
         let counts_now = instance_counts(catalog, node);

@@ -37,7 +37,8 @@ const STAGED_MAX: usize = 64;
 /// Four pushes of the maximum size fit. The factor is 6 to leave room for long key names, which
 /// `PUSH_BYTES_MAX` does not count.
 const STAGED_BYTES_MAX: u64 = 6 * PUSH_BYTES_MAX as u64;
-/// Limits the number of rollouts that run at the same time.
+/// The maximum number of staged rollouts (KV changes that reach the nodes in steps) that may run at
+/// the same time.
 const RUNNING_MAX: usize = 8;
 /// How many staged rollouts (KV changes that reach the nodes in steps) stay in the state after they
 /// have finished or been stopped.
@@ -180,8 +181,9 @@ fn try_apply(
             plan,
             ..
         } => {
-            // This removes the edits that earlier `Part` commands have stored, even if the write is
-            // refused afterwards.
+            // A large write arrives in several `Part` commands, which are buffered in the state.
+            // Take them out of the buffer first, so that their memory is freed even if the write is
+            // refused below.
             let edits = take_edits(writer.tables, *id, prefix, *staged, edits)?;
             let allowed = rules::allow_push(writer.tables, prefix, command.cas());
             allowed?;
@@ -284,7 +286,8 @@ fn store_part(
         return Err(Refusal::Invalid(INCOMPLETE.to_owned()));
     }
 
-    // The push is put back only at the end, so a refusal below drops its earlier parts too.
+    // Take the buffered parts of this large KV write out of the table, and put them back only on
+    // success. If the new part is refused below, the whole write is thus discarded.
     let mut push = incomplete_pushes.remove(&id).unwrap_or_default();
     push.prefix = prefix.clone();
     push.wall_ms = tables.system.running_ms();
@@ -310,9 +313,9 @@ fn check_size(edits: &[Edit]) -> Result<(), Refusal> {
     Err(Refusal::Invalid(format!("a push has at most {limits}")))
 }
 
-/// Removes the edits that `Part` commands have stored under `id`, and returns them together with
-/// `last_edits`. The edits are validated, and those that would change a key locked by a session are
-/// left out.
+/// Assembles a large KV write that has arrived in several log entries. Removes the key writes and
+/// deletions that are buffered under `id`, appends `last_edits`, and validates the result. Changes
+/// to keys that a session has locked are left out.
 fn take_edits(
     tables: &mut Tables,
     id: u64,
@@ -447,7 +450,8 @@ fn begin(
         )));
     }
 
-    // Checks that are already critical will not be blamed on this rollout.
+    // A staged rollout of KV values stops if a node's health check turns critical. Remember the
+    // checks that are critical already, so that they do not stop it.
     let already_critical =
         critical_checks(catalog).filter(|(node, _)| pushes.follows.contains_key(*node));
     let scope = if writer.tables.has_safety_rules() {
@@ -522,16 +526,19 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
         return 0;
     }
 
-    // Since the keys were written, `rollout.edits` holds the edits that undo the write.
+    // The new values are already in the KV store. At this stage, `rollout.edits` holds the old
+    // values, so writing the edits reverts the change.
     let restored_keys = write_edits(writer, &rollout.edits).len();
     end(writer, rollout, Ending::Undone(cause.to_owned()));
     restored_keys
 }
 
-/// How a rollout ends. The strings are error messages.
+/// How a staged rollout (a KV change that reaches the nodes in steps) ends. The strings are error
+/// messages.
 enum Ending {
     Completed,
-    /// The rollout was stopped, and none of its writes remains.
+    /// The staged rollout (a KV change that reaches the nodes in steps) was stopped, and the keys
+    /// have their old values.
     Undone(String),
     /// The rollout was stopped, but the values that it has written stay.
     NotUndone(String),
@@ -558,7 +565,8 @@ fn end(writer: &mut Writer<'_>, mut rollout: Rollout, ending: Ending) {
     rollout.critical = Arc::default();
     rollout.witnesses = Arc::default();
     put(writer, rollout);
-    // Erase error messages that may quote a key which is configured to keep no old values.
+    // The error message that was just stored may quote KV values. Erase it if the history is turned
+    // off for one of those keys, because their old values must not be kept anywhere.
     errors::purge(writer.tables, None);
     evict_oldest_ended(writer.tables);
 }
@@ -574,16 +582,19 @@ fn evict_oldest_ended(tables: &mut Tables) {
     if ended.len() > ENDED_MAX
         && let Some((ended_at, id)) = ended.iter().min()
     {
-        // `floor` keeps the index that queries report from going backwards.
+        // Blocking queries on `rollouts` report the newest index in that table, but at least
+        // `floor`. Raise `floor`, so that removing this record cannot lower their index.
         pushes.floor = *ended_at;
         pushes.rollouts.remove(id);
     }
 }
 
-/// Stores a staged rollout (a KV change that reaches the nodes in steps), and updates its `scope`:
-/// the prefix of all keys whose values its error message might quote. A node's error can quote any
-/// key that the node watches, so if a node watches a shorter prefix of `scope`, that prefix becomes
-/// the scope.
+/// Stores a staged rollout (a KV change that reaches the nodes in steps), and widens its `scope` if
+/// necessary.
+///
+/// The scope is the key prefix whose values might appear in the rollout's error message. A failing
+/// node can quote any key that it watches. So if the scope is `app/db/` and a node watches `app/`,
+/// the scope becomes `app/`.
 fn put(writer: &mut Writer<'_>, mut rollout: Rollout) {
     if let Some(scope) = &mut rollout.scope {
         let watched_prefixes = writer

@@ -121,7 +121,8 @@ impl Query {
             }
             Query::Prepared(read) => *read == PreparedRead::List,
             Query::Feed(query) => {
-                // A reader without a position in the feed first gets all current rows.
+                // A feed query asks for the changes since its previous read (`after`). The first
+                // read returns all current rows instead, which may be many.
                 let is_first_read = query.after.is_none();
                 is_first_read && query.topics.iter().any(|topic| topic.query().reads_many())
             }
@@ -148,9 +149,11 @@ impl Query {
 /// change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndexes {
-    /// The index of the answer. As long as it stays the same, so does the answer.
+    /// The index that is reported to the client with the query's result. The result cannot change
+    /// unless this index changes too.
     pub answer: Index,
-    /// The index of the last change that should wake a blocking client. It never exceeds `answer`.
+    /// The index of the last change that should wake a blocking query. It is at most `self.answer`,
+    /// the index that is reported to the client.
     pub change: Index,
 }
 
@@ -159,16 +162,17 @@ pub struct ReadIndexes {
 pub struct Answer {
     /// The index of the answer, which clients pass to their next blocking query. It is at least 1.
     pub index: Index,
-    /// The index to report for a non-blocking query. For some catalog queries it is lower than
-    /// `index`, to match Consul, whose index ignores changes to nodes there. This is safe: blocking
-    /// on a lower index can make a query return early, but cannot make it miss a change.
+    /// The index to report for a non-blocking query. It can be lower than `index` for the list of
+    /// services and for checks by state, because Consul's index for those queries ignores changes
+    /// to nodes. This is safe: blocking on a lower index can make a query return early, but cannot
+    /// make it miss a change.
     pub index_without_wait: Index,
     /// The Raft index of the last log entry that had been applied when the answer was read.
     pub at: LogIndex,
     pub body: Body,
-    /// True if ACLs removed rows from the answer. Serde skips this field, and `encode_answer`
-    /// appends an extra byte only if it is true. An agent that sends no ACL token with its queries
-    /// never gets that byte.
+    /// True if ACLs removed rows from the answer. Serde skips this field. Instead, `encode_answer`
+    /// appends one byte if it is true, so an unfiltered answer keeps the encoding that agents
+    /// without ACL support understand.
     #[serde(skip)]
     pub is_filtered: bool,
 }
@@ -190,7 +194,8 @@ pub enum Body {
     Autopilot(Option<system::AutopilotRow>),
     /// The cluster's id and its servers.
     System(Box<system::SystemInfo>),
-    /// The number of rows in the tables, and the first rows.
+    /// Data for an overview page: the number of nodes, instances and keys, and a limited list of
+    /// each.
     Summary(Box<Summary>),
     /// The estimated size of a transaction's response, in answer to `Query::TxnBytes`.
     Bytes(usize),
@@ -204,7 +209,8 @@ pub enum Body {
     Rules(Option<acl::TokenRules>),
     /// A page of a list.
     List(listing::Listed),
-    /// The index at which the data of a list last changed.
+    /// The index at which the data behind a `Query::List` last changed. Clients block on it to
+    /// learn when to fetch the list again.
     ListIndex(Index),
     /// The auth methods for single sign-on.
     SignOnMethods(Vec<tribune_api::listing::SignOnMethod>),
@@ -213,8 +219,8 @@ pub enum Body {
     Feed(Box<feed::Batch>),
     /// The change history of KV keys, or a preview of what a KV write would change.
     History(history::HistoryBody),
-    /// Staged rollouts (KV changes that reach the nodes in steps), or the nodes that report which
-    /// version of the keys they use.
+    /// Information about how KV changes reach the nodes, such as the running rollouts, or the nodes
+    /// that copy a prefix to local files.
     Push(push::PushBody),
     /// The definitions of prepared queries.
     Prepared(Result<Vec<PreparedRow>, PreparedError>),

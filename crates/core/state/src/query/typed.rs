@@ -41,7 +41,8 @@ use crate::txn::{TxnOutcome, TxnQuery};
 /// A query whose answer has rows of the type `T`.
 #[derive(Clone, Debug)]
 pub struct TypedQuery<T, Q> {
-    /// The query to run. For catalog reads, this is only a `Catalog` value, which selects the rows.
+    /// The query to run. `Q` is normally `Query`. For catalog reads it is `Catalog`, the part of a
+    /// query that says which nodes, services or checks to return.
     pub query: Q,
     /// Extracts the rows from an answer. It returns `None` for the answer to a different query.
     pub rows: fn(&Body) -> Option<&T>,

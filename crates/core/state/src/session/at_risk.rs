@@ -16,9 +16,9 @@ pub struct SessionRisk {
     /// node's name or id, deletes the node or one of its services or checks, or sets one of its
     /// checks to critical.
     pub sessions: Vec<SessionId>,
-    /// True if the write contains a node id that is not in the catalog yet. An earlier write that
-    /// is still waiting to be applied may register that id under a different node name. This write
-    /// would then rename that node, whose sessions are not in `sessions`.
+    /// True if the write contains a node id that is not in the catalog yet. `sessions` may then be
+    /// incomplete. An earlier, unapplied write might give that id to another node, and this write
+    /// would then rename that node and end its sessions.
     pub has_unknown_node_id: bool,
 }
 
@@ -95,9 +95,9 @@ impl AffectedNodes<'_> {
         }
     }
 
-    /// Adds to `self.nodes` the nodes that may be renamed or replaced when `row` is written to the
-    /// catalog. A node that only gets a new id is added too, because a later operation in the same
-    /// write could use that id to rename it.
+    /// Adds to `self.nodes` the nodes whose sessions may end when `row` is written to the catalog,
+    /// because the write renames or replaces them. A node that only gets a new id is added too,
+    /// because a later operation in the same write could use that id to rename it.
     fn add_node_row(&mut self, row: &NodeRow) {
         if row.id.is_empty() {
             return;
@@ -105,7 +105,8 @@ impl AffectedNodes<'_> {
         match self.view.catalog().node_by_id(&row.id) {
             // The node keeps both its id and its name.
             Some(owner) if owner.node == row.node => return,
-            // The write renames the node that has this id.
+            // The id is registered under a different name. The write renames that node, which ends
+            // its sessions.
             Some(owner) => self.add_node(&owner.node),
             None => self.has_unknown_node_id = true,
         }

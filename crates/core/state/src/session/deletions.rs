@@ -18,7 +18,8 @@ use crate::table::Queue;
 /// from the newest log entry are kept regardless. The limit can be small, because the audit log
 /// fetches the records within milliseconds.
 const BYTES_MAX: usize = 1 << 20;
-/// The estimated memory of each remembered entry, session, node or key, excluding the key's bytes.
+/// The estimated memory that each log entry, session, node name or key adds to the record of recent
+/// deletions. The length of a key is counted in addition.
 const ITEM_BYTES: usize = 64;
 
 /// A session that has ended, with the keys that were deleted as a result.
@@ -87,7 +88,8 @@ impl RecentDeletions {
         let nodes = events.iter().filter_map(changed_node).collect_set();
         let keys = deletions.iter().flat_map(|deletion| &deletion.keys);
         let key_bytes: usize = keys.map(|key| ITEM_BYTES + key.0.len()).sum();
-        // The log entry itself counts as one item.
+        // Estimate the memory of the new record. Each node and each ended session costs
+        // `ITEM_BYTES`, and the extra 1 is for the `EntryDeletions` struct that holds them.
         let item_count = 1 + nodes.len() + deletions.len();
         let bytes = ITEM_BYTES * item_count + key_bytes;
         self.bytes += bytes;

@@ -14,7 +14,8 @@ use crate::watch::Topic;
 pub enum SessionQuery {
     /// The session with this id.
     Info(SessionId),
-    /// Matches no session. It is used for an invalid id, so that the answer still has an index.
+    /// Matches no session. A request with an invalid session id uses this query, because its empty
+    /// response must still report the index of the session table.
     None,
     /// The sessions of this node.
     Node(NodeName),

@@ -17,12 +17,14 @@ use crate::kv;
 use crate::outcome::{Outcome, Refusal};
 use crate::store::Writer;
 
-/// The longest lock delay that takes effect. A session with a longer one still shows it as sent.
+/// The longest lock delay that takes effect. A session may be created with a longer delay, and the
+/// API then reports the longer value, but only this much is enforced.
+///
 /// Source: Consul 2.1 documentation of sessions.
 pub const LOCK_DELAY_NS_MAX: u64 = 60_000_000_000;
 
-/// A session to create. The row's indexes are ignored, and its id is nil until the leader admits
-/// the command and assigns one.
+/// A session to create. The row's indexes are ignored. Its id is nil at first, and the leader
+/// assigns one before it appends the command to the Raft log.
 pub type SessionCreate = SessionRow;
 
 /// One write of sessions.

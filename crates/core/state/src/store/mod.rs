@@ -36,9 +36,9 @@ use crate::{
     push, session, system, txn,
 };
 
-/// The number of log positions that a cluster skips when it recovers from the loss of most servers.
-/// The gap exceeds the number of entries by which the lost servers can have been ahead. It is a
-/// round number so that the lower digits of an index stay recognisable.
+/// When a cluster is rebuilt after losing most of its servers, its Raft index jumps ahead by this
+/// much. The lost servers may have shown higher indexes to clients, and those indexes must not be
+/// reused. The number is round so that the lower digits of an index stay recognisable.
 pub const RECOVERY_GAP: u64 = 1_000_000_000_000;
 
 /// All indexes stay below this bound, because JSON parsers lose precision on larger numbers.
@@ -79,8 +79,8 @@ impl Restore {
     ///
     /// # Errors
     /// Fails if the records cannot be decoded, or if the snapshot's format version (`Level`) is too
-    /// new for this program. The version precedes all records in newer formats, so it is checked
-    /// before they could cause a decoding error.
+    /// new for this program. A snapshot states its version before any record that an older program
+    /// could not decode, so a snapshot that is too new gives the version error.
     pub fn load(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
         let mut rest = chunk;
         while !rest.is_empty() {
@@ -220,9 +220,10 @@ impl Store {
             mesh_changes,
         );
 
-        // `JournalTurned` says that half of the journal of recent changes was overwritten, which
-        // happens at a different entry on each server. The event is added after `run` has hashed
-        // the events, or else the servers' state hashes would differ.
+        // `JournalTurned` wakes idle subscribers before the changes at their position drop out of
+        // the journal (the buffer of recent changes). Each server reaches that point at a different
+        // entry. So the event must be added after the entry's events have been hashed, or the
+        // servers' state hashes would differ.
         if must_wake_subscribers {
             applied.events.push(Event::JournalTurned);
         }
@@ -231,8 +232,9 @@ impl Store {
             applied.events.push(Event::JournalTurned);
         }
 
-        // Removing the tombstones of deleted keys, or raising `kv.floor` (the lowest index of any
-        // prefix), can change the index of a prefix although no row has changed.
+        // A KV list query can report a new index although no key has changed. This happens when
+        // tombstones are removed, or when `kv.floor` (the minimum index for those queries) rises.
+        // Record when it last happened.
         let reaps_tombstones = matches!(
             entry.command,
             Command::System(SystemCommand::ReapOldest { .. })
@@ -245,10 +247,12 @@ impl Store {
 
     /// Applies an entry whose outcome nobody waits for, such as during replay after a restart. The
     /// state, and the hash by which servers compare it, end up the same as after [`Store::apply`].
-    /// But the results of a transaction are only counted instead of collected.
+    /// This function is cheaper, because it avoids building the list of rows that a transaction
+    /// would return.
     pub fn replay(&mut self, entry: &Entry) -> Vec<Event> {
-        // A write with an `origin` (a unique id) may be retried, and the retry is answered with the
-        // stored outcome. That outcome must contain the results themselves, not just their number.
+        // A transaction's result rows are normally not needed here, so they are only counted. But a
+        // write with an `origin` (a unique id) may be retried, and the retry is answered from the
+        // stored outcome. For those writes, keep the rows.
         let answers = if entry.stamp.origin.is_some() {
             Answers::Kept
         } else {
@@ -259,8 +263,9 @@ impl Store {
         applied.events
     }
 
-    /// Runs an entry's command, and updates the KV history and the running hash, but not the
-    /// journal. Also returns the old and the new row of each changed key.
+    /// Runs an entry's command, and updates the KV history and the hash by which servers compare
+    /// their states. Also returns the old and the new row of each changed key. The caller must
+    /// record the changes in `self.journal`, from which client agents read them.
     fn run(&mut self, entry: &Entry, answers: Answers) -> (AppliedEntry, KeyChanges) {
         assert!(
             entry.at > self.at,
@@ -312,9 +317,11 @@ impl Store {
         self.mix_into_chain(&checksum);
     }
 
-    /// Moves past an entry without a command, such as the first entry of a new leader. This also
-    /// pauses the clock that measures the age of rows until the next command, because that
-    /// command's timestamp may come from a different machine's clock.
+    /// Moves past an entry without a command, such as the first entry of a new leader.
+    ///
+    /// The time between the previous command and the next one will not count towards the expiry of
+    /// stored data. Their timestamps may come from different machines, so the difference is
+    /// unreliable.
     pub fn skip(&mut self, at: LogIndex) {
         assert!(at > self.at, "entries are applied in order, each once");
         self.begin_journal();
@@ -340,8 +347,9 @@ impl Store {
         let index = Index(at.checked_add(system.index_base)?);
         system.recoveries.push(Recovery { id, index });
         let last_index = Index(self.at.0 + system.index_base);
-        // Replication between datacenters identifies the log after a recovery by a new number,
-        // called an epoch. Half of the recovery's id serves as that number.
+        // Datacenters that replicate from this one must notice the recovery, because writes may
+        // have been lost. They notice it by a change of the epoch, a number that identifies a
+        // stretch of the log. Use half of the recovery's random id as the new epoch.
         let (_, epoch) = id.as_u64_pair();
         copies::recover(
             Arc::make_mut(&mut self.tables.copies),
@@ -373,7 +381,8 @@ impl Store {
         self.at
     }
 
-    /// Returns the cluster's time, in milliseconds since 1970.
+    /// Returns the current time according to the timestamps that the leader puts on log entries, in
+    /// milliseconds since 1970.
     pub fn stamp_ms(&self) -> u64 {
         self.tables.system.stamp_ms
     }
@@ -434,9 +443,9 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
     );
     let measures_running_time = ages.is_some();
     if measures_running_time {
-        // A cluster that measures ages by its running time drops old KV versions in index order,
-        // not in date order. The KV history may still be in date order if this entry has just
-        // enabled that measurement or restored a backup.
+        // Old KV versions must expire in index order here, because their age is measured by the
+        // cluster's running time. The history may still be sorted by date, if this entry has just
+        // upgraded the cluster or restored a backup.
         tables.history.order_by_index();
     }
     if tables.history.has_begun() {
@@ -476,10 +485,13 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
         }
         push::drop_abandoned(tables);
     } else if tables.system.level >= level::LEVEL_HISTORY {
-        // The cluster has just reached the format version that has a history, so begin it.
+        // The cluster has just been upgraded to a format version that supports the history of KV
+        // changes. Start recording with an empty history.
         tables.history = tables.history.emptied(tables.kv.index);
         if tables.has_safety_rules() {
-            // The history must not keep the secrets that Vault destroys.
+            // HashiCorp Vault can store its secrets in the KV store, under `vault/`. Record no old
+            // values there, or a secret would survive in the KV history after Vault has destroyed
+            // it.
             tables
                 .history
                 .turn_off(*index, &history::VAULT_PREFIX.into());

@@ -34,7 +34,8 @@ pub struct Tables {
     pub(crate) acl: acl::AclTables,
     /// Earlier versions of keys.
     pub(crate) history: history::HistoryTables,
-    /// Writes of many keys at one index, which may reach the nodes in steps.
+    /// The state of bulk KV writes, including staged rollouts, which try new values on a few nodes
+    /// before all nodes get them.
     pub(crate) pushes: push::PushTables,
     /// The prepared queries are behind an `Arc`, because they rarely change and `Tables` is cloned
     /// for every read-only copy of the state.
@@ -86,17 +87,20 @@ impl Tables {
             self.system.stamp_ms = wall_ms;
         } else if behind_ms > CLOCK_SKEW_MS_MAX && self.has_safety_rules() {
             self.system.stamp_ms = wall_ms;
-            // Without a clock for the cluster's running time, lock delays end at a wall time. Move
-            // them back too, so that they do not last longer.
+            // The clock has just jumped back by `behind_ms`. Unless the cluster has an `age_clock`,
+            // lock delays end at a wall-clock time. Move those end times back equally, or the jump
+            // would lengthen the delays.
             if self.system.age_clock.is_none() {
                 self.sessions.lock_delays.move_back(behind_ms);
             }
         }
     }
 
-    /// Loads the clock that measures the cluster's running time from a snapshot. A cluster with
-    /// this clock sorts its KV history by index instead of by date. The history comes later in the
-    /// snapshot, so switching the order here avoids sorting it twice.
+    /// Loads the clock that measures the cluster's running time from a snapshot.
+    ///
+    /// With this clock, the KV history must be sorted by index instead of by date. The order is
+    /// switched here, while the history is still empty, so that its records need no second sort
+    /// after loading.
     pub(crate) fn load_age_clock(&mut self, clock: AgeClock) {
         self.system.age_clock = Some(clock);
         self.history.order_by_index();
@@ -116,7 +120,8 @@ pub(crate) struct Writer<'a> {
     /// The old and new row of each key that this log entry has changed. They go into the KV
     /// history, and into the journal of recent changes that client agents follow.
     pub keys: KeyChanges,
-    /// The policies, roles and global tokens that have changed, which other datacenters must copy.
+    /// The ACL policies, roles and global tokens that this log entry has changed. Other datacenters
+    /// must replicate them.
     pub global_rows: Vec<RowId>,
     /// The nodes for which this log entry has already raised the blocking-query indexes of all
     /// service instances. A second change to the same node does not need to raise them again.

@@ -20,8 +20,8 @@ pub struct AutopilotSettings {
     pub last_contact_threshold: Duration,
     /// A server is unhealthy if its log is behind by more than this many entries.
     pub max_trailing_logs: u64,
-    /// The leader does not remove a voter if fewer than this many would be left running. With 0,
-    /// only the leader's built-in limit applies.
+    /// The leader does not remove a dead voter if fewer than this many voters would be left
+    /// running. The value 0 means 3 or `bootstrap_expect`, whichever is larger.
     pub min_quorum: u64,
     /// A new server becomes a voter after it has been healthy for this long.
     pub server_stabilization_time: Duration,

@@ -23,7 +23,8 @@ pub enum LeaveReason {
     },
     /// The server was removed because it was no longer running. It may rejoin by itself.
     Gone,
-    /// The server was removed as with [`LeaveReason::Gone`], but does not stay listed afterwards.
+    /// Like [`LeaveReason::Gone`], except that the server is also dropped from the list of servers
+    /// that have left.
     Pruned,
     /// An operator removed the server. While it is listed as having left, it cannot rejoin with the
     /// same data directory.
@@ -40,7 +41,9 @@ pub struct LeftServer {
 }
 
 impl LeftServer {
-    /// Returns true if the server may rejoin in the run that `process` identifies.
+    /// Returns true if the server may rejoin the cluster. `process` is the id of the server's
+    /// current process, which changes on every restart. A server that left in order to shut down
+    /// may rejoin only after a restart.
     pub fn may_return(&self, process: u64) -> bool {
         match self.reason {
             LeaveReason::Stopped { process: stopped } => stopped != process,

@@ -140,7 +140,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         SystemCommand::FeatureGates(set) => {
             match feature_gates::set(&mut writer.tables.settings.feature_gates, set, writer.index) {
                 Some(true) => true,
-                // The gates already have the requested values, which counts as success.
+                // The feature flags already have the requested values, which counts as success.
                 Some(false) => return Outcome::Flag(true),
                 // The check-and-set condition does not hold.
                 None => return Outcome::Flag(false),
@@ -166,8 +166,9 @@ fn raise_level(writer: &mut Writer<'_>, level: Level) {
     }
 }
 
-/// Removes a server, and returns true if it existed. A pruned server is also dropped from the list
-/// of servers that have left.
+/// Removes a server from the cluster's members, and returns true if it was one. The server normally
+/// stays in `left_servers`, the list of servers that have left. If it left with the reason
+/// `Pruned`, it is removed from that list too.
 fn remove_server(members: &mut Members, raft_id: u64) -> bool {
     let is_pruned = members
         .left_servers
@@ -186,8 +187,8 @@ fn put_server(tables: &mut Tables, row: &ServerRow) -> bool {
         left_servers,
     } = &mut tables.members;
 
-    // Remove entries from the list of departed servers if `row` is the same server rejoining, or a
-    // new server that takes over the same name, address or node id.
+    // The server in `row` may be rejoining, or may replace a departed server that had the same
+    // name, address or node id. In both cases, remove the old entry from `left_servers`.
     let returned_ids: Vec<u64> = left_servers
         .values()
         .map(|left| &left.server)

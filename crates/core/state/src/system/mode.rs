@@ -20,9 +20,12 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// Returns the cluster's new mode when its mode is `current` and `self` is requested. The
-    /// result is `self`, with one exception: a request for `Standby` leaves a `Withdrawn` cluster
-    /// in `Withdrawn`.
+    /// Returns the mode that results when an operator requests the mode `self` for a cluster in the
+    /// mode `current`.
+    ///
+    /// This is normally `self`. The exception is a request for `Standby` (refuse writes) in the
+    /// mode `Withdrawn` (refuse writes, and hide from Consul's agents). That cluster already
+    /// refuses writes, so it stays hidden.
     pub fn after(self, current: Option<Mode>) -> Mode {
         match (current, self) {
             (Some(Mode::Withdrawn), Mode::Standby) => Mode::Withdrawn,
@@ -38,14 +41,14 @@ pub struct ModeRow {
     pub mode: Mode,
     /// The index at which the `mode` field last changed.
     pub index: Index,
-    /// The index at which the most recently restored backup was saved. Partial restores do not
-    /// count, and neither do restores from before `mode` was first set.
+    /// The index at which the most recently restored backup was saved, or `None` if there has been
+    /// no full restore since this row was created. Partial restores are ignored.
     pub restored_backup: Option<Index>,
 }
 
-/// Handles a request to switch the cluster to the mode `wanted`, which decides whether it accepts
-/// writes. `Mode::after` determines the mode that is stored. Returns true if the stored mode
-/// changed.
+/// Switches the cluster to the mode `wanted`, which decides whether it accepts writes. Returns true
+/// if the mode changed. As an exception, a request for `Standby` has no effect in the stricter mode
+/// `Withdrawn`.
 pub(super) fn set(row: &mut Option<ModeRow>, wanted: Mode, index: Index) -> bool {
     let current = row.map(|row| row.mode);
     let mode = wanted.after(current);

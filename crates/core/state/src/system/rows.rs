@@ -104,9 +104,9 @@ impl System {
             .map_or(self.stamp_ms, AgeClock::now_ms)
     }
 
-    /// Returns the lowest index that a query may report. This is 1, unless the cluster was rebuilt
-    /// from one server after losing its quorum. Then it is the index at which the cluster last
-    /// resumed.
+    /// Returns the lowest index that a query may report, which is normally 1. If the cluster has
+    /// been rebuilt from one server after losing its quorum, this is the first index after the
+    /// latest rebuild.
     pub(crate) fn index_min(&self) -> Index {
         self.recoveries
             .last()

@@ -33,7 +33,8 @@ pub(crate) fn apply(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) ->
 /// Runs a transaction that only reads.
 pub(crate) fn read(tables: &Tables, ops: &[TxnOp]) -> TxnOutcome {
     let tables = &mut tables.clone();
-    // Nothing is written, so the index that writes would get does not matter.
+    // `Writer` needs a Raft index to put on the rows that it changes. This transaction changes
+    // none, so any value will do.
     let unused_index = Index(0);
     run(&mut Writer::new(tables, unused_index), ops, Answers::Kept)
 }
@@ -65,7 +66,8 @@ fn run(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
         }
         let has_written = writer.events.len() > events_before;
         if has_written {
-            // The sizes that were measured for reads of whole prefixes may now be wrong.
+            // `results` caches the number and size of the keys under each prefix that was read. The
+            // write may have changed those keys, so clear the cache.
             results.forget_trees();
         }
     }

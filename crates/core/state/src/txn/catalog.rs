@@ -19,8 +19,8 @@ use crate::ids::{Index, NodeName};
 use crate::outcome::Refusal;
 use crate::store::Writer;
 
-/// Returns an error message if the operation is invalid in any state. One such operation keeps the
-/// whole transaction from running.
+/// Returns an error message if the operation is malformed, regardless of what the catalog contains.
+/// If one operation is malformed, no operation of the transaction runs.
 pub(super) fn preflight(op: &TxnOp) -> Option<String> {
     match op {
         TxnOp::Refused(message) => Some(message.clone()),

@@ -54,15 +54,15 @@ pub enum TxnResult {
     Check(Arc<CheckRow>),
 }
 
-/// The result that `KvOp::GetOr` returns for a key that does not exist. It repeats the fields that
-/// the client sent with the operation.
+/// The placeholder that a transaction returns when a `get-or-empty` operation (`KvOp::GetOr`) reads
+/// a key that does not exist. It echoes the fields that the client sent with the operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct MissingKv {
     pub key: Key,
     pub flags: u64,
     /// The session id, as the client sent it.
     pub session: String,
-    /// The `Index` field of the client's operation. The response echoes it as the `ModifyIndex` of
-    /// the missing key.
+    /// The `Index` that the client sent with its read of a key. If the key does not exist, the
+    /// response echoes this value as `ModifyIndex`.
     pub index: Index,
 }

@@ -37,7 +37,8 @@ pub(super) struct Results {
     rows: Vec<TxnResult>,
     /// The number of results, including those that are not stored in `rows`.
     count: usize,
-    /// The estimated JSON size of all results, including those that are not stored.
+    /// The estimated JSON size of all results so far. It is tracked even when nobody waits for the
+    /// answer and `rows` stays empty, because every server must enforce the same size limit.
     bytes: usize,
     /// Caches the number and total size of the keys under each prefix that the transaction has
     /// read. The cache is cleared whenever the transaction writes.
@@ -74,8 +75,10 @@ impl Results {
         Ok(())
     }
 
-    /// Adds all rows under a prefix. If results are only counted, the size of each prefix is
-    /// remembered, so that a repeated read does not scan it again.
+    /// Adds all keys under `prefix` to the transaction's results.
+    ///
+    /// If nobody waits for the answer (`Answers::Counted`), only the number and total size of the
+    /// keys are added. Both are cached, so that reading the same prefix again needs no second scan.
     ///
     /// # Errors
     /// Fails if the answer becomes too long, like [`Results::push`].
@@ -94,7 +97,8 @@ impl Results {
         self.add(size.count, size.bytes)
     }
 
-    /// Discards the remembered sizes of prefixes. Call it after a write, which may change them.
+    /// Clears the cache that holds the number and total size of the keys under each prefix. Call
+    /// this after a write, which may have changed those keys.
     pub fn forget_trees(&mut self) {
         self.trees.clear();
     }

@@ -55,7 +55,8 @@ impl CrashDisk {
         CrashDisk(Arc::new(Mutex::new(state)))
     }
 
-    /// Returns a copy of the disk as it would be after the worst kind of power loss.
+    /// Returns a copy of the disk as it would be after a power loss. Unsynced writes are randomly
+    /// lost, kept or torn, independently for each file, and even half a sector may be lost.
     pub fn after_power_loss(&self, rng: &mut TestRng) -> CrashDisk {
         let disk = self.after_kill();
         let seed = rng.below(u64::MAX);

@@ -35,7 +35,8 @@ pub struct DiskState {
     pub faults: DiskFaults,
     /// How often each fault has had an effect in total.
     pub stats: DiskStats,
-    /// How often each fault has had an effect while `is_writing_file` was true.
+    /// Like `stats`, but counts only the simulated disk faults that occurred while a snapshot or an
+    /// agent's registrations were being saved (`is_writing_file`).
     pub stats_during: DiskStats,
     /// While this is true, faults are also counted in `stats_during`. The simulator sets it while a
     /// server writes a snapshot or an agent saves its registrations.
@@ -203,7 +204,8 @@ impl DiskState {
         self.power_loss();
     }
 
-    /// Allows calls again, for a new process.
+    /// Simulates a restart of the process. After a simulated crash every disk operation fails, and
+    /// this makes them work again.
     pub fn revive(&mut self) {
         self.faults.dead = false;
         self.faults.die_after_calls = None;

@@ -79,8 +79,12 @@ pub(crate) fn run(
     else {
         return create_log(disk, options);
     };
-    // Remove the unused segments from last to first, and sync after each. A crash must not leave a
-    // gap in the numbers, because the next recovery would treat the segments before it as stale.
+    // Delete the files that are not part of the log: old ones before its start (`stale`), and those
+    // after its end (`scan.unused`).
+    //
+    // The second group is deleted from last to first, with a sync after each, so that a crash
+    // cannot leave a gap in the file numbers. The next recovery would discard all files before a
+    // gap.
     for number in stale.into_iter().chain(scan.unused.iter().rev().copied()) {
         disk.remove(&segment_file::name(number))?;
         disk.sync_dir()?;
@@ -359,8 +363,9 @@ impl Scan {
         offset: u64,
     ) -> Result<(), OpenError> {
         let Some((last, _)) = &self.last_frame else {
-            // The first frame found can only be checked if it is at the very start of the log.
-            // Otherwise its predecessors were removed by compaction.
+            // This is the first record found, so there is no predecessor to compare it with.
+            // Usually compaction has removed the earlier ones. But a record at the very start of
+            // the log must have the number 1.
             let is_at_log_start = segment_number == FIRST_SEGMENT && offset == FRAMES_OFFSET;
             let is_first_frame = meta.number == 1 && meta.synced == Position::default();
             if is_at_log_start && !is_first_frame {
@@ -371,7 +376,9 @@ impl Scan {
         if meta.number == last.number + 1 && meta.synced == self.end {
             return Ok(());
         }
-        // If the missing batches belong directly after the last frame, report that place.
+        // The record does not follow its predecessor, so the log is corrupt. If records are missing
+        // from the file that holds the predecessor, the error points to where they should begin.
+        // Otherwise it points to the current record.
         let is_gap_after_last_frame =
             meta.synced.segment == self.end.segment && meta.synced > self.end;
         let (file, offset) = if is_gap_after_last_frame {
@@ -569,9 +576,13 @@ fn read_frame(
     }
 }
 
-/// Searches the segment from the offset `from` for a header that reports a durable position past
-/// `end`, the end of the valid frames. Such a header proves that acknowledged data is damaged, even
-/// if its own body is damaged too.
+/// Looks for proof that an invalid record in a log file is real damage, and not just a write that a
+/// crash interrupted. `end` is where the valid records end, and the search starts at the offset
+/// `from`.
+///
+/// Each record's header says how far the log had been synced when the record was written. If a
+/// header names a position past `end`, that position is returned. The data after the header does
+/// not need to be intact.
 fn synced_past(segment: &Segment, bytes: &[u8], from: u64, end: Position) -> Option<Position> {
     let stop = to_usize(non_zero_end(bytes, from));
     for offset in (to_usize(from)..stop).step_by(FRAME_ALIGN_BYTES) {

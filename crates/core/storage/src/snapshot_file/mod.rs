@@ -21,7 +21,8 @@ use crate::disk::{Disk, DiskError, remove_if_there, to_usize};
 /// The maximum length of a chunk. A reader holds one chunk in memory.
 pub const CHUNK_BYTES_MAX: usize = 16 << 20;
 
-/// The maximum length of `SnapshotMeta::extra`: far more than a few hundred voters need.
+/// The maximum length of `SnapshotMeta::extra`, in which the caller stores data such as the list of
+/// Raft voters. This is ample even for hundreds of voters.
 pub const EXTRA_BYTES_MAX: usize = 1 << 20;
 
 /// How many snapshots to keep: the newest, and another in case the newest is damaged.

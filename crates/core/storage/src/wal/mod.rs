@@ -46,7 +46,8 @@ pub(crate) struct LogState {
     /// A snapshot contains the entries up to this index, although the log may still have them too.
     pub compacted_index: u64,
     pub last_index: u64,
-    /// True if the last frame is a closing frame, or the log has no frame.
+    /// True if the log is empty, or ends with a closing frame (an empty record that tells crash
+    /// recovery that the record before it was synced).
     pub closed: bool,
     /// True if recovery has discarded the log's entries in favour of a snapshot, and this reset has
     /// yet to be written to the log. Without it, a later recovery would not find the same state.
@@ -250,9 +251,11 @@ impl<D: Disk> Wal<D> {
         self.state.segments.adopt(&mut self.disk, plan)
     }
 
-    /// Makes the result of crash recovery durable, so that the next start finds the same state. If
-    /// recovery discarded the log's entries in favour of a snapshot, this writes a record that says
-    /// so. It also marks the last record as durable.
+    /// Makes the result of crash recovery durable, so that the next start finds the same state.
+    ///
+    /// If recovery has replaced the log's entries with a snapshot, this appends a reset record. It
+    /// also ensures that the log ends with an empty record, which tells the next recovery that all
+    /// earlier records were synced.
     fn persist_recovery(&mut self) -> Result<(), AppendError> {
         if self.state.reset_due {
             self.write_frame(&self.empty_frame(FLAG_CLOSING | FLAG_RESET))?;
@@ -371,8 +374,8 @@ impl<D: Disk> Wal<D> {
 
     /// Ensures that the active segment has room for a frame, by starting another one if necessary.
     fn make_room_for(&mut self, new: &NewFrame<'_>, frame_bytes: u64) -> Result<(), AppendError> {
-        // Leave room in the segment for the empty record (`FLAG_CLOSING`) that may follow this one
-        // to prove that it was durable.
+        // Leave room in the log file for an empty record (`FLAG_CLOSING`) after `new`. It may be
+        // written once `new` is synced, to tell crash recovery that `new` was durable.
         let needed_bytes = if new.is_closing() {
             frame_bytes
         } else {

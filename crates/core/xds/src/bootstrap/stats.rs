@@ -150,9 +150,9 @@ fn regex_capturing(template: &str, wanted: &str) -> String {
 /// `${HOST_IP}`.
 fn sink_url(url: &str, variable: &dyn Fn(&str) -> Option<String>) -> String {
     match url.strip_prefix('$') {
-        // `$NAME` is replaced by the environment variable only if the value looks like a sink URL.
-        // Any other value could be a secret, which the error message about an invalid URL would
-        // print.
+        // The setting has the form `$NAME`. Use that environment variable only if it contains a
+        // `udp://` or `unix://` URL. Otherwise it might hold a secret, and the error message about
+        // the invalid URL would print it.
         Some(name) => variable(name)
             .filter(|value| value.starts_with("udp://") || value.starts_with("unix://"))
             .unwrap_or(url.to_owned()),

@@ -20,7 +20,8 @@ pub struct DirectClient {
 }
 
 /// Builds the cluster, the endpoints and the route table of the service `name`. A gRPC client also
-/// gets a listener. The result is marked as loading until the primary target's pool exists.
+/// gets a listener. The result is marked as loading until the agent has sent the service's
+/// instances, or has reported that it cannot fetch them.
 pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapshot {
     let Some(plan) = &inputs.plan else {
         return Snapshot::loading();
@@ -55,7 +56,8 @@ pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapsho
     snapshot.add(name, cluster.into());
 
     endpoints.drop_host_names();
-    // If the instances may only seem to be missing, a client keeps those that it already has.
+    // The list may be empty only because it has not loaded yet, or because agents are restarting.
+    // Mark it as a placeholder then, so that a reconnecting client keeps its old endpoints.
     let is_placeholder = endpoints.is_empty() && pools.iter().copied().any(Pool::is_doubtful);
     let mut assignment = endpoints.assignment(name);
     if client.is_grpc && primary.balancing.uses_hash() {
@@ -69,7 +71,8 @@ pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapsho
         },
     );
 
-    // The traffic of each split in a route goes to the cluster of the split's first target.
+    // A route divides its traffic into weighted shares (splits). Each share lists its destinations
+    // (targets) in failover order, and is sent to the Envoy cluster of the first one.
     let (mut table, clusters) = route::table(name, &direct.routes, plan, &mut |split| {
         let position = *split.targets.first()?;
         let target = plan.targets.get(position)?;

@@ -33,10 +33,11 @@ struct Rank {
     /// True if the instance is reported to Envoy as degraded. Envoy then avoids it as long as any
     /// failover target has a healthy instance.
     is_degraded: bool,
-    /// True if the instance is unhealthy in the catalog, and only kept because its agent may be
-    /// restarting.
+    /// True if the catalog reports the instance as unhealthy, but it is still sent to Envoy because
+    /// its agent may only be restarting.
     is_agent_away: bool,
-    /// The position of the instance's target in the failover order, starting at 0.
+    /// 0 for an instance of the requested service, 1 for an instance of its first failover
+    /// destination, and so on.
     failover: usize,
     is_drained: bool,
     has_no_weight: bool,
@@ -61,7 +62,8 @@ impl Endpoints {
         }
     }
 
-    /// Ranks the instances of one pool for an Envoy proxy, without regard to zones.
+    /// Returns the endpoints of one upstream for an Envoy proxy, sorted by priority. `pool` holds
+    /// the upstream's instances. Availability zones do not affect the priority.
     pub fn of_proxy(pool: Option<&Pool>) -> Endpoints {
         let no_zone = "";
         let mut endpoints = Endpoints::of_direct(pool.as_slice(), no_zone);
@@ -71,7 +73,9 @@ impl Endpoints {
         endpoints
     }
 
-    /// Ranks the instances of `pools`, which must be in failover order, for a client in `zone`.
+    /// Returns the endpoints for a client in the availability zone `zone`, sorted by priority. The
+    /// first element of `pools` holds the instances of the service itself. The others hold those of
+    /// its failover destinations, in order.
     pub fn of_direct(pools: &[&Pool], zone: &str) -> Endpoints {
         let mut ranked = Vec::new();
         for (failover, Pool { selection, .. }) in pools.iter().enumerate() {

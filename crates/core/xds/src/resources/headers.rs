@@ -30,7 +30,8 @@ impl HeaderChanges {
         changes
     }
 
-    /// Removes a header. Envoy adds headers last, so earlier additions of it are withdrawn here.
+    /// Removes the header `name`, and cancels any earlier edit that adds it. Envoy applies all
+    /// removals before all additions, so the header would otherwise be added back.
     fn remove(&mut self, name: String) {
         if !is_editable(&name) {
             return;

@@ -12,16 +12,20 @@ use crate::messages::{self, HttpManager, duration};
 /// The default of `LeafCertTTL`, which is assumed for a proxy that gets no certificate from its
 /// agent.
 const DEFAULT_CERTIFICATE_LIFE: Duration = Duration::from_secs(72 * 3600);
-/// A stream may last a tenth of a certificate's lifetime. A certificate that is renewed in time has
-/// at least that much left at every handshake, so the stream does not outlive it.
+/// A TCP connection or a request may last for a tenth of a certificate's lifetime. Certificates are
+/// normally renewed before their last tenth begins, so a connection does not outlive the
+/// certificate that it was opened with.
 const STREAM_DIVISOR: u32 = 10;
-/// An HTTP connection accepts new requests for the certificate's lifetime divided by this number.
-/// That is half of the time that `STREAM_DIVISOR` allows for a single request.
+/// An HTTP connection accepts new requests for a twentieth of a certificate's lifetime. For
+/// comparison, a single request may last for a tenth (`STREAM_DIVISOR`).
 const REUSE_DIVISOR: u32 = 2 * STREAM_DIVISOR;
-/// The shortest certificate lifetime that is assumed, because Envoy refuses limits near zero.
+/// Shorter certificate lifetimes are rounded up to this value. Connection timeouts are fractions of
+/// the lifetime, and Envoy rejects timeouts that are close to zero.
 const CERTIFICATE_LIFE_MIN: Duration = Duration::from_secs(1);
 
-/// Derives the time limits for a proxy's connections from how long its certificates last.
+/// The maximum durations of a proxy's connections and requests. Envoy checks a certificate only in
+/// the TLS handshake. So each duration is a fraction of the certificate's lifetime, which keeps a
+/// connection from outliving its certificate.
 #[derive(Clone, Copy)]
 pub(super) struct Lifetimes {
     certificate_life: Duration,
@@ -48,7 +52,8 @@ impl Lifetimes {
     /// Sets the maximum duration of each request on an HTTP listener, and for an inbound listener
     /// also of each connection.
     pub fn limit(self, manager: &mut HttpManager, role: Role) {
-        // Exposed paths and metrics are served without TLS, so no certificate limits them.
+        // The time limits keep a connection from outliving its TLS certificate. Exposed paths and
+        // metrics are served without TLS, so they need no limits.
         if matches!(role, Role::ExposedPath | Role::ExposedCheck | Role::Metrics) {
             return;
         }

@@ -151,8 +151,9 @@ impl Listeners<'_> {
                 .contains(&planned.address);
         }
         if planned.role == Role::Upstream {
-            // With `SO_REUSEPORT`, two sidecars could share an upstream port, and a call could get
-            // the identity of either.
+            // With `SO_REUSEPORT`, two sidecars could listen on the same upstream port. An
+            // application's call might then go through the wrong sidecar, and be sent with another
+            // service's certificate.
             listener.enable_reuse_port = Some(false);
         }
         listener
@@ -299,7 +300,9 @@ impl Listeners<'_> {
         if role.is_ingress() && !self.merges_slashes() {
             route::refuse_hidden_routes(&mut table);
         }
-        // Envoy may reject a regular expression. In the fallback, intentions with one deny all.
+        // Envoy may reject the route table because of a regular expression in an intention. Prepare
+        // a second table to send in that case. In it, every intention that uses a regular
+        // expression denies all requests.
         let fallback = rbac::without_expressions(site)
             .map(|safe| self.with_intentions(&table, role, &safe).into());
         Resource {
@@ -388,8 +391,8 @@ impl Listeners<'_> {
     /// Adds the RBAC filter to an inbound listener, and normalizes requests before intentions see
     /// them.
     fn enforce_intentions(&self, manager: &mut HttpManager) {
-        // An empty set of rules denies every request. The route table overrides it with the
-        // intentions.
+        // This RBAC filter has no rules, so by default it denies every request. The real rules come
+        // from the service's intentions, and are set for each virtual host in the route table.
         let typed_config = message!(HttpRbac {
             rules: Rbac::default()
         })
@@ -466,17 +469,20 @@ fn is_terminating(listener: &Listener) -> bool {
         .all(|site| !site.server_name.is_empty())
 }
 
-/// Returns the name prefixes of the listeners to remove from Envoy if `plan` lacks them. This is
-/// for a partial proxy configuration, which otherwise leaves Envoy's listeners in place. Inbound
-/// listeners are always included: one that stayed open on an old port would never receive new
-/// intentions that deny a caller.
+/// Returns the name prefixes of the Envoy listeners that `plan` describes completely.
+///
+/// When the agent can compute only a part of a proxy's configuration, Envoy keeps the listeners
+/// that are missing from it. Listeners with these prefixes are the exception, and are removed. The
+/// prefix of inbound listeners is always included, because one that stayed open on an old port
+/// would never receive new intentions that deny a caller.
 pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     let labels = plan.listeners.iter().map(label).chain([INBOUND.to_owned()]);
     let mut prefixes: Vec<_> = labels.map(|label| label + ":").collect();
     if plan.is_draining {
-        // The proxy was deregistered. A sidecar, recognised here by having a service identity, also
-        // closes its exposed paths but keeps its upstream listeners. Any other proxy closes all
-        // listeners, since the empty prefix matches every name.
+        // The proxy was deregistered, so more listeners must be removed. A sidecar (a proxy with a
+        // service identity) loses the listeners for its exposed HTTP paths, but keeps those for its
+        // upstreams. Any other proxy loses all listeners, because the empty prefix matches every
+        // name.
         prefixes.push(if plan.identities.is_empty() {
             String::new()
         } else {

@@ -14,7 +14,8 @@ use crate::inputs::{Inputs, Pool};
 use crate::messages::{Cluster, split_address};
 use crate::snapshot::{Resource, ResourceType, Snapshot};
 
-/// Builds all resources of a proxy, once its plan and its trust domain are known.
+/// Builds all xDS resources for a sidecar or gateway. The result is empty and marked as loading
+/// until the agent has supplied the proxy's configuration and the mesh's trust domain.
 pub fn of_proxy(inputs: &Inputs) -> Snapshot {
     let (Some(plan), Some(trust_domain)) = (inputs.plan.as_deref(), inputs.trust_domain()) else {
         return Snapshot::loading();
@@ -55,7 +56,8 @@ pub fn of_proxy(inputs: &Inputs) -> Snapshot {
     snapshot
 }
 
-/// Adds the clusters of one plan to a snapshot.
+/// Builds the Envoy clusters for one proxy. `plan` is the configuration that the agent has computed
+/// for that proxy.
 struct Clusters<'a> {
     inputs: &'a Inputs,
     plan: &'a Plan,
@@ -125,7 +127,9 @@ impl Clusters<'_> {
             }
             _ => tls::to_outside(target),
         };
-        // While the instances are uncertain, Envoy should keep any that it already has.
+        // The list of instances may not have loaded yet, or may be empty only because agents are
+        // restarting. Mark the resources as placeholders then, so that a reconnecting Envoy keeps
+        // its old ones.
         let is_placeholder = !is_local && pool.is_none_or(Pool::is_doubtful);
         let reuse_time = transport_socket
             .is_some()

@@ -105,7 +105,8 @@ fn allowed_requests(rule: &Rule, is_http: bool) -> Option<Principal> {
         .iter()
         .map(entry::Permission::condition)
         .collect();
-    // Permissions test HTTP requests, so they cannot be applied to other protocols.
+    // An intention's `Permissions` are conditions on HTTP requests. They are unusable if the
+    // service speaks another protocol, or if a condition is invalid.
     let has_unusable_condition = conditions
         .iter()
         .any(|condition| !is_http || RequestMatch::check(condition).is_err());
@@ -214,8 +215,10 @@ fn allowed(runs: &[Run], mut conditions: Vec<Principal>) -> Vec<Principal> {
     alternatives
 }
 
-/// Translates the condition of one permission. If the permission `denies`, the matcher is widened
-/// to other spellings of the path, and to each value of a repeated header.
+/// Translates the condition of one HTTP permission in an intention.
+///
+/// A caller must not be able to evade a permission that `denies`. Its matcher therefore also covers
+/// equivalent paths, such as `//admin` for `/admin`, and tests each value of a repeated header.
 fn request_matcher(condition: &RequestCondition, denies: bool) -> Principal {
     let paths = matchers::text(&condition.path).map(|matcher| {
         path(if denies {

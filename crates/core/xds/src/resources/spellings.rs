@@ -37,8 +37,8 @@ pub(super) fn double_slash() -> StringMatcher {
     regex(format!("{ANYTHING}//{ANYTHING}"))
 }
 
-/// Builds a regular expression for the paths that match a route once their repeated slashes are
-/// merged.
+/// Builds a regular expression that matches the same paths as `route`, but allows each slash to be
+/// repeated. For example, a route for `/a/b` gives a pattern that also matches `//a///b`.
 pub(super) fn with_more_slashes(route: &RouteMatch) -> RegexMatcher {
     let original = match &route.safe_regex {
         Some(pattern) => pattern.regex.clone(),
@@ -114,7 +114,8 @@ pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
         // Keep every atom as it is. This only removes the anchors.
         Some(pattern) => rewritten(&pattern.regex, &mut str::to_owned),
         None if !matcher.exact.is_empty() => escape(&matcher.exact),
-        // A search for a substring already finds it in any of the values.
+        // Envoy joins the values of a repeated header with commas. A `contains` matcher already
+        // searches all of them, so it needs no change.
         None if !matcher.contains.is_empty() => return header,
         None => format!(
             "{}{ANYTHING}{}",

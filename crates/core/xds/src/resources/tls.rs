@@ -23,8 +23,8 @@ use crate::snapshot::{Resource, Snapshot};
 const ROOTS: &str = "roots";
 /// The key of the labels by which Envoy chooses the TLS settings for an instance.
 const SOCKET_MATCH: &str = "envoy.transport_socket_match";
-/// The longest SNI name that Envoy accepts. A longer name is left out, since only a gateway needs
-/// one.
+/// The longest SNI name that Envoy accepts. If a name is longer, Envoy is told to connect without
+/// SNI. That usually works, because only gateways route by SNI.
 const SNI_BYTES_MAX: usize = 255;
 
 /// Returns two secrets: a service's certificate with its key, and the roots of the mesh.
@@ -56,8 +56,9 @@ pub(super) fn secrets(certificate: &Certificate) -> [Secret; 2] {
 /// secret. If Envoy cannot read the new file, it keeps using the previous one.
 pub(super) fn add_file_secrets(target: &Target, snapshot: &mut Snapshot) {
     let secrets = file_secrets(target, &str::to_owned);
-    // A rejected secret is retried with another spelling of its paths. If Envoy got the same bytes
-    // again, it would accept them without reading the files.
+    // Envoy may reject a secret, for example because a file is missing. If the retry had identical
+    // bytes, Envoy would wrongly accept it without trying to read the files again. So prepare a
+    // second form for retries, with `dir/./file` in place of `dir/file`.
     let respelled_secrets = file_secrets(target, &with_dot_segment);
     for (secret, respelled_secret) in secrets.zip(respelled_secrets) {
         let mut resource = Resource::from(secret.packed());

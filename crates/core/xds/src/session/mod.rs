@@ -60,7 +60,8 @@ pub enum Reaction {
 /// The new or changed resources of one type that can be sent now.
 struct DueResources {
     resources: Resources,
-    /// False if other resources must still wait until the client has their clusters.
+    /// False if some routes or listeners were held back, because the client does not yet have the
+    /// Envoy clusters that they refer to.
     is_complete: bool,
 }
 
@@ -75,7 +76,8 @@ impl Session {
         }
     }
 
-    /// Processes a request, and returns the client's reaction if it answers the last response.
+    /// Processes a request from the xDS client. If the request accepts (ACK) or rejects (NACK) the
+    /// last response, returns which of the two it does.
     ///
     /// # Errors
     /// Fails if the client subscribes to too many names, or to a name that is too long.
@@ -126,9 +128,10 @@ impl Session {
     /// acknowledged others.
     pub fn respond(&mut self, snapshot: &Snapshot, now: Duration) -> Vec<Response> {
         self.note_unused_clusters(snapshot, now);
-        // If the client rejected a TLS secret that has since been deleted, forget the rejection.
-        // The client would not clear it by unsubscribing yet, because unused clusters are removed
-        // with a delay and may still refer to the secret.
+        // If the client rejected a TLS secret that has since been deleted, forget the rejection
+        // now. It would otherwise remain until the client unsubscribes from the secret. That can
+        // take a while, because unused clusters still refer to the secret and are removed with a
+        // delay.
         if snapshot.is_whole()
             && let Some(secrets) = self.subscriptions.get_mut(&Secrets)
         {
@@ -169,8 +172,9 @@ impl Session {
             .min()
     }
 
-    /// Sets a removal time for each cluster that the client has and the snapshot lacks. This waits
-    /// until the client has the current routes, which no longer lead to the cluster.
+    /// Schedules the removal of the client's Envoy clusters that are not in `snapshot`, the desired
+    /// configuration. Nothing is scheduled until the client has accepted the current routes,
+    /// because its old routes may still use those clusters.
     fn note_unused_clusters(&mut self, snapshot: &Snapshot, now: Duration) {
         let is_settled = snapshot.is_whole() && self.has_current_routes(snapshot);
         let Some(clusters) = self.subscriptions.get(&Clusters) else {
@@ -282,8 +286,9 @@ impl Session {
             is_complete,
         } = self.due(kind, subscription, snapshot);
 
-        // No cluster is removed in the first response, because a client that has reconnected may
-        // not have subscribed to its routes yet.
+        // The first response on a stream removes no cluster. A client that has reconnected may
+        // still have old routes that use the cluster. Those routes cannot be replaced until the
+        // client subscribes to them again.
         let may_remove = snapshot.is_whole()
             && is_complete
             && match kind {
@@ -351,9 +356,9 @@ impl Session {
         subscription: &Subscription,
         snapshot: &Snapshot,
     ) -> DueResources {
-        // If each response must list all resources of its type, the first response cannot postpone
-        // any of them. A client that has reconnected would delete every resource that is missing
-        // from it.
+        // A resource is normally held back until the client has the clusters that it refers to. The
+        // first state-of-the-world response cannot hold anything back, because a client that has
+        // reconnected would delete every resource that the response omits.
         let cannot_wait = self.protocol.lists_all(kind) && !subscription.has_responded;
         // gRPC learns the names of its clusters from its routes, so routes cannot wait for
         // clusters.
@@ -370,7 +375,9 @@ impl Session {
             if cannot_wait || is_sent_ahead || self.has_clusters_of(resource, snapshot) {
                 due.insert(name.clone(), subscription.next_spelling(name, resource));
             } else if asks_by_name {
-                // First send a version that only makes the client load the new clusters.
+                // The new routes use clusters that the gRPC client has not loaded, so calls would
+                // fail. First send its current routes again, with added dummy routes that make it
+                // load those clusters.
                 if let Some(preview) = subscription.preview(name, resource) {
                     due.insert(name.clone(), preview);
                 }
@@ -410,8 +417,9 @@ impl Session {
             // the intentions. Send an empty table, or else callers that are denied later could
             // still make requests.
             (Routes, _) if name.ends_with(INBOUND) => message!(RouteTable { name }).packed(),
-            // Endpoints must always be answered: Envoy accepts no further clusters while one
-            // cluster waits for its endpoints.
+            // A subscription to endpoints needs a response even if they have been deleted. Envoy
+            // accepts no further cluster updates while one of its clusters is waiting for
+            // endpoints.
             (Endpoints, Some(held)) => return held.resource.clone(),
             (Endpoints, None)
                 if self.wants_all(Clusters) && !snapshot.of(Clusters).contains_key(name) =>
@@ -479,9 +487,10 @@ impl Session {
                         subscription.unanswered.is_none() && subscription.rejection.is_none();
                     is_settled && subscription.lacking(snapshot.of(kind)).next().is_none()
                 }
-                // A proxy that has just reconnected may still have old listeners or routes,
-                // although it has not subscribed to them yet. So it counts as up to date only if
-                // the snapshot has no listeners, or no resources of this type.
+                // The client has not subscribed to this resource type on this stream. It may have
+                // just reconnected, and still be using old listeners or routes. Assume that it is
+                // up to date only if there is nothing to send: the desired configuration has no
+                // listeners, or no resources of this type.
                 None => snapshot.of(Listeners).is_empty() || snapshot.of(kind).is_empty(),
             })
     }
@@ -496,8 +505,9 @@ fn mark_for_resending(subscription: &mut Subscription, names: &BTreeSet<String>)
     }
 }
 
-/// Returns true if a partial snapshot shows that a listener no longer exists: the snapshot has all
-/// listeners with that name's prefix, and this one is not among them.
+/// Returns true if the listener `name` has been deleted. `snapshot` is an incomplete configuration,
+/// so a missing listener is not always a deleted one. It counts as deleted only if its name starts
+/// with one of `snapshot.listener_prefixes`, for which the snapshot is complete.
 fn is_deleted_listener(name: &str, snapshot: &Snapshot) -> bool {
     let is_covered = snapshot
         .listener_prefixes

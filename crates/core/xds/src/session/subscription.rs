@@ -27,13 +27,14 @@ pub(super) struct Subscription {
     pub held: SortedMap<String, Held>,
     /// The nonce of the last response, until the client reacts.
     pub unanswered: Option<String>,
-    /// The client's reason for its last rejection, until it has accepted every resource in `held`.
+    /// The error message from the client's last rejection (NACK). It is cleared once no resource of
+    /// this type is rejected or waiting for an ACK.
     pub rejection: Option<String>,
     pub has_responded: bool,
     /// The names of the resources that the last response removes.
     removing: Vec<String>,
-    /// A simpler replacement for a resource that the client has just rejected, with the resource's
-    /// name. The replacement is sent next.
+    /// The name of a resource that the client has just rejected, and the replacement to send next.
+    /// For example, a route table is replaced by one whose intentions use no regular expressions.
     pub fallback: Option<(String, Arc<Resource>)>,
 }
 
@@ -48,7 +49,8 @@ pub(super) struct Held {
 }
 
 impl Held {
-    /// Describes a resource that the client already had before this stream sent it.
+    /// Describes a resource that the client received on an earlier xDS stream, before it
+    /// reconnected.
     pub fn earlier(version: String) -> Held {
         Held {
             version,
@@ -104,8 +106,9 @@ impl Subscription {
         self.forget_old_rejection();
     }
 
-    /// Records the client's reaction to the last response. `is_whole` is true if the protocol
-    /// requires each response to list all resources.
+    /// Records that the client has accepted the last response, or has rejected it with the error
+    /// message `rejection`. `is_whole` is true if the protocol requires each response to list all
+    /// resources.
     pub fn settle(&mut self, rejection: Option<&String>, is_whole: bool) {
         let removed_names = std::mem::take(&mut self.removing);
         match rejection {
@@ -122,10 +125,10 @@ impl Subscription {
                 continue;
             }
             held.status = Delivery::Accepted;
-            // If Envoy has rejected a secret before, perhaps on an earlier stream, it accepts the
-            // same bytes the next time without checking them. So an accepted secret is sent once
-            // more in an equivalent form with different bytes (`respelled`), which Envoy does
-            // check.
+            // An ACK does not prove that Envoy has loaded a secret. If Envoy has rejected the same
+            // bytes before, perhaps on an earlier stream, it acknowledges them without reading the
+            // secret's files. To force a real check, send the secret again with its file paths
+            // spelled differently (`respelled`).
             let is_unproven = held
                 .resource
                 .as_ref()
@@ -212,16 +215,20 @@ impl Subscription {
         current
             .iter()
             .filter(|(name, resource)| match self.held.get(*name) {
-                // A placeholder must not replace what the client has from an earlier stream.
+                // The client still has this resource from before it reconnected. Do not overwrite
+                // it with a placeholder, which only stands in for data that the agent has not
+                // loaded yet.
                 Some(Held { resource: None, .. }) if resource.is_placeholder => false,
                 Some(held) => held.version != resource.version,
                 None => self.wants(name),
             })
     }
 
-    /// Returns the form of `resource` to send next. If the client was last sent these exact bytes,
-    /// this is the equivalent form with different bytes (`respelled`), if one exists. Envoy would
-    /// accept a repeated secret without reading the secret's files again.
+    /// Returns the form of `resource` to send next.
+    ///
+    /// Envoy does not read a TLS secret's files again if it gets identical bytes twice. So a secret
+    /// has a second form, `respelled`, in which the paths are written as `dir/./file`. That form is
+    /// returned if the client was last sent the normal one.
     pub fn next_spelling(&self, name: &str, resource: &Arc<Resource>) -> Arc<Resource> {
         let last = self.held.get(name).and_then(|held| held.resource.as_ref());
         let is_repeated = last.is_some_and(|last| last.body == resource.body);

@@ -23,15 +23,19 @@ pub struct Usage {
     /// The text of a policy that allows everything in `uses`.
     pub rules: String,
     pub uses: Vec<Use>,
-    /// The time since which every agent that answered has been counting.
+    /// Each agent counts which permissions a token uses. This is the time at which the last of the
+    /// reporting agents began to count, so earlier uses may be missing from `uses`.
     pub complete_since: GoTime,
-    /// The node names of the agents that sent no counts.
+    /// The node names of the agents that have not reported which permissions tokens use. Requests
+    /// to those agents are missing from `uses`.
     pub silent_agents: Vec<String>,
     pub missing_tokens: Vec<MissingTokens>,
 }
 
-/// Counts how often one agent has seen a permission being used. `client` is set only for requests
-/// without a token.
+/// Counts how often requests to one agent have used one permission.
+///
+/// For requests without a token, `client` is the caller's IP address. It shows operators who would
+/// be locked out by a default policy of `deny`. For other requests, it is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Use {

@@ -34,11 +34,15 @@ pub(super) enum ValuePath<'p> {
 /// A field as Go's error messages refer to it.
 #[derive(Default)]
 struct GoField {
-    /// The innermost struct that contains the field. Empty inside one of the `ALIASED` types.
+    /// The name of the innermost struct that contains the field. It is empty within the types that
+    /// Consul decodes through an anonymous Go struct (`ALIASED`), because Go's messages have no
+    /// struct name there.
     struct_name: &'static str,
     /// The names of the fields that lead to the value, joined with dots.
     path: String,
-    /// True if `path` leaves out a list index, a map key or the fields before `Alias`.
+    /// True if `path` is not the full path to the value. Go leaves out list indexes and map keys.
+    /// For some types, it also drops the outer field names and starts the path with the word
+    /// `Alias`.
     omits_steps: bool,
 }
 
@@ -58,8 +62,8 @@ impl ValuePath<'_> {
     }
 
     /// Builds the error for a value at this path that is not of the type `wanted`. The message
-    /// refers to the field as Go does. If Go's form omits a part of the path, the full path
-    /// follows.
+    /// names the field as Go's JSON decoder does, which leaves out details such as list indexes. If
+    /// anything is left out, the full path is appended, as in `(at Checks[1].Name)`.
     pub fn wrong_type(&self, found: String, wanted: &str) -> DecodeError {
         let GoField {
             struct_name,

@@ -212,8 +212,8 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
         visited.map_err(|error: DecodeError| error.at(&self.at))
     }
 
-    // Without inlining, dependent crates reuse the decoders that their dependencies have already
-    // compiled, instead of compiling their own.
+    // `inline(never)` saves compile time. It lets other crates reuse a struct's decoder that one of
+    // their dependencies has already compiled.
     #[inline(never)]
     fn deserialize_struct<V: Visitor<'de>>(
         self,

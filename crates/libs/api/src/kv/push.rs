@@ -60,7 +60,7 @@ pub struct Rollout {
     /// not happened yet.
     pub written: u64,
     pub state: RolloutState,
-    /// The reason why the rollout was stopped.
+    /// Why this staged rollout (a KV change that reaches the nodes in steps) was stopped early.
     pub error: String,
 }
 
@@ -96,8 +96,8 @@ pub struct NodeKeys {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeysOrigin {
-    /// The id of the cluster that the keys were read from. It is empty while that is not known for
-    /// certain.
+    /// The id of the cluster that a node has read its KV keys from. It is empty if the id is
+    /// unknown, for example because the cluster may have been replaced during the read.
     pub cluster: String,
     /// The index of the cluster's last full restore or recovery, or 1 if there was none.
     pub start_index: u64,
@@ -125,7 +125,8 @@ pub struct KeysVersion {
     pub pushes: Vec<u64>,
 }
 
-/// What a `sync` block, `tribune sync` or `tribune run` has done with the keys of a prefix.
+/// The status of a task that copies the KV values under a prefix to files or to a program. The task
+/// is a `sync` block, `tribune sync` or `tribune run`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SyncStatus {
@@ -137,9 +138,11 @@ pub struct SyncStatus {
     /// The SHA-256 hash of the content that was last written to the files, or passed to the
     /// program.
     pub hash: String,
-    /// The version of the KV keys that could not be applied, for the reason given in `error`. Index
-    /// 0 means that no version can be applied, for example because reading the keys is denied. A
-    /// temporary error is not blamed on any version, and leaves this field `None`.
+    /// The version of the KV values that could not be delivered to the files or the program.
+    /// `error` gives the reason.
+    ///
+    /// The version's index is 0 if every version would fail, for example because reading the keys
+    /// is denied. After a temporary error, this field stays `None`.
     pub failed: Option<KeysVersion>,
     pub error: String,
 }
@@ -160,8 +163,8 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Returns true if this listener watches `key`. With `recurse`, `key` is a prefix, and it is
-    /// enough that the listener watches any key below it.
+    /// Returns true if this client watches the KV key `key`. If `recurse` is true, `key` is a
+    /// prefix, and watching any key below it is enough.
     pub fn follows(&self, key: &[u8], recurse: bool) -> bool {
         let watched = self.key.as_bytes();
         if watched == key {
@@ -206,7 +209,8 @@ pub struct NodeProgress {
 pub enum NodeState {
     Current,
     Behind,
-    /// The node has not told the leader which version of the keys it uses.
+    /// The node should be copying KV values to files or a program, but the leader has no status
+    /// report from it.
     #[default]
     Silent,
     Down,

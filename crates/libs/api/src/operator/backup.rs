@@ -21,7 +21,7 @@ pub struct RestoreReport {
     /// How the restore changes ACL tokens. `None` if it leaves them alone, or ACLs are disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens: Option<TokenChanges>,
-    /// The backup of the data that the restore has replaced.
+    /// Where the cluster saved a backup of its old data before the restore overwrote it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous: Option<SavedBackup>,
     /// The datacenter of the archive's nodes, if it is not the one that they are restored into.
@@ -30,9 +30,9 @@ pub struct RestoreReport {
     /// The keys that the restore of a prefix leaves alone, because sessions hold locks on them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub held: Vec<String>,
-    /// True if the cluster still refuses ordinary writes after the restore, because it is in
-    /// standby mode. It is false if the restore request had the `standby` parameter, because that
-    /// caller needs no warning.
+    /// True if the user should be warned that the cluster is still in standby mode after the
+    /// restore, and so refuses writes. A request with the `standby` parameter expects that mode,
+    /// and always gets false.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_in_standby: bool,
 }
@@ -51,7 +51,8 @@ pub struct TokenChanges {
     pub kept: Vec<String>,
     /// The tokens that the restore deletes.
     pub removed: Vec<String>,
-    /// The tokens that exist only in the archive, including those deleted since the backup.
+    /// The tokens that the restore adds, because they are in the backup but not in the cluster.
+    /// This includes tokens that were deleted after the backup was taken.
     pub added: Vec<String>,
     /// The tokens whose auth method the restore removes, but which still work afterwards.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -77,8 +78,8 @@ pub struct TokenChanges {
 #[serde(default, rename_all = "PascalCase")]
 pub struct UnreportedAgent {
     pub node: String,
-    /// True if the agent has told the leader which tokens it uses at some time before this restore.
-    /// The restore keeps those tokens.
+    /// True if the leader has an older report of the tokens that this agent uses. The restore keeps
+    /// the tokens in that report.
     pub has_earlier_report: bool,
 }
 
@@ -123,7 +124,7 @@ impl RestoreReport {
     }
 }
 
-/// The records of one kind that a restore does not take.
+/// The number of records of one kind that are in the backup but are not restored, and the reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LeftOut {
