@@ -56,6 +56,7 @@ impl Replies {
     fn attempts_max(self) -> usize {
         match self {
             Replies::WithKeys(_) => ATTEMPTS_MAX,
+            // Errors are taken as the sign of unencrypted gossip. A wrong guess only adds attempts.
             Replies::Failures(_) => UNENCRYPTED_ATTEMPTS_MAX,
         }
     }
@@ -88,6 +89,8 @@ impl Tally {
         self.names.extend(answer.names);
         self.count_max = self.count_max.max(answer.replies.count());
         let count = self.count_max.max(self.names.len());
+        // Either kind of reply proves that a member reaches the server, so both count. The variant
+        // tells only how the latest query was answered.
         match answer.replies {
             Replies::WithKeys(_) => Replies::WithKeys(count),
             Replies::Failures(_) => Replies::Failures(count),

@@ -2,6 +2,7 @@
 //! that stop and start them, and finds their HTTP APIs.
 //!
 //! Invariant: only a refused connection counts as stopped, never a timeout or an exit status.
+//! The exception is a server whose machine the operator has declared to be switched off.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IsTerminal};
@@ -125,6 +126,8 @@ pub(crate) struct Requests {
     /// The servers whose stop or start has already been requested, so that it is requested only
     /// once. The value is the process of the operator's stop or start command, while that is
     /// running.
+    ///
+    /// `None` means that no command runs: it has ended, or the operator acts by hand.
     requested: SortedMap<String, Option<RunningCommand>>,
 }
 

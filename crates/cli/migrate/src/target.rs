@@ -64,6 +64,7 @@ impl Tribune {
         let address = flags.given("tribune-addr").ok_or_else(|| {
             Failure::with_usage("-tribune-addr is missing: name one of Tribune's servers")
         })?;
+        // Tribune offers its servers without help from the operator, so use the shorter default.
         let is_manual = false;
         let offer_time_max = crate::timeout(flags, is_manual)?.min(OFFER_TIME_MAX);
         let client = console.client(&flags.with("http-addr", address))?;
@@ -171,6 +172,8 @@ impl Tribune {
 
     /// Removes from `report` the servers that are not in this cluster's Raft configuration, and
     /// returns them. A report lists all Tribune servers in the pool, whatever their cluster.
+    ///
+    /// A caller that needs only this cluster's servers can ignore the result.
     pub async fn take_foreign_servers(
         &self,
         report: &mut ModeReport,

@@ -530,6 +530,8 @@ async fn watch_instances(settings: Settings, began: Instant, known: watch::Sende
                 continue;
             }
         };
+        // Some nodes may have dropped out of the list. Ask the catalog which of them have left the
+        // cluster, because the agents of the others may only be restarting.
         let missing = known.borrow().selection.missing_nodes(&instances);
         let departed = departed_nodes(&transport, missing).await;
         known.send_modify(|known| {

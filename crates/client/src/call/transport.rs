@@ -121,6 +121,8 @@ impl Transport {
                 return self.send_once(call).await;
             }
             let reply = self.send_once(&exact::transaction(call)?).await?;
+            // Convert the transaction's result into the reply that the original request would have
+            // got.
             exact::answer(call, reply)
         })
     }
@@ -163,6 +165,7 @@ impl Transport {
         answer: Result<Result<T, Cause>, Elapsed>,
     ) -> Result<T, Error> {
         let answer = answer.unwrap_or_else(|elapsed| {
+            // If one connection to the agent hangs, the others probably do too.
             self.shared.pool.close_idle();
             Err(Cause::timed_out("no answer in time", elapsed))
         });
@@ -196,6 +199,8 @@ impl Transport {
             }
         }
 
+        // A path from the user may have its own query string. A read that asks for consistency
+        // there must not be made stale by default.
         let is_consistent =
             has_param(&call, "consistent") || path_has_param(&call.path, "consistent");
         let may_be_stale = call.method == "GET" && !is_consistent;

@@ -87,6 +87,7 @@ async fn send_and_read(
 ) -> Result<Response<Bytes>, Failure> {
     let tls = if is_https(&request) {
         let verify_server = true;
+        // If the roots cannot be read, the configuration trusts no server, so the handshake fails.
         let (tls_config, _roots_error) = trusted.client_config(verify_server);
         Some(Arc::new(tls_config))
     } else {
@@ -118,6 +119,8 @@ pub async fn open(
     open_with(request, tls).await
 }
 
+/// The part of `open` that is not generic. Its future is boxed, so that calling crates do not
+/// compile it again.
 fn open_with(
     mut request: Request<Full<Bytes>>,
     tls: Option<Arc<ClientConfig>>,
@@ -216,6 +219,7 @@ async fn connect(
     } else {
         Proxies::from_lookup(variable).find(uses_tls, host, endpoint.port())?
     };
+    // The pool serves only to open this one connection, with TLS and the proxy.
     let pool = Pool::new(endpoint, tls_config, route.server_name, proxy);
     adapt_request(request, &url, &pool)?;
     Ok(pool.connect(CONNECT_TIME_MAX).await.map_err(String::from)?)

@@ -212,6 +212,9 @@ impl Lock {
 
     /// Waits until the session holds the key, and returns the time at which the request that proved
     /// this was sent. Returns `None` if the deadline passes first.
+    ///
+    /// Failed requests are retried here with the same session. A lost session is returned as an
+    /// error, so that `try_acquire` creates a new one. Both loops count in the same `failures`.
     async fn wait_until_held(
         &self,
         session: &str,

@@ -87,6 +87,9 @@ impl LockSession {
     /// `LockGuard`. The task does not release the key, because the program may still be working.
     /// Destroying a session that holds a key triggers the lock-delay, which keeps other programs
     /// out for a while.
+    ///
+    /// Dropping the `LockSession` cancels that task, and starts a cleanup that does release the
+    /// key.
     pub(super) fn hold(&mut self, sent: Duration) {
         self.alive.confirm(sent);
         let lock = self.lock.clone();
@@ -102,7 +105,7 @@ impl LockSession {
     }
 
     /// Releases the key and destroys the session. Returns false if the session did not hold the
-    /// key.
+    /// key. After a transient error, the earlier state is unknown, and the result is true.
     ///
     /// # Errors
     /// If the key may still be held.
@@ -176,11 +179,15 @@ async fn release_key_with_retries(
     time_max: Duration,
 ) -> Result<bool, Error> {
     match release_key(lock, session, time_max).await {
+        // Only an error response is retried. If the agent did not answer, the caller gets the
+        // error, and the cleanup after the drop keeps trying.
         Err(error @ Error::Status { .. }) if error.is_transient() => {
             tokio::select! {
                 biased;
+                // The watch also ends if the key cannot be read any more.
                 () = watch_until_lost(lock.clone(), session.to_owned()) => Ok(true),
                 retried = timeout(time_max, repeat_release(lock, session, time_max)) => {
+                    // A retry may find the key released by the first write, so any answer counts.
                     if retried.is_ok() { Ok(true) } else { Err(error) }
                 }
             }
@@ -219,6 +226,8 @@ async fn destroy_with_retries(lock: Lock, session: String, releases_key: bool) {
         } else {
             Ok(())
         };
+        // Destroying a session that still holds the key causes the lock-delay. So retry a release
+        // that may yet succeed, before going on.
         let destroyed = match released {
             Err(error) if error.is_transient() => Err(error),
             _ => destroy(&lock, &session, time_max).await,
@@ -242,6 +251,7 @@ async fn watch_until_lost(lock: Lock, session: String) {
             .consistent()
             .timeout(REQUEST_TIME_MAX);
         if index > 0 {
+            // The timeout applies on top of this wait.
             read = read.after(index).wait(CHANGE_WAIT);
         }
         match read.answer().await {

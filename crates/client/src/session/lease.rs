@@ -136,6 +136,9 @@ const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Without a lock-delay, others can take the session's locks the moment that it is invalidated, so
 /// some risk always remains. One cause of invalidation is a node failure. Agents need two seconds
 /// to detect that, so 1.5 seconds covers this case.
+///
+/// This applies to the sessions that this client creates for locks. `Lease::of_unknown`, for a
+/// session that the program has created itself, uses the TTL if that is longer.
 const SPAN_WITHOUT_DELAY: Duration = Duration::from_millis(1500);
 /// How soon a failed renewal is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);

@@ -110,6 +110,7 @@ impl Sessions<'_> {
     /// # Ok(()) }
     /// ```
     pub fn keep_alive(&self, id: &str, ttl: Duration) -> KeepAlive {
+        // The session's lock-delay is unknown until the first renewal reports it.
         let lease = Lease::of_unknown(clock::now(), ttl);
         KeepAlive::start(self.0.clone(), id.to_string(), lease)
     }
@@ -298,6 +299,8 @@ async fn renew(transport: Transport, id: String, lease: SharedLease) {
     let mut in_flight = FuturesUnordered::new();
     loop {
         let due_at = lease.lock().next_renewal();
+        // `RENEWALS` renewals are sent during one lease. If that many hang, the lease is running
+        // out.
         let may_send_another = in_flight.len() < RENEWALS as usize;
         // Send a renewal when it is due, or handle the response to an earlier one.
         tokio::select! {

@@ -145,6 +145,8 @@ pub fn verify(
         now,
         &algorithms,
     );
+    // Replace webpki's error if the real cause is known: a CA that was left out above, or a short
+    // RSA key that `OriginalBytesVerifier` has met.
     verified.map_err(|error| match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
             exclusion_reason.unwrap_or(error)
@@ -214,7 +216,9 @@ fn apply_intermediate_constraints<'a>(mut ca: Fields<'a>, leaf: &Fields<'_>) -> 
         .iter_mut()
         .filter(|extension| extension.id == NAME_CONSTRAINTS)
     {
-        let remaining = constraints::apply(elements(&extension.value)?.first()?.content, leaf)?;
+        // The extension's value is one DER sequence, whose content is the lists of constraints.
+        let lists = elements(&extension.value)?.first()?.content;
+        let remaining = constraints::apply(lists, leaf)?;
         extension.value = element(SEQUENCE, &[&remaining])?;
     }
     Some(ca)

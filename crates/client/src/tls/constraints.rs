@@ -45,6 +45,8 @@ pub(super) fn apply(constraints: &[u8], leaf: &Fields<'_>) -> Option<Vec<u8>> {
         for name in &names {
             // A list constrains only the types of names for which it has an entry.
             let is_constrained = bases.iter().any(|base| base.tag == name.tag);
+            // The name must be within a permitted list, and outside an excluded one. A name that
+            // cannot be parsed fails either way.
             if is_constrained && is_within_any(name, &bases)? != must_match {
                 return None;
             }
@@ -70,6 +72,7 @@ fn names_of<'a>(leaf: &'a Fields<'_>) -> Option<Vec<Element<'a>>> {
     if !subject.content.is_empty() {
         names.push(Element {
             tag: DIRECTORY,
+            // A directory name wraps the whole encoded subject, including its tag and length.
             content: subject.whole,
             ..subject
         });

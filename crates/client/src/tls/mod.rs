@@ -191,6 +191,9 @@ impl Credentials {
         Option<TlsError>,
     ) {
         let provider = builder.crypto_provider().clone();
+        // For configured roots, use a verifier that also accepts self-signed servers and private
+        // CAs that webpki rejects. An empty set of roots gets no such verifier, and trusts no
+        // server.
         if let Some(configured_roots) = &self.roots
             && let Some(verifier) = named_server::verifier(configured_roots, provider)
         {

@@ -71,6 +71,8 @@ impl ServerCertVerifier for ConfiguredRootsVerifier {
             return standard_result;
         };
 
+        // webpki rejects some valid chains of private CAs. `chain::verify` accepts those, and
+        // repeats all other checks, so any refusal may be retried with it.
         if may_be_root(refusal) && self.is_configured_root(&rewritten) {
             verify_name_of_root(&rewritten, server)?;
         } else {
@@ -118,7 +120,9 @@ fn may_be_root(refusal: &CertificateError) -> bool {
         CertificateError::UnknownIssuer
             | CertificateError::BadSignature
             | CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            // This includes the refusal of a server certificate that is marked as a CA.
             | CertificateError::Other(_)
+            // The caller checks the name again, with `verify_name_of_root`.
             | CertificateError::NotValidForNameContext { .. }
     )
 }

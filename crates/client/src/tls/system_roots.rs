@@ -31,12 +31,16 @@ const KEYCHAIN_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// Loads the system's root certificates. The result is empty if the system has no bundle, keychain
 /// or certificate directory.
+///
+/// The first source that exists is used: the bundle, the keychain, `BSD_BUNDLE`, or the usual
+/// directories. Directories from the environment are added to a bundle, and rule out the keychain.
 pub(super) fn load() -> Result<RootCertStore, TlsError> {
     let bundle = find_bundle();
     let is_overridden =
         env::var_os(FILE_VARIABLE).is_some() || env::var_os(DIRECTORIES_VARIABLE).is_some();
     if bundle.is_none() && !is_overridden {
-        // macOS keeps its roots in the keychain instead of a bundle.
+        // macOS keeps its roots in the keychain instead of a bundle. On other systems,
+        // `read_keychain` reads whatever rustls-native-certs finds in the usual places.
         static KEYCHAIN: Mutex<RootCache> = Mutex::new(RootCache::EMPTY);
         let mut cache = KEYCHAIN.lock().unwrap_or_else(PoisonError::into_inner);
         let roots = cache.roots(since_boot(), read_keychain);

@@ -71,7 +71,7 @@ pub(crate) struct AntiEntropy {
     pub is_held: bool,
     /// True if a full sync with the catalog is overdue, because this agent was reading or writing
     /// the catalog when the sync should have started.
-    is_comparison_postponed: bool,
+    is_full_sync_postponed: bool,
     /// The number of failed reads and writes since the last successful write.
     failures: u32,
     /// Incremented whenever the node, a service or a check is queued for a write to the catalog.
@@ -187,7 +187,7 @@ pub(crate) fn compare_soon(state: &mut State) {
     state.schedule.timers.set(Timer::FullSync, state.now);
 }
 
-/// Starts the full comparison with the catalog that is now due, or postpones it if a read or write
+/// Starts the full sync with the catalog that is now due, or postpones it if a read or write
 /// is under way.
 pub(crate) fn on_full_sync(state: &mut State) {
     // Give up on a read that has taken too long.
@@ -196,7 +196,7 @@ pub(crate) fn on_full_sync(state: &mut State) {
         .reading
         .take_if(|reading| reading.until <= state.now);
     let is_busy = state.sync.is_busy();
-    state.sync.is_comparison_postponed = is_busy;
+    state.sync.is_full_sync_postponed = is_busy;
     if is_busy {
         // Postpone the full sync. `flush` starts it once all queued changes have been written. Set
         // a timer as well, in case new changes keep arriving and the queue never empties.
@@ -229,7 +229,7 @@ fn read_catalog(state: &mut State, is_full: bool) {
 pub(crate) fn flush(state: &mut State) {
     let sync = &mut state.sync;
     let is_busy = sync.is_busy();
-    if sync.is_comparison_postponed && !is_busy && !sync.is_held && sync.queue.is_empty() {
+    if sync.is_full_sync_postponed && !is_busy && !sync.is_held && sync.queue.is_empty() {
         return on_full_sync(state);
     }
     // After replacing a Consul agent on this node, the agent does not know the statuses of its
@@ -316,14 +316,14 @@ pub(crate) fn set_name_holder(state: &mut State, holder: Option<String>) {
 /// Handles the result of the catalog write that was under way.
 pub(crate) fn on_proposed(state: &mut State, result: WriteResult) {
     let sync = &mut state.sync;
-    let written = std::mem::take(&mut sync.under_way);
-    if written.is_empty() {
+    let sent = std::mem::take(&mut sync.under_way);
+    if sent.is_empty() {
         return;
     }
     match result {
-        WriteResult::Written => on_written(state, &written),
-        WriteResult::Denied => on_denied(state, written),
-        WriteResult::Failed => on_failed(state, written),
+        WriteResult::Written => on_written(state, &sent),
+        WriteResult::Denied => on_denied(state, sent),
+        WriteResult::Failed => on_failed(state, sent),
     }
 }
 
@@ -332,6 +332,7 @@ fn on_written(state: &mut State, written: &[(QueuePosition, Item)]) {
     sync.failures = 0;
     sync.items_max = (sync.items_max * 2).min(ITEMS_PER_ENTRY_MAX);
     sync.node_is_synced |= writes_node(&state.tokens, written);
+    // The token of a removed service or check is needed only while its removal is still queued.
     state
         .tokens
         .of_removed
@@ -351,11 +352,11 @@ fn on_written(state: &mut State, written: &[(QueuePosition, Item)]) {
     }
 }
 
-fn on_failed(state: &mut State, written: Vec<(QueuePosition, Item)>) {
+fn on_failed(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
     let sync = &mut state.sync;
-    sync.items_max = (written.len() / 2).max(1);
+    sync.items_max = (sent.len() / 2).max(1);
     // The failed items go to the end of the queue, so that other items are written first.
-    for (_, item) in written {
+    for (_, item) in sent {
         sync.uncertain.insert(item.clone());
         sync.touch(item);
     }
@@ -366,10 +367,12 @@ fn on_failed(state: &mut State, written: Vec<(QueuePosition, Item)>) {
 
 /// Narrows a denied write down to the offending item, by retrying at once with half as many items.
 /// A single denied item is left for a later retry, so that it does not hold up the others.
-fn on_denied(state: &mut State, written: Vec<(QueuePosition, Item)>) {
+fn on_denied(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
     let sync = &mut state.sync;
-    if let [(_, item)] = written.as_slice() {
+    if let [(_, item)] = sent.as_slice() {
+        // If this was a removal, forget the token that was kept for it, since that token is denied.
         state.tokens.of_removed.remove(item);
+        // A periodic repeat of a denied write was reported when it was first denied.
         let was_denied_before = state.tokens.repeated.remove(item);
         if was_denied_before {
             return;
@@ -382,8 +385,8 @@ fn on_denied(state: &mut State, written: Vec<(QueuePosition, Item)>) {
 
     // ACLs denied a write of several services or checks, and we do not know which one caused it.
     // Put them back at their old queue positions, and retry with half as many.
-    sync.items_max = written.len() / 2;
-    for (position, item) in written {
+    sync.items_max = sent.len() / 2;
+    for (position, item) in sent {
         sync.queue_at(position, item);
     }
 }
@@ -391,6 +394,8 @@ fn on_denied(state: &mut State, written: Vec<(QueuePosition, Item)>) {
 /// Returns true if the catalog write for `items` should also update this agent's node. A write that
 /// uses a service's token leaves the node alone, because such a token usually lacks `node:write`.
 fn writes_node(tokens: &catalog_tokens::SyncTokens, items: &[(QueuePosition, Item)]) -> bool {
+    // `retries` is above 0 after ACLs have denied a write. The node is then written only as an item
+    // of its own, so that a lack of `node:write` does not block services and checks.
     let uses_node_token = tokens.of_write == tokens.of_node() && tokens.retries == 0;
     uses_node_token || items.iter().any(|(_, item)| *item == Item::Node)
 }
@@ -490,6 +495,7 @@ fn queue_node_first(state: &mut State) {
     if !has_own_token {
         return;
     }
+    // Positions begin at 1. Only this function uses 0, so the node would already be first.
     let Some(position) = first_position.checked_sub(1) else {
         return;
     };
@@ -654,7 +660,8 @@ fn commands(state: &State) -> Vec<CatalogCommand> {
         }
     }
 
-    // Once one registration has created the node, the others need not repeat most of its row.
+    // With `skip_node_update`, the node's row is used only to create a missing node. The first
+    // service does that, so the others need not repeat most of the row.
     let with_service = registers
         .values_mut()
         .filter(|registration| skip_node_update && registration.service.is_some());

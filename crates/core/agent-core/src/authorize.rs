@@ -32,6 +32,8 @@ pub(crate) fn authorize(
                 &mut SidecarPorts::default(),
             );
             for ReadyService { service, checks } in services.unwrap_or_default() {
+                // The caller needs permission for the new service, and for any service that it
+                // replaces by using the same id.
                 may_write_service(permissions, &service.row)?;
                 require_service_write(state, permissions, &service.row.id)?;
                 for check in &checks {
@@ -41,6 +43,8 @@ pub(crate) fn authorize(
             Ok(())
         }
         Request::RegisterCheck(definition) => {
+            // A check of the node has the empty service id, and needs write permission for the
+            // node.
             let service_id = definition.service_id.as_str();
             require_service_write(state, permissions, &service_id.into())?;
             let service = state.services.get(service_id);

@@ -59,6 +59,8 @@ impl SyncTokens {
 }
 
 /// The ACL token with which the node, a service or a check is written to the catalog.
+///
+/// `a.or(b)` on tokens means `b` if `a` is anonymous, which stands for "not set".
 pub(crate) fn caller_of(state: &State, item: &Item) -> Caller {
     let tokens = &state.tokens.of_agent;
     let registered_with = match item {
@@ -171,6 +173,7 @@ pub(crate) fn keep_token(state: &mut State, item: Item) {
         _ => &Caller::Anonymous,
     };
     let caller = remover.or(&caller_of(state, &item));
+    // `caller_of` falls back on the default token anyway, so that one need not be stored.
     if caller != of_agent.default {
         state.tokens.of_removed.entry(item).or_insert(caller);
     }
@@ -197,11 +200,12 @@ pub(crate) fn note_denied(state: &mut State, item: &Item) {
     // An agent may run without a token of its own, and leave it to the servers to maintain its node
     // in the catalog. So do not record the denial of a write without a token, unless it was for a
     // registered service or check.
-    let is_expected = state.tokens.of_write.is_anonymous() && !is_registered(state, item);
-    if !is_expected {
+    let has_token = !state.tokens.of_write.is_anonymous();
+    if has_token || is_registered(state, item) {
         state.tokens.denied.insert(item.clone());
         schedule_repeat(state);
     }
+    // The denied write has left the queue. If it was not recorded, only a full sync retries it.
     let doublings = state.tokens.retries.min(DOUBLINGS_MAX);
     let wait = RETRY_FIRST * 2_u32.saturating_pow(doublings);
     let is_brought_forward = full_sync_within(state, wait);
@@ -219,8 +223,8 @@ fn schedule_repeat(state: &mut State) {
     }
 }
 
-/// Retries the next batch of catalog writes that ACLs have denied. The affected services and checks
-/// take turns in round-robin order.
+/// Repeats the next batch of catalog writes that ACLs have denied, without a full sync. The
+/// affected services and checks take turns in round-robin order.
 pub(crate) fn on_retry_due(state: &mut State) {
     let SyncTokens {
         denied,
@@ -258,10 +262,10 @@ pub(crate) fn note_written(state: &mut State, item: &Item) {
     if was_denied && tokens.denied.is_empty() {
         tokens.retries = 0;
     }
-    // If a previously denied write has succeeded on a retry, someone has probably fixed an ACL
+    // If a previously denied write has succeeded when repeated, someone has probably fixed an ACL
     // policy. Start a full sync soon, because other denied writes may succeed too.
-    let was_retry = tokens.repeated.remove(item);
-    if was_retry {
+    let was_repeat = tokens.repeated.remove(item);
+    if was_repeat {
         full_sync_within(state, RETRY_FIRST);
     }
 }
@@ -290,6 +294,7 @@ pub(crate) fn retry_denied(state: &mut State, differs: &mut SortedSet<Item>) {
     state.tokens.repeated.clear();
 }
 
+/// True for a service or check that the agent still has. False for the node.
 fn is_registered(state: &State, item: &Item) -> bool {
     match item {
         Item::Node => false,

@@ -102,7 +102,9 @@ impl Heartbeat {
 pub(crate) fn reset_old_results(saved: &mut SavedRegistrations, downtime: Downtime) {
     match downtime {
         Downtime::Brief => return,
+        // A drain is registered as a TTL check, so its saved state is kept here too.
         Downtime::Long => saved.states.retain(|_, state| is_ttl_result(state)),
+        // A drain is an operator's instruction and not a check result, so it survives a reboot.
         Downtime::Reboot => saved.states.retain(|id, _| is_drain(id)),
     }
     // An agent that replaces a Consul agent normally initializes its checks with their statuses

@@ -124,10 +124,13 @@ fn with_sidecars(
                 StepError::Unknown(Failure::of_error("Error comparing upstreams", &error))
             })?;
         if checked_upstreams.insert(upstreams_as_json) {
+            // The empty list is for a gateway's wildcard, which a sidecar does not have.
             let inputs = catalog.inputs(&[]);
+            // Every sidecar must have a path. The later steps examine only the last one found.
             path = Some(path_of_sidecar(inputs, service, &node.node, destination)?);
         }
     }
+    // `source` is both the subject of the message and the service that lacks a sidecar.
     let path = path.ok_or_else(|| StepError::Broken(no_sidecar(source, source)))?;
 
     // A sidecar's alias check fails when its application does, but that application can still call

@@ -43,8 +43,8 @@ const JOIN_TIME_MAX: Duration = Duration::from_secs(1);
 /// agents' nodes from the catalog. The restore is then repeated. This limit prevents an endless
 /// loop if that happens every time.
 const COPIES_MAX: u32 = 3;
-/// How long to wait after the old servers stopped before the new ones join. Consul 1.8.7 refuses a
-/// new port for a member until 30 s after that member has failed.
+/// How long after the stop of the Consul servers that Tribune replaced the new ones may join.
+/// Consul 1.8.7 refuses a new port for a member until 30 s after that member has failed.
 const NEW_PORT_DELAY: Duration = Duration::from_secs(33);
 /// How often a restore is tried if Consul answers 500, with `ELECTION_PAUSE` between the attempts.
 const RESTORES_MAX: u32 = 4;
@@ -64,6 +64,8 @@ struct Driver {
     time_max: Duration,
     /// The gossip addresses of the agents to join.
     agents: Vec<SocketAddr>,
+    /// True once this process has tried a restore into Consul. Unlike `journal`, this field and
+    /// those below are not saved, so a restarted command does not rely on earlier attempts.
     is_rehearsed: bool,
     /// How many nodes and sessions Tribune had when its data was last restored into Consul.
     copied: Option<Counts>,
@@ -88,25 +90,26 @@ pub(super) async fn run(
     consul: Client,
 ) -> Result<(), Failure> {
     console.line("Checking both clusters");
+    // Consul's servers may have lost their data since an earlier run verified them.
     journal.is_verified = false;
     let report = super::report(&tribune, journal.progress).await?;
     if report.mode == Mode::Serving {
         super::refuse_tribune_clients(&tribune, &report).await?;
         tribune.refuse_other_clusters().await?;
     }
+    // No step waits for the operator to stop a server by hand, so use the shorter default timeout.
     let is_manual = false;
     let time_max = crate::timeout(flags, is_manual)?;
     let tribune = tribune.with_retries(time_max);
     // An earlier `migrate back -undo` was interrupted. Tribune's data had already been restored
-    // into Consul by then, so resume the migration from that stage.
+    // into Consul by then, so resume the migration from that stage. `check_consul_servers` fails
+    // if that data is gone.
     if journal.progress == Progress::Undoing {
         journal.progress = Progress::Copied;
         directory.store(JOURNAL, &journal)?;
     }
-    if report.mode != Mode::Serving
-        && journal.progress != Progress::Joined
-        && let Some(warning) = fresh::warning_of_absent(&journal.servers).await
-    {
+    let is_in_gap = report.mode != Mode::Serving && journal.progress != Progress::Joined;
+    if is_in_gap && let Some(warning) = fresh::warning_of_absent(&journal.servers).await {
         console.error(&warning);
     }
     let checked = check_consul_servers(
@@ -187,6 +190,8 @@ async fn check_consul_servers(
     }
     let info: AgentInfo = consul::read(&tribune.client, "/v1/agent/self").await?;
     fresh::await_ready(consul, directory, journal, time_max).await?;
+    // The first test had only Tribune's view. Consul now accepts the token, so ask for its view
+    // too.
     if must_be_apart && !fresh::is_apart(consul, report).await? {
         return Err(not_apart());
     }
@@ -280,8 +285,8 @@ impl Driver {
                     if let Some(joined_ms) = self.join().await {
                         self.record_join()?;
                         if has_seen_gap {
-                            let gap =
-                                since(self.journal.paused_ms).saturating_sub(since(joined_ms));
+                            let since_pause = since(self.journal.paused_ms);
+                            let gap = since_pause.saturating_sub(since(joined_ms));
                             console.line(&format!("The gap was {}.", seconds(gap)));
                         }
                         return Ok(self.finish(console).await?);
@@ -538,6 +543,7 @@ impl Driver {
             let is_tribune = tribune_servers
                 .iter()
                 .any(|server| server.address == peer.address);
+            // A voter is left alone, so this cleanup never changes Consul's quorum.
             if !peer.voter && is_tribune {
                 let removed = self.consul.operator().remove_peer(&peer.id).await;
                 removed.map_err(failed("Cannot remove Tribune's servers from Consul's Raft"))?;

@@ -68,13 +68,15 @@ pub(super) async fn find(
         .filter(|member| member.is_server() && member.port == gossip_port)
         .filter_map(|member| Some((member.name.clone(), member.raft_address()?)))
         .collect_map();
-    let is_vacant = |address: SocketAddr| {
+    // Keep an old address only if no known server uses it. Whatever still answers there counts as a
+    // Consul server.
+    let is_unaccounted_for = |address: SocketAddr| {
         !servers::is_tribune(report, address)
             && !new_servers.values().any(|other| *other == address)
     };
     let mut candidates = old_servers
         .into_iter()
-        .filter(|(_, address)| is_vacant(*address))
+        .filter(|(_, address)| is_unaccounted_for(*address))
         .collect_map();
     candidates.extend(new_servers);
     let probed = servers::probe(&candidates, NONE_SWITCHED_OFF).await;
@@ -148,8 +150,8 @@ async fn needs_token(consul: &Client) -> bool {
 }
 
 /// Bootstraps the ACL system of the newly started Consul cluster, and adds the operator's token to
-/// it. The `Ok` value says why the cluster is not ready yet, for the caller to show if its wait
-/// times out.
+/// it. `Ok` does not mean that the token was added, only that the caller should check again. The
+/// text says why the cluster is not ready yet, for the caller to show if its wait times out.
 async fn add_token(
     consul: &Client,
     directory: &Directory,
@@ -197,6 +199,7 @@ async fn add_token(
                 )));
             }
         },
+        // The bootstrap failed for another reason. No token was added, and the caller retries.
         Err(error) => return Ok(error.to_string()),
     };
 
@@ -231,9 +234,13 @@ pub(super) async fn adopt(
         .servers
         .iter()
         .any(|server| journal.server_ids.contains(&server.id));
+    // Once the data has been copied, only the servers that got it are accepted. So `claim` below is
+    // never reached at the stages `Copied` and `Joined`.
     if journal.progress.may_be_in_pool() {
         let have_copy = were_recorded && have_data(consul, report, journal).await?;
         if !have_copy {
+            // This only selects the advice in the error. If in doubt, assume the riskier case: a
+            // join.
             let is_apart = is_apart(consul, report).await.unwrap_or(false);
             return Err(wrong_servers(report, journal, is_apart));
         }
@@ -316,6 +323,7 @@ async fn check_settings(
     } else {
         Vec::new()
     };
+    // `temporary_key` is an `Option`, so this expects exactly that key, or no key at all.
     if keys.as_slice() != journal.temporary_key.as_slice() {
         return Err(Failure::text(
             "Consul's servers do not have the gossip key from -prepare. Stop them, and start \
@@ -337,8 +345,8 @@ async fn have_data(
     // is there. The next restore deletes the query, so it may be missing if the command was killed
     // at that point. That is harmless if Consul's servers have not joined the gossip pool, because
     // the restore will then run again.
-    let awaits_copy = !journal.is_marked && journal.progress == Progress::Copied;
-    if awaits_copy && is_apart(consul, report).await? {
+    let was_repeat_interrupted = !journal.is_marked && journal.progress == Progress::Copied;
+    if was_repeat_interrupted && is_apart(consul, report).await? {
         return Ok(true);
     }
     marker::exists(consul, &journal.id).await

@@ -174,6 +174,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 driver::conclude(console, &directory, &journal, &consul).await
             }
             Some(journal) => driver::run(console, flags, directory, journal, tribune, consul).await,
+            // There is no journal, because a finished run has deleted it.
             None if has_returned && !flags.bool("undo") => {
                 consul::confirm_leader(&consul)
                     .await
@@ -181,14 +182,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 console.line("Consul's servers serve the datacenter. There is nothing to do.");
                 Ok(())
             }
+            // An earlier undo may have deleted the journal, and then been interrupted in its last
+            // wait.
             None if report.mode == Mode::Serving && flags.bool("undo") => {
                 tribune
                     .believable_report(|report| report.has_leader)
                     .await?;
+                // Wait until Consul's agents can use one of Tribune's servers again.
                 tribune.await_offer().await?;
                 console.line("Tribune's servers serve the datacenter. There is nothing to undo.");
                 Ok(())
             }
+            // Tribune refuses writes, but not because of a way back from this directory.
             None if report.mode != Mode::Serving => Err(Failure::text(not_serving(&report))),
             None => Err(Failure::text(
                 "No way back is under way in this directory. Begin one with -prepare",
@@ -248,6 +253,7 @@ pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> 
         .load::<Journal>(JOURNAL)?
         .map(|journal| journal.progress)
     {
+        // At `Prepared`, Tribune still accepts writes. At `Joined`, Consul has the current data.
         None | Some(Progress::Prepared | Progress::Joined) => Ok(()),
         Some(Progress::Pausing | Progress::Copied | Progress::Undoing) => Err(Failure::text(
             "A way back is under way. Continue it with `migrate back`, or give it up with \
@@ -399,11 +405,14 @@ async fn prepare(
     };
 
     // Announce that the old Consul servers have stopped, or agents would keep trying to reach them.
+    // None of the listed servers runs, as checked above. The mode stays `Serving`.
     let failed_servers = report
         .consul_servers
         .iter()
         .map(|server| server.name.clone());
     tribune.set(Mode::Serving, failed_servers.collect()).await?;
+    // If the pool lists no Consul server, nothing was announced just now, so the earlier time
+    // holds.
     let stopped_ms = match crate::run::last_stop_ms(directory)? {
         Some(last_stop_ms) if report.consul_servers.is_empty() => last_stop_ms,
         _ => wall_ms(),
@@ -554,12 +563,17 @@ async fn undo(
         Err(_) => contact_in_pool(&report, &journal.servers),
     };
     check_undo(flags, report.mode, contact, journal.progress)?;
+    // Consul's servers may have been in the pool again, so the time of their last stop is obsolete.
     if contact != Contact::Apart || flags.bool("force") {
         crate::run::forget_last_stop(directory)?;
     }
+    // Servers that have the data and do not answer may have accepted writes. `Undoing` tells a
+    // later run that this undo has silenced them. Other stages do not depend on that silence.
     if journal.progress == Progress::Copied {
         journal.progress = Progress::Undoing;
     }
+    // The ids are saved when `migrate back` first accepts Consul's servers. Without ids, the list
+    // of servers to stop may be incomplete.
     if journal.server_ids.is_empty() {
         let found = fresh::find(consul, directory, &report, journal.gossip_port).await?;
         journal.servers.extend(found);
@@ -576,6 +590,7 @@ async fn undo(
             .iter()
             .all(|in_pool| in_pool.name != *name)
     });
+    // Also stop the Consul servers that are already in the pool.
     journal.servers.extend(servers::alive_in_pool(&report));
     directory.store(JOURNAL, &journal)?;
 

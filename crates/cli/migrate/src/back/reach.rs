@@ -132,6 +132,7 @@ impl JoinedServers<'_> {
             });
             let is_listed = |name: &String| members.iter().any(|member| member.name == *name);
             if self.servers.keys().all(is_listed)
+                // Consul's own list is the cross-check, so leaving does not count as alive there.
                 && are_all_alive(self.servers, &consul::members(self.consul).await?)
             {
                 return Ok(members);
@@ -161,6 +162,7 @@ impl JoinedServers<'_> {
             return Ok(());
         }
         let finding = format!("{silent} of {total} agents do not answer them by UDP");
+        // Without any Consul client agent, a single missing reply fails the check.
         if silent >= clients {
             return Err(self.unreachable(&finding));
         }

@@ -175,6 +175,8 @@ fn of_versions(survey: &Survey) -> Vec<Finding> {
     for (version, names) in by_version {
         found.push(of_version(version, names));
     }
+    // `survey.entry` is the agent at `-http-addr`. Its own version may reveal Enterprise even if
+    // the versions in the member list do not.
     let has_reported_enterprise = survey.agents().any(|agent| is_enterprise(agent.version()));
     if is_enterprise(&survey.entry.config.version) && !has_reported_enterprise {
         found.push(Finding::change("Consul Enterprise cannot move."));
@@ -323,6 +325,7 @@ pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
             "A restore leaves out {count} {what}: {reason}. {advice} first."
         )));
     }
+    // These auth methods are restored, and so count as taken, but nobody can log in with them.
     if let Some(count) = report.taken.get(UNUSABLE_AUTH_METHODS) {
         found.push(Finding::change(format!(
             "Tribune cannot log in with {count} of the ACL auth methods, for example of the type \

@@ -86,6 +86,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let routes = Routes::new(console.client(flags)?, flags);
     let directory = Directory::open(flags)?;
     let runtime = runtime()?;
+    // `routes.entry` is a client for the agent at `-http-addr`, and `survey.entry` is what that
+    // agent reports about itself.
     let mut survey = runtime.block_on(Survey::read(&routes))?;
     runtime.block_on(survey.read_gossip_keys(&routes.entry))?;
     let datacenter = &survey.entry.config.datacenter;
@@ -131,12 +133,13 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // differ from those of Consul's running servers. Someone might start a server with them by
     // accident.
     let may_write = keeps_security || flags.bool("force");
-    if !may_write && !new_servers.is_empty() {
+    let wants_files = !new_servers.is_empty();
+    if wants_files && !may_write {
         console.line("No files were written, because security settings differ.");
     }
     if let Some(old) = old
+        && wants_files
         && may_write
-        && !new_servers.is_empty()
     {
         let layout = Layout {
             servers: &new_servers,

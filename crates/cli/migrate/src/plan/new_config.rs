@@ -90,6 +90,8 @@ pub(super) fn files(
         refuse_name_or_address_in_use(survey, name, *ip)?;
 
         let mut settings = server_settings(old, survey, layout, name, *ip);
+        // `token` is Consul's record of the operator's token, and `secret` is its secret. Add the
+        // token unless the old configuration already has it as its management token.
         if let Some(token) = &survey.token
             && let Some(secret) = layout.token
             && old
@@ -223,7 +225,8 @@ fn is_replaced(row: &Row) -> bool {
 }
 
 fn is_left_out(row: &Row) -> bool {
-    // `Guard::Obeyed` marks a security setting that Tribune enforces, which must be kept.
+    // `used` is false for a key that Tribune accepts but ignores. `Guard::Obeyed` marks a security
+    // setting that Tribune enforces, which must be kept.
     let has_no_effect = !row.used && row.guard != Guard::Obeyed;
     has_no_effect
         || OLD_NODE_KEYS.contains(&row.key)

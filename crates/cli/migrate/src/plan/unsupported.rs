@@ -58,6 +58,7 @@ impl MeshUsage {
     pub fn add_proxy(&mut self, service: NodeService) {
         let name = format!("service {:?}", service.service);
         let no_such_kind = format!("Tribune has no proxy of the kind {:?}", service.kind);
+        // The conversion fails only for an unknown kind.
         match Registration::try_from(service) {
             Ok(registration) => self.proxies.push((name, registration)),
             Err(_) => self.record(&name, [no_such_kind]),
@@ -125,6 +126,7 @@ fn warnings_of(registration: &Registration) -> Vec<String> {
         allows_by_default: true,
         wildcard: &[],
         forbidden: &[],
+        // With 0, the plan gets the smallest size limit that any agent has.
         agent_memory_bytes: 0,
     };
     let plan = plan::build(registration, inputs);

@@ -53,6 +53,7 @@ pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> A
     let entry_info = consul::get::<AgentInfo>(entry, "/v1/agent/self").await;
     let entry_name = entry_info.ok().map(|info| info.config.node_name);
     let mut apis = AgentApis::new();
+    // Guess the addresses of a sample of the agents.
     for agent in sample(agents) {
         if let Some(api) = on_own_host(entry, agent) {
             apis.insert(agent.name.clone(), api);
@@ -114,6 +115,8 @@ fn certificate_name(agent: &Member) -> Option<String> {
 }
 
 /// Returns a client for `address` that has the settings of `entry`, but no token or password.
+///
+/// `server_name` is the name in the agent's certificate. `None` keeps the TLS name of `entry`.
 fn at_address(entry: &Client, address: &str, server_name: Option<String>) -> Option<Client> {
     let mut config = raw::config(entry).clone();
     config.address = address.to_owned();

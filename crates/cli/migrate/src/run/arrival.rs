@@ -130,6 +130,8 @@ pub(super) async fn verify(
     }
 }
 
+/// Returns how long to wait for the agents. A working agent shows up within the computed time, so
+/// `-timeout` can only shorten the wait.
 fn arrival_time_max(flags: &Parsed, agent_count: usize) -> Result<Duration, Failure> {
     let agent_count = u32::try_from(agent_count).unwrap_or(u32::MAX);
     let needed = ARRIVAL_TIME_BASE + ARRIVAL_TIME_PER_AGENT * agent_count;
@@ -147,6 +149,8 @@ async fn read_expected(
     let replaced: BTreeSet<String> = tribune.report().await?.tribune_agents.into_iter().collect();
     let mut alive = consul::members(&tribune.client).await?;
     alive.retain(|member| member.is_alive() && names.contains(&member.name));
+    // An agent that is not alive has failed if its node is still in the catalog. Otherwise it has
+    // left.
     let mut failed = names.clone();
     for member in &alive {
         failed.remove(&member.name);

@@ -77,6 +77,7 @@ impl Checks<'_> {
 
         let mut known_from_plan = findings::of_cluster(&survey);
         consul::allow_snapshot(&leader.client).await;
+        // This snapshot only serves the trial restore, so it need not have the latest writes.
         let is_stale = true;
         let archive = consul::snapshot(&leader.client, is_stale).await?;
         known_from_plan.extend(self.check_snapshot(archive, &survey).await?);
@@ -114,11 +115,14 @@ impl Checks<'_> {
     /// Returns Consul's running servers. Fails if the Consul cluster or the Tribune cluster is not
     /// ready for the migration to begin.
     async fn running_consul_servers(&self, report: &ModeReport) -> Result<Servers, Failure> {
+        // `Standby` refuses writes, and is what `migrate back` sets. A move uses `Withdrawn`, which
+        // also hides the servers from the agents.
         if report.mode == Mode::Standby {
             return Err(Failure::text(IN_STANDBY));
         }
         self.tribune.refuse_other_clusters().await?;
         let confirmed = consul::confirm_leader(&self.routes.entry).await;
+        // Consul answers 500 if it has no leader. Other errors are left to the checks that follow.
         if confirmed.is_err_and(|error| error.status() == Some(500)) {
             return Err(Failure::text(format!("Consul has no leader. {NO_JOURNAL}")));
         }
@@ -136,10 +140,10 @@ impl Checks<'_> {
 
     /// Compares the security settings of Consul's servers with those of Tribune's.
     async fn compare_security(&self, survey: &Survey, new_servers: &Servers) -> Vec<Finding> {
-        let old_servers = survey.servers();
+        let surveyed_servers = survey.servers();
         let new_routes = self.new_routes();
         let (old, new) = tokio::join!(
-            security::read(self.routes, &old_servers),
+            security::read(self.routes, &surveyed_servers),
             security::read(&new_routes, new_servers),
         );
         security::compare(&old, &new, security::ADVICE_FOR_RUN)

@@ -1,5 +1,5 @@
-//! Decides the next step of a migration from Consul to Tribune, without any I/O. The inputs are the
-//! observed state of both clusters (`Facts`) and what earlier steps have recorded (`Progress`).
+//! Decides the next step of a migration from Consul to Tribune, or *move*, without any I/O. The
+//! inputs are the observed state of both clusters (`Facts`) and the saved `Progress`.
 //!
 //! The steps are: stop the servers that Consul's quorum does not need, freeze Consul, save its
 //! snapshot, restore that in Tribune, stop Consul's leader, and let Tribune serve.
@@ -83,6 +83,7 @@ pub(super) struct Lead {
 pub(super) struct Saved {
     pub commit_index: u64,
     pub last_log_index: u64,
+    /// Whether this command has restored the snapshot into Tribune.
     pub is_restored: bool,
     /// Whether the snapshot was confirmed, after the restore, to contain every acknowledged write.
     pub is_verified: bool,
@@ -213,6 +214,7 @@ pub(super) fn check_undo(
     mode_index: u64,
     report: Option<&ModeReport>,
 ) -> Result<(), Halt> {
+    // A server with a leader that still reports the old index confirms that the mode never changed.
     let is_confirmed = |report: &ModeReport| report.has_leader && report.index == mode_index;
     let tribune_has_served = report.is_some_and(|report| has_served(report, stage, mode_index));
     if stage == Stage::Complete || tribune_has_served {
@@ -227,10 +229,13 @@ pub(super) fn check_undo(
 /// Whether `report` shows that Tribune has been open for writes at any time since the migration
 /// began. `mode_index` is the value that `report.index` had at that beginning.
 fn has_served(report: &ModeReport, stage: Stage, mode_index: u64) -> bool {
+    // At `Stage::Idle`, no migration is under way, so `mode_index` is no baseline.
     let has_mode_changed = stage != Stage::Idle && report.index > mode_index;
     if has_mode_changed {
         return true;
     }
+    // A lagging server may still report `Serving` from before the migration. Believe it only if it
+    // has a leader, or has applied the change of mode with which the migration began.
     let is_current = report.has_leader || report.index >= mode_index;
     is_current && report.mode == Mode::Serving
 }
@@ -247,6 +252,8 @@ pub(super) fn next(facts: &Facts, progress: &Progress) -> Step {
     }
 }
 
+/// Chooses the next step, assuming that Tribune has a leader. The order matters: a stale snapshot
+/// is discarded before any wait, and a server of unknown liveness blocks every later step.
 fn next_if_tribune_has_leader(facts: &Facts, progress: &Progress) -> Step {
     let running = facts.with(Liveness::Running);
     if facts.is_serving {
@@ -298,6 +305,8 @@ fn is_stale(saved: &Saved, progress: &Progress, facts: &Facts) -> bool {
     if has_running_follower {
         return true;
     }
+    // The leader is silent, or was stopped on purpose, which is no sign of new writes. The snapshot
+    // must still be verified and trusted before Tribune serves.
     let Some(raft) = &facts.raft else {
         return false;
     };
@@ -325,6 +334,8 @@ fn before_freeze(
     if votes < quorum || !raft.is_leader {
         return Step::Wait(Wait::NoLeader);
     }
+    // First do all that leaves Consul writable: stop the spare servers, announce their stop, and
+    // record the leader. Stopping the last followers begins the outage.
     let has_spare_vote = votes > quorum;
     let spare = followers
         .iter()
@@ -384,6 +395,7 @@ impl Facts {
         found.map(|(name, _)| name.clone()).collect()
     }
 
+    /// True if the restore is recorded in `saved`, and Tribune confirms that it has that data.
     fn has_restored(&self, saved: &Saved) -> bool {
         saved.is_restored
             && self

@@ -181,6 +181,7 @@ impl<'a> Driver<'a> {
         match step {
             Step::StopSpare(name) => self.stop(console, &[name]),
             Step::Announce(names) => {
+                // Tribune already has this mode. The request only passes on the stopped servers.
                 self.tribune.set(Mode::Withdrawn, names.clone()).await?;
                 sleep(GOSSIP_TIME).await;
                 self.announced.extend(names);
@@ -206,6 +207,8 @@ impl<'a> Driver<'a> {
             Step::Discard => self.discard_snapshot(),
             Step::Restore => self.restore().await,
             Step::StopLeader(name) => {
+                // `decision` chooses this step only if the snapshot is restored, and Consul has
+                // committed nothing since it was taken. That is the verification.
                 self.mark_snapshot_verified()?;
                 self.stop(console, &[name])
             }
@@ -239,6 +242,8 @@ impl<'a> Driver<'a> {
             self.last_error = Some(error.to_string());
             return Ok(());
         }
+        // Consul refuses a snapshot if its last log entry changes the Raft membership. Append a
+        // harmless entry while Consul still has its quorum.
         consul::allow_snapshot(self.leader.client()?).await;
         self.journal.progress.lead = Some(lead);
         self.journal.quorum_ms = wall_ms();
@@ -263,6 +268,9 @@ impl<'a> Driver<'a> {
     }
 
     /// Records that the saved snapshot has every write that Consul has acknowledged.
+    ///
+    /// `is_verified` is saved to disk. `trusts_snapshot` is not, because Consul might run again
+    /// while no command watches it.
     fn mark_snapshot_verified(&mut self) -> Result<(), Failure> {
         let saved = self.journal.progress.saved.clone();
         if let Some(saved) = saved.filter(|saved| !saved.is_verified) {

@@ -81,6 +81,9 @@ impl Leader {
     }
 
     /// Reads `agent/self` from the current client. If there is none, first connects to `name`.
+    ///
+    /// An existing client must be the one for `name`. So callers clear `self.client` whenever they
+    /// turn to another server.
     async fn ask(&mut self, name: &str, servers: &Servers) -> Result<AgentInfo, Failure> {
         if self.client.is_none()
             && let Some(address) = servers.get(name)
@@ -138,6 +141,7 @@ fn raft_state(info: &AgentInfo, servers: &Servers) -> Option<RaftState> {
         is_leader: stats.get("state")? == "Leader",
         term: number("term")?,
         last_log_term: number("last_log_term")?,
+        // The log reaches at least as far as its last committed entry.
         last_log_index: number("last_log_index")?.max(commit_index),
         commit_index,
         is_applied: number("applied_index")? >= commit_index && number("fsm_pending")? == 0,

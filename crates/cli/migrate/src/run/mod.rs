@@ -239,6 +239,8 @@ async fn require_finished_move(report: &ModeReport) -> Result<(), Failure> {
     if !alive.is_empty() {
         return Err(Failure::text(Halt::BothRun(alive).to_string()));
     }
+    // Tribune serves without a restore, so no move has taken place. Had its servers found Consul's
+    // in the pool, they would have started by refusing writes.
     if report.restored_backup_index.is_none() {
         return Err(Failure::text(NOT_IN_POOL));
     }
@@ -266,7 +268,7 @@ async fn undo(
         .map_err(|halt| Failure::text(halt.to_string()))?;
     // Consul must not be restarted if Tribune has begun to accept writes. `report` could be stale
     // on that point, if its server has only just found the leader. So also try a consistent read,
-    // which Tribune answers only once it accepts writes.
+    // which Tribune answers only once it accepts writes. The helper works with both products.
     if journal.stage == Stage::Switching && consul::confirm_leader(&tribune.client).await.is_ok() {
         return Err(Failure::text(Halt::HasServed.to_string()));
     }
@@ -309,6 +311,7 @@ async fn start_consul_servers(
     let is_started =
         |name: &String, liveness| liveness == Liveness::Running || switched_off.contains(name);
     loop {
+        // `is_started` already excuses the servers that are switched off, so the probe need not.
         let not_running = starts
             .ask_for_rest(console, servers, NONE_SWITCHED_OFF, is_started)
             .await?;

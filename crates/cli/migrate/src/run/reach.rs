@@ -135,6 +135,9 @@ impl PortTests {
 
     /// Returns an agent's bind address. Only the agent's HTTP API reveals it, so the advertised
     /// address is assumed for an agent that was not tested through its API.
+    ///
+    /// Returns `None` for an agent that binds to all addresses. Its own test already used the
+    /// address from which its calls come, so no test from this machine is needed.
     fn bind_ip_of(&self, agent: &Member) -> Option<IpAddr> {
         match self.test_of(&agent.name) {
             Some(test) => test.bind_ip,
@@ -165,6 +168,8 @@ impl PortTests {
                 "No client agent could try the ports of the new servers{cause}. Check -agent-addr."
             )));
         }
+        // An agent that this command has tested from its own machine needs no warning. Each other
+        // agent gets one if it has run no test, or has run it from the wrong source address.
         let not_tested_from_here =
             || names().filter(|name| !self.by_this_command.contains_key(*name));
         let untried = listed(not_tested_from_here().filter(|name| self.test_of(name).is_none()));

@@ -83,7 +83,9 @@ async fn default_token(anonymous: &Client) -> DefaultToken {
         .await
     {
         Ok(_) => DefaultToken::None,
+        // The server has a default token, which its cluster does not know.
         Err(error) if error.status() == Some(403) => DefaultToken::Unresolved,
+        // There is no telling whether the server has a default token.
         Err(_) => DefaultToken::Unknown,
     }
 }
@@ -152,6 +154,8 @@ fn readable(servers: &ServerSettings) -> impl Iterator<Item = (&str, &SecuritySe
 
 fn differences_of<'a>(old: &'a SecuritySettings, new: &'a SecuritySettings) -> Vec<Difference<'a>> {
     let mut differences = Vec::new();
+    // Skip the settings of features that the old server has turned off, since they protect nothing
+    // that the move could lose.
     for setting in table::all().filter(|setting| !old.without_effect.contains(setting.key())) {
         if let Some(old_value) = old.values.get(setting.key())
             && let Some(new_value) = new.values.get(setting.key())

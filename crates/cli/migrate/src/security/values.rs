@@ -53,6 +53,8 @@ pub(super) enum DefaultToken {
 
 impl SecuritySettings {
     /// Returns the security settings of a running server, from what it reports about itself.
+    ///
+    /// That report hides tokens, so the caller must fill in `default_token`.
     pub(super) fn of_server(agent: AgentSelf) -> SecuritySettings {
         let version = ConsulVersion::of(&agent.config.version);
         let mut config = Json::Object(agent.debug_config);
@@ -129,6 +131,8 @@ pub(crate) fn default_settings() -> Settings {
 
 /// Describes the value that a setting has in the configuration `files`.
 fn describe_in_files(setting: &Setting, files: &Settings) -> String {
+    // A listener always has three keys: its port, its address, and the address to use if none is
+    // set.
     if let (Form::Listener, [port_key, address_key, fallback_key]) = (setting.form, setting.keys) {
         let is_closed = files.get::<i64>(port_key) <= 0;
         if is_closed {
@@ -159,6 +163,9 @@ fn value_in_files(files: &Settings, key: &str) -> Json {
 
 /// Words the values of one setting for the operator. Settings with the same effect get the same
 /// text.
+///
+/// `values` has one entry for each place in which the setting can appear. Only `Switch` and
+/// `Presence` look beyond the first.
 fn describe(form: Form, values: &[Json]) -> String {
     let first = values.first().unwrap_or(&Json::Null);
     let text = first.as_str().unwrap_or_default();
@@ -184,6 +191,7 @@ fn describe(form: Form, values: &[Json]) -> String {
         // Treat a minimum of TLS 1.0, 1.1 or 1.2 as the same value. Tribune does not support
         // versions below 1.2, so it could never match a lower minimum exactly.
         Form::TlsVersion => "below TLSv1_3".to_owned(),
+        // A running server may report the mode as a number, while a file gives its name.
         Form::RateMode => match first.as_u64() {
             Some(0) => "disabled".to_owned(),
             Some(1) => "permissive".to_owned(),

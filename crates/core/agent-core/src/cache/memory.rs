@@ -80,6 +80,7 @@ impl<Task> DnsMemory<Task> {
     ) -> Option<CachedDnsAnswer> {
         if let Some(topic) = view_topic(cache, query) {
             let found = cache.view(context, &topic, token)?;
+            // Data has an age only while no server is streaming its changes.
             let is_stale = found.age.is_some();
             if is_stale && context.is_connected {
                 return None;
@@ -161,6 +162,8 @@ impl<Task> DnsMemory<Task> {
                 .permissions
                 .keeps_answer(permissions == followed.permissions);
         if !keeps_old_answer {
+            // An unused query is not dropped while its old answer is kept, because that answer
+            // could not be fetched again during the outage.
             if followed.used_at + IDLE_MAX < now {
                 self.queries.remove(key);
                 return None;

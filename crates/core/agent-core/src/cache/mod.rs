@@ -1,13 +1,14 @@
 //! The copies of cluster data that a client agent can serve without asking a server, and the rules
 //! for who may read them and how old they may be.
 //!
-//! A *view* is the agent's local copy of some data, which a server keeps up to date. A *keeper* is
+//! A *view*, or *local copy*, is some data that a server keeps up to date. A *keeper* is
 //! another client agent that stores services for use while no server is reachable.
 //!
 //! [`ClientRead`] chooses between a view, a server, a keeper and the last answer to the same query.
 //! [`DnsMemory`] does so for DNS, which cannot wait. Both only return steps: the calling code does
 //! the I/O, and builds the answers.
-//! Invariant: no view, and no list from a keeper, answers once it is older than `max_stale`.
+//! Invariant: no view, and no list from a keeper, answers once it is older than `max_stale`,
+//! which is `age_max` in the code.
 
 mod answers;
 mod context;
@@ -86,6 +87,8 @@ impl ClientCache {
     ///
     /// The cached answer is the fallback for when the agent stops mirroring that data, so it must
     /// not fall behind.
+    ///
+    /// Returns false if no answer is cached, because there is then nothing to refresh.
     pub fn is_outdated(&mut self, key: &Bytes, found: &Found) -> bool {
         self.answers
             .find(key)
@@ -109,6 +112,7 @@ impl ClientCache {
         };
         let confirmed = Confirmation {
             at: context.now,
+            // Data without an age is being streamed from a server, and so is current now.
             age: found.age.unwrap_or_default(),
         };
         let version = Some(found.version);
@@ -149,6 +153,8 @@ impl ClientCache {
         let mut views = self
             .views
             .services(context.now, context.wall_ms, only_token.as_ref());
+        // Without permissions, `views` has only data that a server has filtered for this token. So
+        // it needs no further filtering.
         let permissions = permissions.unwrap_or(Permissions::All);
         // `age` is `None` for a service whose changes a server is streaming to this agent. Its data
         // is as fresh as the last message from a server, so use that message's age.
@@ -180,6 +186,8 @@ impl ClientCache {
         let found = self
             .views
             .find(context.now, context.wall_ms, topic, token)?;
+        // A copy without an age is being streamed from a server. If that server falls silent,
+        // `ClientRead` applies the limit to the time since its last message.
         if found.age.is_some_and(|age| !self.may_answer(age)) {
             return None;
         }

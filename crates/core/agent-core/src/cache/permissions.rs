@@ -18,7 +18,7 @@ const CACHE_BYTES_MAX: usize = 16 << 20;
 /// While one request renews outdated permissions, other requests may keep using them for this long.
 const RENEWAL_TIME: Duration = Duration::from_secs(2);
 
-/// Decides a token's permissions when its cache entry has expired and no server answers.
+/// Decides a token's permissions when its cache entry is outdated and no server answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DownPolicy {
     /// While no server can resolve a token, treat it as a token without policies under a default
@@ -102,9 +102,11 @@ impl PermissionCache {
         } else if context.now < fresh_until {
             PermissionStep::Use(permissions)
         } else if self.down_policy == DownPolicy::AsyncCache {
-            self.keep(caller, &permissions, context.now + RENEWAL_TIME);
+            self.store(caller, &permissions, context.now + RENEWAL_TIME);
             PermissionStep::UseAndRenew(permissions)
         } else {
+            // Only `ExtendCache` falls back on the outdated permissions, so only it stops waiting
+            // early.
             let wait_max = if self.down_policy == DownPolicy::ExtendCache {
                 Some(STALE_WAIT_MAX)
             } else {
@@ -128,9 +130,10 @@ impl PermissionCache {
         let allows_by_default = true;
         let rules = match (self.down_policy, outdated) {
             (DownPolicy::Allow, _) => TokenRules::none(allows_by_default),
+            // These rules deny everything.
             (DownPolicy::Deny, _) => TokenRules::unchecked(),
             (_, Some(permissions)) => {
-                self.keep(caller, &permissions, asked_at + RENEWAL_TIME);
+                self.store(caller, &permissions, asked_at + RENEWAL_TIME);
                 return Some(permissions);
             }
             (_, None) if self.denies_by_default() => return None,
@@ -141,7 +144,7 @@ impl PermissionCache {
 
     /// Caches the permissions that a server has just sent for a caller.
     pub fn confirm(&mut self, asked_at: Duration, caller: &Caller, permissions: &Permissions) {
-        self.keep(caller, permissions, asked_at.saturating_add(self.ttl));
+        self.store(caller, permissions, asked_at.saturating_add(self.ttl));
     }
 
     /// Returns a token's cached permissions, even if their TTL has passed. Returns `None` if none
@@ -168,14 +171,16 @@ impl PermissionCache {
     }
 
     /// Loads a token's ACL rules that the agent saved before it restarted. They enter the cache as
-    /// already expired, so the agent still tries to fetch current ones from a server. Does nothing
+    /// already outdated, so the agent still tries to fetch current ones from a server. Does nothing
     /// if the token's permissions are already cached.
     pub fn recall(&mut self, caller: &Caller, rules: TokenRules) {
         let is_cached = self.entries.find(caller, |_| Some(())).is_some();
         if !is_cached {
             let permissions = self.resolver.with_own_default(caller, Some(rules));
+            // Zero is the agent's start. `find` drops the entry once a server is heard a day after
+            // that.
             let already_outdated = Duration::ZERO;
-            self.keep(caller, &permissions, already_outdated);
+            self.store(caller, &permissions, already_outdated);
         }
     }
 
@@ -186,7 +191,7 @@ impl PermissionCache {
         entry.filter(|(_, fresh_until)| !context.has_expired(*fresh_until))
     }
 
-    fn keep(&mut self, caller: &Caller, permissions: &Permissions, fresh_until: Duration) {
+    fn store(&mut self, caller: &Caller, permissions: &Permissions, fresh_until: Duration) {
         self.entries.insert(
             caller.clone(),
             (permissions.clone(), fresh_until),

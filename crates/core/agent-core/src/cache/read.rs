@@ -128,30 +128,30 @@ pub struct ClientRead<'a> {
     /// The key for finding this query's data among the data that the agent mirrors from the
     /// servers. It consists of the data's topic and the caller's token. `None` if the agent cannot
     /// mirror the data for this kind of query.
-    view: Option<(FeedTopic, TokenId)>,
+    view_key: Option<(FeedTopic, TokenId)>,
     /// The agent mirrors data by following the servers' stream of changes. This is the stream
     /// position that the query's data had reached when this blocking query began to wait.
     waits_from: Option<Position>,
     /// True if the read was sent to a server that has not answered yet, but still may.
     is_server_pending: bool,
     /// The caller's permissions, used to filter a list of instances that another client agent
-    /// supplies during an outage.
-    permissions: Option<Permissions>,
+    /// supplies during an outage. `ask_keepers` sets them, and `use_newest` takes them.
+    keeper_permissions: Option<Permissions>,
     /// The last answer to this query, held here while the caller's permissions are resolved.
     remembered: Option<RememberedAnswer>,
 }
 
 impl<'a> ClientRead<'a> {
     pub fn new(query: &Query, caller: &'a Caller, key: &'a Bytes, mode: ReadMode) -> Self {
-        let view = FeedTopic::of(query).map(|topic| (topic, caller.digest()));
+        let view_key = FeedTopic::of(query).map(|topic| (topic, caller.digest()));
         Self {
             caller,
             key,
             mode,
-            view,
+            view_key,
             waits_from: None,
             is_server_pending: false,
-            permissions: None,
+            keeper_permissions: None,
             remembered: None,
         }
     }
@@ -164,7 +164,7 @@ impl<'a> ClientRead<'a> {
         context: &CacheContext,
         index: Index,
     ) -> WaitStep {
-        let Some((topic, token)) = &self.view else {
+        let Some((topic, token)) = &self.view_key else {
             return WaitStep::OnServer;
         };
         let Some(Found {
@@ -189,6 +189,8 @@ impl<'a> ClientRead<'a> {
         // an index that has gone backwards.
         let is_replaced =
             start.scope != content.position.scope || start.index > content.position.index;
+        // `content.index` is the index that the query returns. `content.position`, above, is how
+        // far the stream of changes has been read.
         let has_changed = content.index.index > index;
         let view_can_answer = has_changed && self.mode.accepts_copy;
         if is_replaced || view_can_answer {
@@ -253,7 +255,7 @@ impl<'a> ClientRead<'a> {
         if self.mode.is_internal {
             return;
         }
-        let Some((topic, _)) = &self.view else {
+        let Some((topic, _)) = &self.view_key else {
             return;
         };
         // Mirroring a query's data on the agent pays off only if the query recurs. Reads of KV
@@ -280,9 +282,11 @@ impl<'a> ClientRead<'a> {
         context: &CacheContext,
         input: &ReadInput,
     ) -> Option<ReadStep> {
-        let (topic, token) = self.view.as_ref()?;
+        let (topic, token) = self.view_key.as_ref()?;
         let found = cache.view(context, topic, token)?;
         let gets_live_changes = found.age.is_none();
+        // Both are Raft log indexes: that of the copy, and the highest that any client may have
+        // seen.
         let is_older_than_seen = found.content.at.0 < context.shown_at;
         let is_behind = !gets_live_changes || is_older_than_seen;
         // The age to report with the answer, or `None` if the data is current.
@@ -319,13 +323,15 @@ impl<'a> ClientRead<'a> {
         context: &CacheContext,
         access: KeeperAccess,
     ) -> Option<ReadStep> {
-        let Some((FeedTopic::Service(service), _)) = &self.view else {
+        let Some((FeedTopic::Service(service), _)) = &self.view_key else {
             return None;
         };
         let last_permissions = cache.permissions.last(context, self.caller)?;
-        let permissions = self.permissions.insert(last_permissions);
+        let permissions = self.keeper_permissions.insert(last_permissions);
         // If the servers use ACLs but this agent does not, it cannot filter out the instances that
         // the caller may not see. It must then not fetch instances from other client agents.
+        //
+        // An agent without ACLs gives every caller `Permissions::All`.
         let can_filter = !access.is_checked || *permissions != Permissions::All;
         let may_ask = can_filter && context.wall_ms < access.until_ms;
         if !may_ask {
@@ -348,10 +354,12 @@ impl<'a> ClientRead<'a> {
             .remembered
             .as_ref()
             .map(|last| last.confirmed.age(context.now));
-        let permissions = self.permissions.take();
+        let permissions = self.keeper_permissions.take();
         if let (Some(list), Some(permissions)) = (list, permissions) {
             let age = Duration::from_millis(context.wall_ms.saturating_sub(list.seal.at_ms));
             let listed_at = context.now.saturating_sub(age);
+            // `may_answer` applies the operator's limits. `has_expired` also rejects a list that is
+            // a day older than the last contact with a server.
             let is_usable = cache.may_answer(age) && !context.has_expired(listed_at);
             let is_newer = last_age.is_none_or(|last_age| age < last_age);
             if is_usable && is_newer {
@@ -361,7 +369,7 @@ impl<'a> ClientRead<'a> {
         if self.remembered.is_some() {
             ReadStep::ResolvePermissions
         } else {
-            self.refuse(Refusal::NoUsableCopy)
+            self.refuse_or_wait(Refusal::NoUsableCopy)
         }
     }
 
@@ -375,17 +383,17 @@ impl<'a> ClientRead<'a> {
         permissions: Option<Permissions>,
     ) -> ReadStep {
         let (Some(last), Some(permissions)) = (self.remembered.take(), permissions) else {
-            return self.refuse(Refusal::PermissionsUnknown);
+            return self.refuse_or_wait(Refusal::PermissionsUnknown);
         };
         let has_same_permissions = permissions == last.permissions;
         if !cache.permissions.keeps_answer(has_same_permissions) {
-            return self.refuse(Refusal::PermissionsChanged);
+            return self.refuse_or_wait(Refusal::PermissionsChanged);
         }
         ReadStep::FromLastAnswer(last.rows, last.confirmed.age(context.now))
     }
 
     /// Fails the read, unless a server may still answer it.
-    fn refuse(&self, refusal: Refusal) -> ReadStep {
+    fn refuse_or_wait(&self, refusal: Refusal) -> ReadStep {
         if self.is_server_pending {
             ASK_SERVER_WITHOUT_LIMIT
         } else {

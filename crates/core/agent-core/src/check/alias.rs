@@ -32,6 +32,7 @@ const ROUNDS: usize = 2;
 pub(crate) fn follow(state: &mut State) {
     let mut postponed = SortedSet::new();
     for _ in 0..ROUNDS {
+        // `due` holds the services that have changed, and `of` pairs each target with its aliases.
         let changed_targets = std::mem::take(&mut state.checks.aliases.due);
         if state.checks.aliases.of.is_empty() || changed_targets.is_empty() {
             break;
@@ -47,9 +48,12 @@ pub(crate) fn follow(state: &mut State) {
                 continue;
             }
             let (status, output) = alias_result(state, &target);
+            // Store the result. If the status changes, the alias's own service becomes due for the
+            // next round.
             run::follow(state, &id, status, output);
         }
     }
+    // This drops what the last round has made due, which ends a cycle of aliases.
     state.checks.aliases.due = postponed;
 }
 
@@ -73,6 +77,7 @@ fn aliases_of(state: &State, changed: &SortedSet<ServiceId>) -> Vec<(ServiceId, 
 /// Computes the status and output of an alias check of the service `target`.
 fn alias_result(state: &State, target: &ServiceId) -> (CheckStatus, String) {
     if !state.services.contains_key(target) {
+        // The second argument is the node's name, which is empty for this agent's own node.
         let text = messages::alias_service_unknown(target.as_str(), "");
         return (CheckStatus::Critical, text);
     }
@@ -84,6 +89,8 @@ fn alias_result(state: &State, target: &ServiceId) -> (CheckStatus, String) {
     let target_checks = target_check_ids.filter_map(find_check);
     // Leave out the node's own alias checks. Otherwise a node-level alias check would be an input
     // to its own status, and once critical it would stay critical forever.
+    //
+    // `Run::Alias` mirrors a service of this agent, and `Run::Follow` reads from the catalog.
     let is_alias = |check: &&Check| matches!(check.plan.run, Run::Alias(_) | Run::Follow(..));
     let node_checks = node_check_ids
         .filter_map(find_check)

@@ -25,7 +25,8 @@ use crate::state::State;
 /// of a probe.
 const RESULTS_WAIT_MAX: Duration = Duration::from_secs(10);
 /// After replacing a Consul agent, this agent runs no probe until this long after its start. A
-/// check may target one of the agent's own ports, which may not be open yet.
+/// check may target one of the agent's own ports, which may not be open yet. Points in time
+/// are durations since the agent's start.
 const FIRST_RUN_AT: Duration = INTERVAL_MIN;
 
 /// Called when this agent replaces a Consul agent. Lists the checks whose last status must be
@@ -37,6 +38,7 @@ pub(crate) fn begin(state: &mut State, saved: &SortedSet<CheckId>) {
     let mut unknown = SortedSet::new();
     for (id, check) in state.checks.by_id() {
         let needs_lookup = match check.plan.run {
+            // `Run::Follow` is an alias check of another node.
             Run::Probe(_) | Run::Follow(..) => true,
             Run::Ttl(_) => !saved.contains(id),
             Run::Alias(_) | Run::Fixed => false,
@@ -60,6 +62,7 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
         return;
     };
     let mut unknown = std::mem::take(unknown);
+    // A check that was removed, or has got a result meanwhile, needs no status from the catalog.
     unknown.retain(|id| state.checks.get(id).is_some_and(lacks_result));
     retry_remote_aliases(state, &unknown);
 

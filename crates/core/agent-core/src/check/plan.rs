@@ -172,6 +172,7 @@ pub(crate) fn plan(
             ("tcp", probe(check, spec, eager))
         }
         (Some((kind, api_name)), _) => (api_name, run_of_kind(check, kind, limits)?),
+        // `refuse_contradictions` has already refused this case, with the same message.
         (None, None) => return Err(invalid(messages::CHECK_NEEDS_TTL)),
     };
 

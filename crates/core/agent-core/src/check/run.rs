@@ -72,7 +72,8 @@ pub(crate) fn begin(state: &mut State, id: &CheckId) {
             let spread = FIRST_RUN_WAIT_MAX - FIRST_RUN_WAIT_MIN;
             let latest = FIRST_RUN_WAIT_MIN + state.schedule.random(spread);
             let earliest = state.settings.check_delays.first_run.min(every);
-            let wait = state.schedule.random(every).min(latest).max(earliest);
+            let within_interval = state.schedule.random(every);
+            let wait = within_interval.min(latest).max(earliest);
             state
                 .schedule
                 .timers
@@ -200,6 +201,7 @@ fn start(state: &mut State, id: &CheckId) {
         .schedule
         .limiter
         .enter((id.clone(), check.generation), class);
+    // If the limiter refuses, it queues the check, and `start_waiting` tries again.
     if !may_start {
         return;
     }
@@ -245,6 +247,7 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     }
 
     check.history.run_state = RunState::Idle;
+    // The probe really began `result.waited` after this core requested it.
     let late = requested_at.saturating_sub(due) + result.waited;
     let began = requested_at + result.waited;
     check.history.last = Some(LastRun {
@@ -353,6 +356,7 @@ pub(crate) fn on_removal_due(state: &mut State, id: &CheckId) {
         return;
     }
     if has_probe(check) {
+        // The next result decides, even that of a probe which is already under way.
         check.is_last_chance = true;
         let now = state.now;
         on_due(state, id, now);
@@ -572,7 +576,10 @@ fn set_status(state: &mut State, id: &CheckId, status: CheckStatus, output: Stri
         return;
     }
 
-    let is_first_result = check.history.results == 1 && !matches!(check.plan.run, Run::Alias(_));
+    // `on_judged` has already counted this result. An alias only repeats the results of other
+    // checks.
+    let is_first_own_result =
+        check.history.results == 1 && !matches!(check.plan.run, Run::Alias(_));
     let row = Arc::make_mut(&mut check.row);
     row.status = status;
     row.output = output;
@@ -582,7 +589,7 @@ fn set_status(state: &mut State, id: &CheckId, status: CheckStatus, output: Stri
 
     // A new check is critical before it has run, so a first failure does not change its status.
     // That failure is still reported, because it is the first to give a reason.
-    let is_first_non_passing = is_first_result && row.status != CheckStatus::Passing;
+    let is_first_non_passing = is_first_own_result && row.status != CheckStatus::Passing;
     if has_status_changed || is_first_non_passing {
         state.effects.push(Effect::Note(Note::CheckChanged {
             check: id.clone(),

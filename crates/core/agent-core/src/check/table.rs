@@ -84,6 +84,8 @@ impl CheckTable {
         }
         self.exposes.check_moved(&service);
         self.by_service.remove(&(service.clone(), id.clone()));
+        // Recompute the aliases of the check's service. A check of the node has the empty service
+        // id, which rightly selects all aliases. For a new check, `State::check_changed` does this.
         self.aliases.due.insert(service);
         true
     }

@@ -53,17 +53,17 @@ pub(super) struct Connections {
     /// The connection that is being opened.
     dialled: Option<(ConnectionId, SocketAddr)>,
     /// When the agent gives up on the connection that is being opened.
-    dialled_until: Duration,
+    dial_deadline: Duration,
     /// How long the next server has to accept a connection.
-    dial_time: Duration,
+    dial_timeout: Duration,
     /// Earlier connections that stay open because requests are still outstanding on them.
     replaced: SortedMap<ConnectionId, SocketAddr>,
     /// When the next server is dialled.
-    dial_at: Duration,
+    next_dial_at: Duration,
     /// The current backoff: how long to wait before dialling again if every server has failed.
     backoff: Duration,
     /// True if the current server seems unhealthy, so that another one is tried as well.
-    is_suspected: bool,
+    wants_other_server: bool,
     /// Since when the current server has had no leader.
     leaderless_since: Option<Duration>,
     /// How long the current server may have no leader before the agent tries another one.
@@ -88,12 +88,12 @@ impl Connections {
             last_connection_id: 0,
             current: None,
             dialled: None,
-            dialled_until: Duration::ZERO,
-            dial_time: DIAL_FIRST,
+            dial_deadline: Duration::ZERO,
+            dial_timeout: DIAL_FIRST,
             replaced: SortedMap::new(),
-            dial_at: Duration::ZERO,
+            next_dial_at: Duration::ZERO,
             backoff: RETRY_FIRST,
-            is_suspected: false,
+            wants_other_server: false,
             leaderless_since: None,
             leaderless_max: LEADERLESS_FIRST,
             rng: ChaCha8Rng::from_seed(seed),
@@ -140,7 +140,7 @@ impl Connections {
 
     /// True if the current server seems unhealthy or has no leader, so another one may do better.
     pub fn is_suspected(&self) -> bool {
-        self.is_suspected || self.leaderless_since.is_some()
+        self.wants_other_server || self.leaderless_since.is_some()
     }
 
     /// Marks the current server as possibly unhealthy, so that the agent dials another one. The
@@ -150,8 +150,8 @@ impl Connections {
         if let Some((_, address)) = self.current {
             self.failed.insert(address);
         }
-        self.is_suspected = true;
-        self.dial_at = now;
+        self.wants_other_server = true;
+        self.next_dial_at = now;
     }
 
     /// Records whether the current server has a leader. If it has had none for too long, the agent
@@ -172,15 +172,15 @@ impl Connections {
     /// when the next one may start.
     pub fn next_deadline(&self) -> Option<Duration> {
         match self.dialled {
-            Some(_) => Some(self.dialled_until),
+            Some(_) => Some(self.dial_deadline),
             None if self.servers.is_empty() => None,
-            None => Some(self.dial_at),
+            None => Some(self.next_dial_at),
         }
     }
 
     /// The connection that is being opened, if its server has not accepted it in time.
     pub fn late(&self, now: Duration) -> Option<ConnectionId> {
-        if now < self.dialled_until {
+        if now < self.dial_deadline {
             return None;
         }
         self.dialled.map(|(connection, _)| connection)
@@ -191,14 +191,14 @@ impl Connections {
         self.servers = servers;
         match self.current_server() {
             Some(current) if !self.servers.contains(&current) => self.suspect(now),
-            None if has_new_server => self.dial_at = now,
+            None if has_new_server => self.next_dial_at = now,
             _ => {}
         }
     }
 
     /// The server to dial now, if one is due.
     pub fn dial(&mut self, now: Duration) -> Option<(ConnectionId, SocketAddr)> {
-        if self.dialled.is_some() || now < self.dial_at {
+        if self.dialled.is_some() || now < self.next_dial_at {
             return None;
         }
         let untried: Vec<SocketAddr> = self.servers.difference(&self.failed).copied().collect();
@@ -208,19 +208,21 @@ impl Connections {
             untried
         };
         let address = self.choose(&choices)?;
+        // A suspected server is chosen only if no untried one is left. There is then no better
+        // server, so stay.
         if self.current_server() == Some(address) {
-            self.dial_at = self.stay_until(now);
+            self.next_dial_at = self.stay_until(now);
             return None;
         }
 
         self.last_connection_id += 1;
         self.dialled = Some((ConnectionId(self.last_connection_id), address));
-        let dial_time_min = if self.is_remote {
+        let dial_timeout_min = if self.is_remote {
             DIAL_REMOTE
         } else {
             Duration::ZERO
         };
-        self.dialled_until = now + self.dial_time.max(dial_time_min);
+        self.dial_deadline = now + self.dial_timeout.max(dial_timeout_min);
         self.dialled
     }
 
@@ -238,13 +240,13 @@ impl Connections {
         }
         self.failed.clear();
         self.backoff = RETRY_FIRST;
-        self.dial_time = DIAL_FIRST;
-        self.is_suspected = false;
+        self.dial_timeout = DIAL_FIRST;
+        self.wants_other_server = false;
         if self.leaderless_since.is_some() {
             self.leaderless_since = None;
             self.leaderless_max = (self.leaderless_max * 2).min(LEADERLESS_LONGEST);
         }
-        self.dial_at = self.stay_until(now);
+        self.next_dial_at = self.stay_until(now);
         Some(previous.map(|(id, _)| id))
     }
 
@@ -258,8 +260,9 @@ impl Connections {
             if !self.is_remote {
                 self.failed.insert(address);
             }
-            self.dial_at = now;
-            self.is_suspected = false;
+            self.next_dial_at = now;
+            // `leaderless_since` stays set, so `connected` still lengthens the wait for a leader.
+            self.wants_other_server = false;
             return ClosedConnection::Current;
         }
         if let Some((_, address)) = self.dialled.take_if(is_this) {
@@ -274,18 +277,20 @@ impl Connections {
         self.failed.insert(address);
         let is_connected = self.current.is_some();
         let has_untried = !self.servers.is_subset(&self.failed);
-        let should_try_another = self.is_suspected && has_untried;
+        let should_try_another = self.wants_other_server && has_untried;
+        // Stay with the current server: it was not due to be replaced, or all others have failed.
+        // The next search begins with all servers again.
         if is_connected && !should_try_another {
             self.failed.clear();
-            self.dial_at = self.stay_until(now);
+            self.next_dial_at = self.stay_until(now);
         } else if self.is_unreachable() {
             let wait = self.backoff;
             self.backoff = (wait * 2).min(RETRY_LONGEST);
-            self.dial_time = (self.dial_time * 2).min(DIAL_LONGEST);
+            self.dial_timeout = (self.dial_timeout * 2).min(DIAL_LONGEST);
             let jitter = random(&mut self.rng, wait / 2);
-            self.dial_at = now + wait - jitter;
+            self.next_dial_at = now + wait - jitter;
         } else {
-            self.dial_at = now;
+            self.next_dial_at = now;
         }
     }
 

@@ -85,6 +85,8 @@ struct Request<W> {
     /// How many times this request has lost the only connection on which it was awaiting an answer.
     /// The request fails when this reaches `LOSSES_MAX`.
     losses: u32,
+    /// When the request fails. While it is unsent, this limits the wait for a server. Once it is
+    /// sent, this is `begun_at` plus `answer_wait`.
     deadline: Option<Duration>,
 }
 
@@ -202,6 +204,7 @@ impl<W> ServerRequests<W> {
             RequestKind::Wait => {
                 self.blocking_queries.insert(body.clone(), number);
             }
+            // `Sync` is a write that the agent itself retries later.
             RequestKind::Write | RequestKind::Sync => {
                 self.writes.insert(number);
             }
@@ -371,6 +374,8 @@ impl<W> ServerRequests<W> {
         number: u64,
     ) -> Option<AnsweredRequest<W>> {
         let request = self.requests.get_mut(&number)?;
+        // The last attempt stays counted, because `answered` takes `sends` to include the attempt
+        // that it completes.
         if request.sent_to.len() > 1 && request.sent_to.contains(&connection) {
             request.sends -= 1;
         }
@@ -495,6 +500,7 @@ impl<W> ServerRequests<W> {
                 ServerState::Suspect => self.connections.suspect(now),
                 ServerState::Gone => return self.give_up(now, connection),
             }
+            // Offer the next id, and use it up only if a status request is really sent.
             if let Some(number) = self.watch.ask(now, oldest_begun_at, self.last_number + 1) {
                 self.last_number = number;
                 self.effects
@@ -514,6 +520,8 @@ impl<W> ServerRequests<W> {
         kind.waits_for_server() && !self.connections.is_remote
     }
 
+    /// Closes a connection. This calls `tick` again through `closed`. The recursion ends, because
+    /// each call removes a connection, and a new attempt is not yet overdue.
     fn give_up(&mut self, now: Duration, connection: ConnectionId) {
         self.effects.push(ServerEffect::Close(connection));
         self.closed(now, connection);
@@ -527,6 +535,9 @@ impl<W> ServerRequests<W> {
 
     /// When the oldest unanswered request began, as derived from the earliest deadline. Blocking
     /// queries and streams have no deadline and do not count.
+    ///
+    /// This is right only for requests that have been sent. It is used only while the agent is
+    /// connected, and then all of them have been.
     fn oldest_begun_at(&self) -> Option<Duration> {
         let (earliest_deadline, _) = self.deadlines.first()?;
         Some(earliest_deadline.saturating_sub(self.answer_wait()))
@@ -630,7 +641,7 @@ impl<W> ServerRequests<W> {
         };
         // Writes are numbered in order. All writes up to and including this number are finished, so
         // the server is told that the agent will not ask for their results again.
-        let answered = self
+        let answered_up_to = self
             .writes
             .first()
             .map_or(self.last_number, |first_unanswered| first_unanswered - 1);
@@ -648,7 +659,7 @@ impl<W> ServerRequests<W> {
         };
         let sent = SentRequest {
             number,
-            answered,
+            answered: answered_up_to,
             remaining,
             body: request.body.clone(),
         };

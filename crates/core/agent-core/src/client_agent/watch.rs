@@ -95,6 +95,8 @@ impl ServerWatch {
     }
 
     /// The server has sent its status by itself, which postpones the next status request.
+    ///
+    /// A request that is already due is not postponed, but one that `ask_by` has set for later is.
     pub fn reported(&mut self, now: Duration) {
         if self.pending.is_none() && self.next_ask_at > now {
             self.next_ask_at = now + STATUS_INTERVAL;
@@ -178,9 +180,9 @@ impl ServerWatch {
             // Reset the backoff if this is a new problem. That is the case if the oldest unanswered
             // request began after the previous backoff had ended, so that all earlier requests have
             // finished.
-            let has_helped =
+            let is_new_problem =
                 oldest_began_at.is_some_and(|began_at| began_at >= self.backoff_ends_at);
-            let wait = if has_helped {
+            let wait = if is_new_problem {
                 UNFINISHED_FIRST
             } else {
                 self.next_backoff
