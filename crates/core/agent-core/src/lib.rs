@@ -196,6 +196,7 @@ impl AgentCore {
     /// True if the catalog write under way only retries items that were denied before, so that
     /// another denial need not be reported.
     pub fn is_repeating_denied(&self) -> bool {
+        // `repeated` holds the denied items that are being retried unchanged.
         self.state
             .sync
             .items_under_way()
@@ -261,7 +262,8 @@ impl AgentCore {
             Input::Tick | Input::Suspended(_) => {}
             Input::Request(id, request) => {
                 self.on_request(id, *request);
-                // The permissions that `authorize` has stored apply to only this request.
+                // The permissions that `authorize` has stored apply to only this request. They
+                // grant nothing here: they only choose the token that deregisters a removed item.
                 self.state.tokens.of_request = Permissions::All;
             }
             Input::Probed(result) => run::on_result(&mut self.state, *result),
@@ -269,6 +271,8 @@ impl AgentCore {
             Input::Proposed(result) => self.on_proposed(result),
             Input::Catalog(snapshot) => {
                 anti_entropy::on_catalog(&mut self.state, &snapshot);
+                // `on_catalog` pauses the writes if another agent has this node's name. Otherwise,
+                // an agent that replaces a Consul agent takes its checks' statuses from `snapshot`.
                 let are_writes_paused = self.state.sync.is_held;
                 if are_writes_paused {
                     self.stop_waiting_for_catalog();
@@ -280,7 +284,7 @@ impl AgentCore {
                 anti_entropy::on_catalog_unavailable(&mut self.state);
                 self.stop_waiting_for_catalog();
             }
-            Input::Persisted(saved) => self.on_persisted(saved),
+            Input::Persisted(result) => self.on_persisted(result),
             Input::NameHolder(holder) => anti_entropy::set_name_holder(&mut self.state, holder),
         }
 
@@ -288,6 +292,8 @@ impl AgentCore {
             self.on_timer(at, timer);
         }
 
+        // The flushes come last, so that they write what the other calls have changed.
+        // `count_results` may end the pause of catalog writes that follows a takeover from Consul.
         listeners::assign_listeners(&mut self.state);
         run::start_waiting(&mut self.state);
         run::watch_for_suspend(&mut self.state);
@@ -304,7 +310,7 @@ impl AgentCore {
         let state = &mut self.state;
         // These two counters show afterwards whether the request has queued anything for the
         // catalog (`touches`) or for the file of registrations (`put`).
-        let touches_before = state.sync.touches;
+        let catalog_changes_before = state.sync.touches;
         let put = state.journal.put;
         let waits_for_catalog = matches!(request, Request::SyncNow);
         // Services and checks from configuration files need not be saved before the reply, because
@@ -365,7 +371,7 @@ impl AgentCore {
             catalog_position: None,
             journal_lines: 0,
         };
-        let changes_catalog = state.sync.touches != touches_before;
+        let changes_catalog = state.sync.touches != catalog_changes_before;
         if waits_for_catalog || changes_catalog {
             // The client expects to find its change in the catalog after the reply. So write to the
             // catalog immediately, even if the last write there failed.
@@ -385,12 +391,14 @@ impl AgentCore {
             Timer::Ttl(check) => ttl::on_expired(state, &check),
             Timer::Remove(check) => run::on_removal_due(state, &check),
             Timer::Output(check) => state.check_changed(&check),
+            // A flapping check may have been stable for long enough to report its real status.
             Timer::Reuse(check) => run::on_reuse(state, &check),
             Timer::Follow(check) => remote_alias::on_due(state, &check),
             Timer::SuspendCheck => {}
             Timer::FullSync => anti_entropy::on_full_sync(state),
             Timer::RetryDenied => catalog_tokens::on_retry_due(state),
             Timer::Persist => journal::save(state),
+            // After a takeover from Consul, stop waiting for the first results of the checks.
             Timer::FirstResults => inherit::complete(state),
         }
     }
@@ -411,9 +419,9 @@ impl AgentCore {
     }
 
     /// Handles the result of a save. If it has failed, fails the requests that waited for it.
-    fn on_persisted(&mut self, saved: Result<(), String>) {
-        journal::on_persisted(&mut self.state, saved.is_ok());
-        let Err(reason) = saved else { return };
+    fn on_persisted(&mut self, result: Result<(), String>) {
+        journal::on_persisted(&mut self.state, result.is_ok());
+        let Err(reason) = result else { return };
         let lines_on_disk = self.state.journal.saved;
         for (id, _) in self
             .waiting

@@ -249,6 +249,8 @@ pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origi
     if let Some(old) = old {
         service.inherit_tags(old);
     }
+    // Unlike a check, a service from a configuration file is saved too. The saved definition holds
+    // the tags adopted from the catalog, and shows at the next start whether the file has changed.
     let is_already_saved = match origin {
         Origin::Request => false,
         Origin::File => old.is_some_and(|old| old.persisted == service.persisted),
@@ -316,6 +318,7 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
     // A check is "declared" if it comes from a configuration file.
     let was_declared = old.is_some_and(|old| old.is_declared);
     let is_declared_again = was_declared && origin == Origin::File;
+    // Warn if the check takes the id of another service's check, unless a reload merely moves it.
     if let Some(old) = old
         && old.persisted.service != service_id
         && !is_declared_again
@@ -323,6 +326,7 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
         note_replaced(&mut state.effects, &id, &old.persisted.service, &service_id);
     }
 
+    // Only a check from the API needs its definition saved. The others can be read again.
     match origin {
         Origin::Request => {
             let line = RegistrationLine::Check(&id, &ready.persisted);
@@ -336,6 +340,8 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
         Origin::File | Origin::Disk => {}
     }
 
+    // An eager check probes its service's own port rapidly while the service starts. It always
+    // begins anew, so that it runs at once after each registration.
     let is_unchanged = old.is_some_and(|old| {
         old.plan == ready.plan && old.persisted.service == service_id && !old.is_eager()
     });
@@ -397,6 +403,7 @@ fn replace_check(state: &mut State, ready: ReadyCheck, restored: Option<&Persist
         .get(&id)
         .map(|old| (old.row.status.clone(), old.row.output.clone()));
     if replaced.is_some() {
+        // Remove the old check from memory only. The new one takes its place everywhere else.
         state.remove_check(&id);
     }
     let (status, output) = match (replaced, restored) {
@@ -488,7 +495,8 @@ fn resume_ttl(state: &mut State, id: &CheckId, restored: Option<PersistedState>)
     }
 }
 
-/// Removes a check if it exists. Its ACL token is kept, to remove the check from the catalog too.
+/// Removes a check, if it exists, from memory, from the journal and from the catalog. Its ACL token
+/// is kept for the write to the catalog.
 pub(crate) fn drop_check(state: &mut State, id: &CheckId) {
     catalog_tokens::keep_token(state, Item::Check(id.clone()));
     if state.remove_check(id) {
@@ -530,6 +538,7 @@ pub(crate) fn ready_check(
     let target = registered.and_then(|service| service.target(&state.settings));
     let scope = CheckScope {
         target: target.as_deref(),
+        // The check may belong to a service, but it is not nested in the service's definition.
         within_service: false,
     };
     let is_service_unknown = !service.is_empty() && registered.is_none();
@@ -560,6 +569,8 @@ pub(crate) fn ready_check(
 
 /// Deregisters a service, its checks and its sidecar.
 pub(crate) fn remove_service(state: &mut State, id: &ServiceId) -> Result<(), RequestError> {
+    // The choice of a check's token depends on its service, so choose while the service exists.
+    // `drop_check` chooses again below, but does not replace a token that is already kept.
     if state.services.contains_key(id) {
         catalog_tokens::keep_token(state, Item::Service(id.clone()));
         for check in state.checks.of_service(id) {
@@ -584,7 +595,7 @@ pub(crate) fn remove_service(state: &mut State, id: &ServiceId) -> Result<(), Re
     Ok(())
 }
 
-/// Deregisters a check.
+/// Deregisters a check for a request. Unlike `drop_check`, fails if there is no such check.
 pub(crate) fn remove_check(state: &mut State, id: &CheckId) -> Result<(), RequestError> {
     if !state.checks.by_id().contains_key(id) {
         return Err(RequestError::NotFound(messages::unknown_check_id(

@@ -44,6 +44,8 @@ pub(crate) fn restore(
         }
     }
     for (id, check) in persisted.checks {
+        // `restore_check` silently drops a check whose service is gone, which is normal after a
+        // restart. After an import from Consul it is not, so tell the operator.
         let is_orphan = !check.service.is_empty() && !state.services.contains_key(&check.service);
         if is_orphan && persisted.inherits_statuses {
             let why = format!("its service \"{}\" is not registered", check.service);
@@ -63,6 +65,8 @@ pub(crate) fn restore(
 
 fn restore_service(state: &mut State, persisted: PersistedService) {
     let mut service = Service::new(persisted, &state.settings);
+    // The saved tags are not new. If a configuration file changes them, `declare` replaces this
+    // service with one whose tags count as new.
     service.has_new_tags = false;
     register::put_service(state, service, Origin::Disk);
 }

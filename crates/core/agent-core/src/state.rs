@@ -123,13 +123,14 @@ impl State {
             check.map(|check| check.row.clone()),
         ));
         // Alias checks that mirror this check's service must be recomputed. If the check was
-        // removed, `service` is `None`, but `remove_check` has already requested that.
+        // removed, `service` is `None`, but `CheckTable::remove` has already requested that.
         if let Some(service) = service {
             self.checks.aliases.due.insert(service);
         }
     }
 
-    /// Removes a check and its timers. Returns false if there is no such check.
+    /// Removes a check and its timers. Returns false if there is no such check. The caller must
+    /// publish the change with `check_changed`.
     pub fn remove_check(&mut self, id: &CheckId) -> bool {
         let existed = self.checks.remove(id);
         if existed {

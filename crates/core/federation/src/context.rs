@@ -24,7 +24,8 @@ pub struct Settings {
     pub primary: String,
     pub has_acl: bool,
     pub has_mesh: bool,
-    /// The value of `acl.enable_token_replication`.
+    /// The value of `acl.enable_token_replication`. `ServerContext::lacks_tokens` gives the value
+    /// that is in effect.
     pub has_all_tokens: bool,
     pub replication_token: Caller,
     pub initial_management: Caller,
@@ -53,6 +54,8 @@ impl<'a> ServerContext<'a> {
         &self.settings.datacenter
     }
 
+    /// Returns the name of the primary datacenter. The stored record overrides this server's
+    /// setting, which counts only until there is a record.
     pub fn primary(self) -> &'a str {
         self.view
             .copies()
@@ -94,6 +97,7 @@ impl<'a> ServerContext<'a> {
 
     /// Returns true if token replication is off. This datacenter then stores a global token only
     /// after a client has used that token here.
+    /// The stored stream overrides this server's setting.
     pub fn lacks_tokens(self) -> bool {
         match self.view.copies().streams().get(&CopyScope::Access) {
             Some(stream) => stream.settings.lacks_tokens,
@@ -107,6 +111,7 @@ impl<'a> ServerContext<'a> {
         if self.lacks_tokens() {
             return true;
         }
+        // A former primary had all tokens, whatever it skipped before it became the primary.
         !self.was_primary() && self.view.copies().has_skipped_tokens()
     }
 
@@ -115,6 +120,7 @@ impl<'a> ServerContext<'a> {
     pub fn ignored_setting(self) -> Option<String> {
         let ownership = self.view.copies().ownership()?;
         let name = self.name();
+        // `configured_in` equals `term` if the setting has changed since the latest promotion.
         let is_ignored = ownership.configured == name
             && ownership.configured_in == self.claim()?.term
             && !ownership.is_taking_over
@@ -160,8 +166,9 @@ impl<'a> ServerContext<'a> {
         sources
     }
 
-    /// Returns the kinds of data that secondary datacenters replicate from the primary: ACL data if
-    /// ACLs are enabled, and configuration entries if the mesh is enabled.
+    /// Returns the kinds of data that the primary owns and the secondaries replicate, whichever
+    /// role this datacenter has: ACL data if ACLs are enabled, and configuration entries if the
+    /// mesh is.
     pub fn owned_scopes(self) -> impl Iterator<Item = CopyScope> + use<> {
         let access = self.settings.has_acl.then_some(CopyScope::Access);
         let entries = self.settings.has_mesh.then_some(CopyScope::Entries);
@@ -170,6 +177,8 @@ impl<'a> ServerContext<'a> {
 
     /// Returns the stored record of which datacenter is the primary. If there is none, returns a
     /// record that names this datacenter.
+    /// Unlike `primary`, the default ignores the setting. A setting that names another datacenter
+    /// thus shows up as a change, which the reconciler then stores.
     pub fn ownership(self) -> Ownership {
         self.view
             .copies()
@@ -188,6 +197,7 @@ impl<'a> ServerContext<'a> {
     /// Builds the update that stores `ownership`, the record of which datacenter is the primary.
     /// The update also lists what this datacenter must replicate, given that primary and the
     /// server's settings.
+    /// `ownership` is `None` while no record is stored. The update then lists only key prefixes.
     pub(crate) fn update(self, ownership: Option<Ownership>) -> OwnershipUpdate {
         let stream = |source: &String, lacks_tokens| StreamSettings {
             source: source.clone(),
@@ -213,6 +223,8 @@ impl<'a> ServerContext<'a> {
             let lacks_tokens = !self.settings.has_all_tokens && !was_primary;
             for scope in self.owned_scopes() {
                 let is_access = scope == CopyScope::Access;
+                // `was_primary` comes from the new record. `has_own_tokens` reads the stored one,
+                // in which a primary that is stepping down may not be marked yet.
                 let keeps_own_acl_data = is_access && !was_primary && self.has_own_tokens();
                 if !keeps_own_acl_data {
                     streams.insert(scope, stream(primary, is_access && lacks_tokens));
@@ -220,6 +232,7 @@ impl<'a> ServerContext<'a> {
             }
         }
         OwnershipUpdate {
+            // The update is ignored if another one has been applied since this index.
             checked_at: self.view.copies().reconciled_at(),
             ownership,
             streams,

@@ -121,7 +121,7 @@ fn pending_revocations<'a>(
 }
 
 /// Returns true if this former primary datacenter shares no recorded writes with the new primary,
-/// but an upgrade may be the reason.
+/// perhaps only because the new primary was promoted before this datacenter was upgraded.
 ///
 /// Older versions of Tribune do not record which writes a datacenter has replicated. So a
 /// datacenter that was promoted during an upgrade can look like an unrelated cluster. To tell the
@@ -135,13 +135,15 @@ pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     let was_primary = copies
         .ownership()
         .is_some_and(|ownership| ownership.was_primary);
-    !matches!(scope, CopyScope::Keys(_))
-        && is_foreign
-        && was_primary
-        && !copies.has_learned(scope)
-        && copies
-            .conflict(&RowId::acl(AclKind::Token, ANONYMOUS_ID))
-            .is_none()
+    // A promotion moves ACL objects and configuration entries, but no keys.
+    let moves_with_primary = !matches!(scope, CopyScope::Keys(_));
+    // `has_learned` is true once a source has told this datacenter which writes it has seen.
+    let looks_unrelated = is_foreign && !copies.has_learned(scope);
+    let has_same_anonymous_token = || {
+        let anonymous_token = RowId::acl(AclKind::Token, ANONYMOUS_ID);
+        copies.conflict(&anonymous_token).is_none()
+    };
+    moves_with_primary && was_primary && looks_unrelated && has_same_anonymous_token()
 }
 
 /// Returns true if the caller may read the first `NAMES_MAX` rows in `ids`. Those are the rows
@@ -182,7 +184,7 @@ pub fn list(
             // Usually `saved` comes from the source datacenter. For `Replaced`, it is the old local
             // row, which replication has overwritten.
             let saved = conflict.other.as_ref().map(|saved| &saved.row);
-            let (state, copy, source) = match conflict.kind {
+            let (state, copy_row, source_row) = match conflict.kind {
                 ConflictKind::OnlyHere => ("only in the copy", stored.as_ref(), None),
                 ConflictKind::OnlyThere if stream.is_foreign => ("only in the source", None, saved),
                 ConflictKind::OnlyThere => ("deleted in the copy", None, saved),
@@ -196,8 +198,8 @@ pub fn list(
                 id,
                 state,
                 source_name: &stream.settings.source,
-                copy,
-                source,
+                copy: copy_row,
+                source: source_row,
             };
             add(&mut differences, view, permissions, sides);
         }
@@ -205,6 +207,8 @@ pub fn list(
 
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in pending_revocations(view, scope) {
+            // `add` counts a row even if it cannot list it. Check first, so that a revoked token is
+            // counted only if it is listed.
             if is_wanted(id) && can_list(&differences, permissions, id) {
                 let sides = Sides {
                     id,
@@ -331,6 +335,7 @@ fn access_content(tables: &AclTables, row: &AclRow) -> String {
     if grants.is_empty() {
         with_title(row, "no permissions")
     } else {
+        // A template without a name leaves a space after its kind.
         with_title(row, grants.trim_end())
     }
 }

@@ -1,14 +1,13 @@
 //! Replicates one *scope* (ACLs, configuration entries or a key prefix) from another datacenter,
-//! the *source*, and tracks whether the local copy is current.
+//! the *source*. `Follower::step` does no I/O: it returns an action, and gets the result in the
+//! next call. The Raft state holds a `Stream` for each scope, whose *cursor* says how far the
+//! source's log has been copied. A *lineage* records which writes a datacenter has seen.
 //!
-//! `Follower::step` does no I/O: it returns an action, and gets the result in the next call. The
-//! Raft state holds a `Stream` for each scope, whose *cursor* says how far the source's log has
-//! been copied. Names with *earlier* belong to a fallback for rolling upgrades, which compares all
-//! rows.
+//! Every server runs a `Follower` for each scope, to report the status. Only the leader fetches
+//! rows. The others only ask whether anything has changed, unless the leader fails to store it.
 //!
-//! Every server runs a `Follower` for each scope, so that every server can report the status. Only
-//! the leader fetches rows. The other servers only ask whether anything has changed, unless the
-//! leader fails to store the changes.
+//! Names with *earlier* belong to a fallback for rolling upgrades. It reads all rows, stores the
+//! differences, and compares again until none is left.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -286,6 +285,8 @@ impl Follower {
         }
         self.last_inputs = Some(self.step_inputs(context));
 
+        // While revoked tokens await deletion in the primary, a query may have to give way to
+        // sending the deletions or to a pause. `input` shows which of the three came last.
         let turn = RevocationTurn::after(&input);
         let step = match input {
             FollowInput::Woken | FollowInput::RevocationsSent => self.ask(context),
@@ -334,19 +335,7 @@ impl Follower {
 
     /// Updates the replication status, and returns the next query to send to the source datacenter.
     fn ask(&mut self, context: ServerContext<'_>) -> Result<FollowStep, CopyError> {
-        // A former primary datacenter may have no replication token of its own, and borrow the new
-        // primary's. Return a specific error if the borrowed token has been deleted.
-        let has_borrowed_token =
-            context.was_primary() && context.claim().is_some_and(|claim| claim.token.is_some());
-        if has_borrowed_token
-            && context.token().is_anonymous()
-            && !matches!(self.scope, CopyScope::Keys(_))
-        {
-            return Err(CopyError::NoBorrowedToken);
-        }
-        if self.scope == CopyScope::Access && context.token().is_anonymous() {
-            return Err(CopyError::NoToken);
-        }
+        self.require_token(context)?;
         let tracks_writes = context.view.copies().has_begun();
         if !tracks_writes {
             return self.ask_earlier(context);
@@ -365,6 +354,8 @@ impl Follower {
             self.status.behind_since.get_or_insert(context.now);
         }
 
+        // Changes alone suffice only if the copy has a cursor, and has past writes in common with
+        // the source (it is not foreign).
         let detail = if !context.is_leader && !self.is_leader_idle(context) {
             CopyDetail::Position
         } else if stream.cursor.is_some() && !stream.is_foreign {
@@ -386,6 +377,24 @@ impl Follower {
             detail,
         };
         Ok(FollowStep::Ask(query, wait_index))
+    }
+
+    /// Fails if replication needs a token, and this server has none.
+    fn require_token(&self, context: ServerContext<'_>) -> Result<(), CopyError> {
+        // A former primary datacenter may have no replication token of its own, and borrow the new
+        // primary's. Return a specific error if the borrowed token has been deleted.
+        let has_borrowed_token =
+            context.was_primary() && context.claim().is_some_and(|claim| claim.token.is_some());
+        if has_borrowed_token
+            && context.token().is_anonymous()
+            && !matches!(self.scope, CopyScope::Keys(_))
+        {
+            return Err(CopyError::NoBorrowedToken);
+        }
+        if self.scope == CopyScope::Access && context.token().is_anonymous() {
+            return Err(CopyError::NoToken);
+        }
+        Ok(())
     }
 
     fn has_reached_target(&self, cursor: EpochIndex) -> bool {
@@ -425,13 +434,15 @@ impl Follower {
 
         self.status.behind_since.get_or_insert(context.now);
         let position = answer.head.position;
-        if self
-            .target_position
-            .is_none_or(|target| target.epoch != position.epoch)
-        {
-            self.target_position = Some(position);
-        }
         if answer.is_only_position {
+            // The leader fetches the rows. Keep the first target while waiting for it: if the
+            // target moved with every answer, a busy source would never count as reached.
+            let has_comparable_target = self
+                .target_position
+                .is_some_and(|target| target.epoch == position.epoch);
+            if !has_comparable_target {
+                self.target_position = Some(position);
+            }
             self.note_wait(context);
             return Ok(FollowStep::Pause(RETRY_PAUSE));
         }
@@ -442,6 +453,8 @@ impl Follower {
         Ok(FollowStep::Store(commands))
     }
 
+    /// Returns the action that follows a write. During a rolling upgrade, one write may store only
+    /// some of the differences, so the rows that were read are compared again.
     fn after_store(
         &mut self,
         context: ServerContext<'_>,
@@ -462,7 +475,8 @@ impl Follower {
     /// The rows are later stored with ordinary writes. So this fails if normal replication has
     /// already made the local rows read-only.
     fn ask_earlier(&mut self, context: ServerContext<'_>) -> Result<FollowStep, CopyError> {
-        if context.view.copies().guarded(&self.scope).is_some() {
+        let is_read_only = context.view.copies().guarded(&self.scope).is_some();
+        if is_read_only {
             return Err(CopyError::NoLineage);
         }
         let round = self.earlier.get_or_insert(EarlierRound::Due);
@@ -560,6 +574,8 @@ impl Follower {
         if source_status.has_revoked(id) {
             return true;
         }
+        // Older versions replicated without recording writes, so a lost token cannot be told from a
+        // revoked one. Assume a revocation, which is the choice that removes access.
         let was_copied_without_lineage =
             !context.view.copies().has_learned(&self.scope) && !context.was_primary();
         if was_copied_without_lineage {
@@ -591,6 +607,7 @@ impl Follower {
         let status = &mut self.status;
         status.behind_since = None;
         status.index = index;
+        // The rows are current, but warn now if the next write of a token cannot be copied.
         let will_fail = self.scope == CopyScope::Access && cannot_read_secrets(context);
         status.error = will_fail.then_some(CopyError::HiddenSecrets);
         status.last_success_ms = context.wall_ms;
@@ -649,8 +666,8 @@ fn cannot_read_secrets(context: ServerContext<'_>) -> bool {
 
 /// Returns the Raft commands that store the replicated changes in `plan`.
 ///
-/// If the source datacenter has turned off or purged the history of some keys, the commands do that
-/// here too. History is turned off before the changes are stored, and purged afterwards.
+/// If the source datacenter has turned off or purged the KV history of some keys, the commands do
+/// that here too. History is turned off before the changes are stored, and purged afterwards.
 fn store_commands(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -658,10 +675,11 @@ fn store_commands(
     answer: &SourceChanges,
 ) -> Vec<Command> {
     let seen_writes = context.view.copies().seen(scope);
-    let shares_history = plan.learned.is_some();
+    // `learned` is `None` if the source has lost its data, or is another cluster.
+    let is_source_related = plan.learned.is_some();
     let mut parts = Parts::new(context, scope);
     let mut purges = Vec::new();
-    if shares_history {
+    if is_source_related {
         for (target, write) in &answer.purges {
             if !seen_writes.knows(&RowId::Key(target.key.clone()), *write) {
                 purges.push(Command::History(HistoryCommand::Purge(target.clone())));

@@ -49,8 +49,8 @@ pub enum RemainingTokens {
 /// here runs an older version of Tribune.
 pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<RemainingTokens> {
     let copies = context.view.copies();
-    // Tokens can outlive their auth method only in a datacenter that replicates its ACL objects
-    // from the primary. Anywhere else, return `None`.
+    // Tokens can outlive their auth method only where the ACL objects are read-only copies of the
+    // primary's. Anywhere else, `guarded` returns `None`.
     let acl_replication = copies.guarded(&CopyScope::Access)?;
     let primary = acl_replication.settings.source.clone();
     let count = pending_revocations(copies)
@@ -59,6 +59,7 @@ pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<Rema
     if count > 0 {
         return Some(RemainingTokens::AwaitingPrimary { count, primary });
     }
+    // From `LEVEL_EXPIRY` on, deleting a method revokes its global tokens. Before, they stay.
     let are_all_servers_upgraded = context.view.system().level >= LEVEL_EXPIRY;
     if are_all_servers_upgraded {
         return None;
@@ -91,6 +92,7 @@ pub(crate) fn revocations(context: ServerContext<'_>) -> Vec<Command> {
 /// Returns true if `token` was issued by a login, and this datacenter has since deleted the token
 /// or the auth method that issued it. No datacenter may accept the token then.
 pub(crate) fn was_revoked_here(copies: &CopyTables, token: &VersionedRow) -> bool {
+    // `is_revoked_login` covers the deletion of the token itself, as in a logout.
     method_was_deleted_here(copies, token) || is_revoked_login(copies, token)
 }
 
@@ -116,6 +118,7 @@ fn pending_revocations(copies: &CopyTables) -> impl Iterator<Item = (&RowId, &Co
 ///
 /// `seen` summarizes the writes that were replicated earlier, so that each deletion is handled only
 /// once.
+/// The planner then drops those of the tokens that the primary no longer has.
 pub(crate) fn tokens_of_methods_deleted_there(
     context: ServerContext<'_>,
     seen: &Lineage,
@@ -137,9 +140,10 @@ pub(crate) fn tokens_of_methods_deleted_there(
             continue;
         };
         let created = token.version.created;
-        // Only tokens that were created in the primary datacenter are included. If we do not know
-        // where a token was created, assume that it was there.
+        // `is_own` is true for a write that the primary, which sent `answer`, has made itself. If
+        // we do not know where a token was created, assume that it was in the primary.
         let is_from_primary = created.epoch == UNKNOWN_EPOCH || answer.head.is_own(created);
+        // Only a token from a login has a method, so no other ACL row matches.
         if is_from_primary && deleted_methods.contains(&RowId::acl(AclKind::Method, row.method())) {
             tokens.insert(token.row.id());
         }

@@ -1,10 +1,10 @@
 //! Turns an answer from a source into the changes that a copy must store. The work grows with the
 //! size of the answer, not with the number of rows in the copy.
 //!
-//! The copy is the rows that this datacenter replicates from another one, its source. A scope says
-//! which rows: the ACL data, the configuration entries, or a key prefix. A lineage records which
-//! writes a datacenter has seen. A conflict is a stored record that a row differs between the two
-//! datacenters, for an operator to settle.
+//! The copy is the rows of one scope (ACLs, configuration entries or a key prefix) that this
+//! datacenter replicates from another one, its source. A variable `copy` is one of those rows. A
+//! lineage records which writes a datacenter has seen. A conflict records, for an operator, that a
+//! row differs. Its field `other` is the source's row, or ours if that was `Replaced`.
 //!
 //! `CopyPlan::new` pairs each row with its state in the source. For each pair, `Planner` then
 //! follows the source, keeps the local row and records a conflict, or merges the two.
@@ -32,7 +32,7 @@ use crate::{CopyError, ServerContext, logins, rolling_upgrade};
 pub(crate) struct CopyPlan {
     pub rows: Vec<RowChange>,
     /// The differences from the source datacenter that must be recorded for an operator to resolve.
-    /// `None` removes the record for that row.
+    /// `None` removes the record for that row. A row without an entry keeps its stored record.
     pub conflicts: BTreeMap<RowId, Option<Conflict>>,
     /// True if a new write from the other datacenter is not applied, because this datacenter keeps
     /// its conflicting version of the row.
@@ -68,7 +68,7 @@ impl CopyPlan {
             seen_by_source: &answer.head.lineage,
             is_incremental: !answer.is_complete,
         };
-        let was_owner = context
+        let source_has_copied_from_us = context
             .view
             .copies()
             .written(scope)
@@ -77,7 +77,7 @@ impl CopyPlan {
         let mut planner = Planner {
             context,
             comparison,
-            was_owner,
+            source_has_copied_from_us,
             deleted_method_tokens,
             plan: CopyPlan::default(),
         };
@@ -130,6 +130,7 @@ impl CopyPlan {
     /// Removes from `self.rows` the changes that would overwrite local edits which the other
     /// datacenter never received. Deletions of tokens, policies and roles stay in the list, because
     /// they may revoke access.
+    /// `promotion::catch_up` calls this, because a new primary cannot keep the edits as conflicts.
     pub fn spare_own_rows(&mut self, context: ServerContext<'_>) {
         let merged_ids = self.rows.iter().filter_map(|change| match change {
             RowChange::Merge(row, _) => Some(row.id()),
@@ -193,6 +194,7 @@ impl CopyPlan {
                 RowChange::Confirm(confirmed_id, _) => *confirmed_id == id,
                 _ => false,
             };
+            // `RowChange::Merge` stores content that neither side had, so it serves for a rename.
             let last_confirmation = self.rows.extract_if(.., confirms_row).last();
             let version = match last_confirmation {
                 Some(RowChange::Confirm(_, version)) => version,
@@ -306,6 +308,7 @@ fn source_relation(
 ) -> SourceRelation {
     let copies = context.view.copies();
     let head = &answer.head;
+    // A former primary wrote its ACL objects and entries itself, so they are not a first copy.
     let was_primary = !matches!(scope, CopyScope::Keys(_)) && context.was_primary();
     // `is_first` is true if we have no record of ever replicating these rows. Older versions of
     // Tribune replicated without keeping that record, so `was_copied` checks for them separately.
@@ -318,6 +321,7 @@ fn source_relation(
     } else if head.is_restored() {
         SourceRelation::RestoredFromElsewhere(head.position.era())
     } else if is_first && rolling_upgrade::is_origin(context.view, scope, source, &head.origins) {
+        // An older version copied our rows from this very cluster, without recording the writes.
         SourceRelation::Unrecorded
     } else if answer.is_complete && has_all_rows(context, scope, answer) {
         SourceRelation::Related
@@ -399,7 +403,7 @@ struct Planner<'a> {
     comparison: Comparison<'a>,
     /// True if the datacenter that we replicate from has, in the past, replicated writes from us.
     /// That is the case if we used to be its primary, for example.
-    was_owner: bool,
+    source_has_copied_from_us: bool,
     /// The tokens stored here whose auth method the primary datacenter has deleted.
     deleted_method_tokens: BTreeSet<RowId>,
     plan: CopyPlan,
@@ -441,6 +445,8 @@ impl Planner<'_> {
             && has_expired(context, &source_row.row)
             && !self.comparison.is_new(id, source_row);
 
+        // The first case ignores the source's row. The others differ only in what they pass to
+        // `decide` as its state: absent, present as sent, present with our secret, or deleted.
         if is_unused_token || is_local_token || is_locked(&source_row.row) {
             self.clear_conflict(id);
         } else if has_expired_here {
@@ -494,6 +500,8 @@ impl Planner<'_> {
             .conflict(id)
             .filter(|conflict| conflict.kind != ConflictKind::Replaced);
 
+        // The first three arms leave the local content as it is. `is_dispensable` then finds the
+        // rows that need no protection. Only the remaining rows are judged by their versions.
         let verdict = match (copy, source_row) {
             (None, None) => Verdict::Follow,
             (Some(copy), Some(source_row)) if copy.row.has_content_of(&source_row.row) => {
@@ -523,6 +531,7 @@ impl Planner<'_> {
         let unreported = if open_conflict.is_some() { None } else { copy };
         match verdict {
             Verdict::Follow => self.follow(id, copy, source_row, None),
+            // Like `Follow`, but the local row is saved as a conflict for the operator.
             Verdict::Overrule => self.follow(id, copy, source_row, copy.cloned()),
             // The primary datacenter never had this token, but has deleted the auth method that
             // issued it. So delete the token too.
@@ -622,7 +631,7 @@ impl Planner<'_> {
     /// written in this datacenter, and that the primary has never replicated from this datacenter.
     fn is_local_write(&self, id: &RowId, copy: &VersionedRow) -> bool {
         let written = self.context.view.copies().written(&CopyScope::Access);
-        !self.was_owner && written.knows(id, copy.version.changed)
+        !self.source_has_copied_from_us && written.knows(id, copy.version.changed)
     }
 
     /// Adds a change that overwrites or deletes the local row, so that it matches the other
@@ -676,7 +685,8 @@ impl Planner<'_> {
             seen_by_source,
             ..
         } = &self.comparison;
-        let skips_write = match source_row {
+        let needs_new_branch = match source_row {
+            // Both rows are on one branch. They part only if we reject a write that is new to us.
             Some(source_row) if source_row.version.branch == branch => {
                 self.comparison.is_new(&kept.row.id(), source_row)
             }
@@ -694,7 +704,8 @@ impl Planner<'_> {
                 !has_branched || learns_writes
             }
         };
-        let branch = if skips_write {
+        let branch = if needs_new_branch {
+            // Zero means that the row has never branched.
             self.context.random.max(1)
         } else {
             branch

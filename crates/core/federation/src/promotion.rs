@@ -56,6 +56,7 @@ pub fn check(
         return report;
     }
 
+    // Token replication is off, or was turned on so recently that tokens are still missing.
     if context.settings.has_acl && context.has_only_some_tokens() {
         report.obstacles.push(lacks_tokens(context));
     }
@@ -71,6 +72,7 @@ pub fn check(
         report
             .obstacles
             .push(format!("{name} cannot copy from {previous}: {error}"));
+        // After the promotion, the old primary would borrow our token to replicate from us.
         if error.is_about_token() && context.settings.has_acl {
             report.obstacles.push(format!(
                 "{previous} cannot copy with the token of {name}, so it needs its own \
@@ -131,6 +133,7 @@ fn unfinished_first_copy(context: ServerContext<'_>, is_planned: bool) -> Option
     let name = context.name();
     let previous = context.primary();
     let copies = context.view.copies();
+    // `has_learned` is true once the primary has told this datacenter which writes it has seen.
     if context
         .owned_scopes()
         .all(|scope| copies.has_learned(&scope))
@@ -138,6 +141,7 @@ fn unfinished_first_copy(context: ServerContext<'_>, is_planned: bool) -> Option
         return None;
     }
 
+    // An origin identifies the cluster that an older version has copied from.
     let was_copied_without_lineage = context
         .owned_scopes()
         .filter(|scope| !copies.has_learned(scope))
@@ -202,6 +206,8 @@ pub fn peers_with_newer_rows(context: ServerContext<'_>, peers: &[Peer]) -> Vec<
 /// Returns the query that fetches the rows which a peer has and this datacenter lacks.
 pub fn query(context: ServerContext<'_>, scope: &CopyScope, peer: &str) -> CopyQuery {
     let stream = context.view.copies().streams().get(scope);
+    // Our cursor is usable only in the log of the datacenter that we replicate from, and only if
+    // that datacenter has past writes in common with us (it is not foreign).
     let stream = stream.filter(|stream| stream.settings.source == peer && !stream.is_foreign);
     let after = stream.and_then(|stream| stream.cursor);
     let detail = if after.is_some() {
@@ -287,6 +293,7 @@ pub fn catch_up(
     }
 
     let mut plan = CopyPlan::new(context, &query.scope, peer, answer)?;
+    // `learned` is `None` if `peer` has lost its data, or is another cluster.
     let shares_history = plan.learned.is_some();
     if !shares_history {
         return Ok(Vec::new());
@@ -304,6 +311,7 @@ pub fn catch_up(
         plan.learned
     };
     let progress = CopyProgress {
+        // A cursor is a position in the log of the stream's source, which `peer` need not be.
         cursor: None,
         learned,
         upstream: Vec::new(),
@@ -315,6 +323,8 @@ pub fn catch_up(
 
 /// Returns true if we have replicated the other datacenter's log at least up to `target`, the
 /// position in its response to `query`. `cursor` is the position that we have reached.
+/// An epoch is a stretch of that log between two elections. An era is all epochs between two
+/// restores or recoveries.
 fn has_reached(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> bool {
     // Two log positions are comparable if they have the same `epoch`, which changes with each
     // election. The other datacenter may have held an election since we sent `query`. So also
@@ -363,6 +373,8 @@ pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
     // We are only now learning that a new primary was promoted, but our `primary_datacenter`
     // setting already names it. Record that the setting was changed after this promotion, rather
     // than before it.
+    // `configured_in` is the number of promotions when the setting (`configured`) last changed. It
+    // later decides whether another change of the setting is outdated.
     if context.claim().is_none() && claim.primary == ownership.configured {
         ownership.configured_in = claim.term;
     }

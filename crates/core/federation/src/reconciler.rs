@@ -61,8 +61,9 @@ pub struct OwnershipReconciler {
     /// The announcement of a new primary, if the other datacenters reported one when they were last
     /// asked.
     found_claim: Option<Claim>,
-    /// When this datacenter began its current attempt to become the primary.
-    taking_over_since: Option<Duration>,
+    /// When this datacenter began to wait for the others' last changes, in order to become the
+    /// primary. It is `None` until the first survey of a takeover. An obstacle restarts the wait.
+    takeover_wait_since: Option<Duration>,
     /// The reason why this datacenter cannot become the primary, as a message for the operator.
     obstacle: Option<String>,
 }
@@ -79,7 +80,9 @@ impl OwnershipReconciler {
         announced: Option<(u64, &str)>,
         is_pool_new: bool,
     ) -> ReconcileStep {
-        if !context.view.copies().has_begun() {
+        // A cluster tracks its writes, and can move the primary, once all its servers support it.
+        let tracks_writes = context.view.copies().has_begun();
+        if !tracks_writes {
             return ReconcileStep::Idle;
         }
         if let Some(command) = report_setting(context).or_else(|| obey_settings(context)) {
@@ -88,13 +91,14 @@ impl OwnershipReconciler {
 
         let is_taking_over = context.ownership().is_taking_over;
         if !is_taking_over {
-            self.taking_over_since = None;
+            self.takeover_wait_since = None;
             self.obstacle = None;
         }
 
-        let is_new_takeover = is_taking_over && self.taking_over_since.is_none();
-        let can_take_over = is_taking_over && self.obstacle.is_none();
+        let is_new_takeover = is_taking_over && self.takeover_wait_since.is_none();
         let needs_survey = is_taking_over || self.has_reason_to_survey(context, announced);
+        // Writes wait during a takeover that nothing blocks (see `is_moving`), so ask often then.
+        let can_take_over = is_taking_over && self.obstacle.is_none();
         let resets_backoff = !needs_survey || is_pool_new || can_take_over;
         if resets_backoff {
             self.survey_pause = Duration::ZERO;
@@ -125,6 +129,8 @@ impl OwnershipReconciler {
             // Do not accept a new primary until our `primary_datacenter` setting is recorded in the
             // Raft state. If the setting were recorded afterwards, it would be mistaken for an
             // operator's request to switch back to the old primary.
+            // Only `copies().ownership()` shows whether a record is stored: `context.ownership()`
+            // substitutes a default.
             let is_ready = context.view.copies().ownership().is_some() || context.is_primary();
             if !is_ready {
                 return ReconcileStep::Idle;
@@ -144,6 +150,8 @@ impl OwnershipReconciler {
     pub fn caught_up(&mut self, context: ServerContext<'_>, is_complete: bool) -> ReconcileStep {
         let is_done = is_complete || !self.is_takeover_younger_than(context, CATCH_UP_TIME_MAX);
         if context.ownership().is_taking_over && is_done && unsettled_rows(context).is_none() {
+            // `None` keeps the stored claim. A promotion has stored its claim already, and a change
+            // of `primary_datacenter` makes none.
             let new_claim = None;
             ReconcileStep::Write(promotion::take_over(context, new_claim))
         } else {
@@ -195,11 +203,11 @@ impl OwnershipReconciler {
     /// datacenters whose last changes it must fetch first.
     fn continue_takeover(&mut self, context: ServerContext<'_>, peers: &[Peer]) -> ReconcileStep {
         self.obstacle = missing_tokens(context, peers).or_else(|| unsettled_rows(context));
-        // `taking_over_since` limits how long we wait for other datacenters before becoming the
+        // `takeover_wait_since` limits how long we wait for other datacenters before becoming the
         // primary. Keep resetting it while something else, such as missing tokens, prevents the
         // promotion.
-        if self.obstacle.is_some() || self.taking_over_since.is_none() {
-            self.taking_over_since = Some(context.now);
+        if self.obstacle.is_some() || self.takeover_wait_since.is_none() {
+            self.takeover_wait_since = Some(context.now);
         }
 
         // Before becoming the primary, we should fetch the old primary's latest writes. If it has
@@ -207,6 +215,8 @@ impl OwnershipReconciler {
         // moment ago.
         let is_promoted = is_promoted(context);
         let is_primary_silent = answered(peers).all(|(name, _)| name != context.primary());
+        // Without a promotion, a changed setting has caused the takeover. The wait then only has to
+        // cover the time in which the restarted server finds the other datacenters.
         let wait_max = if is_promoted {
             CATCH_UP_TIME_MAX
         } else {
@@ -244,7 +254,7 @@ impl OwnershipReconciler {
     }
 
     fn is_takeover_younger_than(&self, context: ServerContext<'_>, limit: Duration) -> bool {
-        self.taking_over_since
+        self.takeover_wait_since
             .is_some_and(|since| context.now < since + limit)
     }
 }
@@ -303,6 +313,9 @@ fn keeps_own_tokens(context: ServerContext<'_>) -> bool {
 
 /// Returns the command that records this server's `primary_datacenter` setting in the Raft state,
 /// where the other servers can see it. Returns `None` if that value is already recorded.
+/// A changed setting passes three stages. A server reads it (`settings.primary`) and reports it
+/// (`copies().configured`). With a majority, it takes effect (`ownership().configured`). A
+/// promotion can still override it, so only `context.primary()` names the actual primary.
 fn report_setting(context: ServerContext<'_>) -> Option<Command> {
     let in_effect = context.ownership().configured;
     let primary = &context.settings.primary;
@@ -347,6 +360,7 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
     if let Some(configured) = pending_majority_setting(context) {
         return Some(context.reconcile(ownership_after_config_change(context, configured)));
     }
+    // Keep the primary, and work out which streams the current settings call for.
     let wanted = context.update(context.view.copies().ownership().cloned());
     let current_streams = context
         .view
@@ -368,16 +382,16 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
 /// primary.
 pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &str) -> Ownership {
     let mut ownership = context.ownership();
-    let is_late = context.claim().is_some_and(|claim| {
-        // `claim.term` counts how often a new primary datacenter has been promoted. Check whether
-        // that has happened more than once since `primary_datacenter` last changed. If so, the new
-        // value may refer to one of the earlier promotions.
+    let is_outdated_setting = context.claim().is_some_and(|claim| {
+        // `claim.term` counts the promotions, and `configured_in` was that count when the setting
+        // last changed. After one more promotion, naming a former primary is a request to move
+        // back. After several, the setting may merely be catching up with an earlier one.
         let has_several_promotions = claim.term > ownership.configured_in.saturating_add(1);
         has_several_promotions && claim.former.contains(configured)
     });
     configured.clone_into(&mut ownership.configured);
     ownership.configured_in = context.claim().map_or(0, |claim| claim.term);
-    if !is_late {
+    if !is_outdated_setting {
         ownership.is_taking_over =
             configured == context.name() && ownership.primary != context.name();
         if !ownership.is_taking_over {
@@ -402,6 +416,8 @@ fn resume_acl_replication(context: ServerContext<'_>, peers: &[Peer]) -> Option<
 
     let written_here = context.view.copies().written(&CopyScope::Access);
     let seen_by_primary = primary.lineage.within(&CopyScope::Access);
+    // Only a primary's ACL writes are replicated. If the current primary has seen none of ours,
+    // this datacenter has always managed its own tokens.
     if !seen_by_primary.is_related_to(&written_here) {
         return None;
     }

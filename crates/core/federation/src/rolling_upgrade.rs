@@ -5,7 +5,8 @@
 //! An *origin* is a value that identifies the cluster from which rows were copied. A *scope* is the
 //! set of rows that is copied: ACLs, configuration entries, or the keys under a prefix.
 //!
-//! Invariant: rows are deleted or replaced only for the cluster that they were copied from.
+//! Invariant: rows are deleted or replaced only for the cluster that they were copied from. For
+//! keys, a restored source is assumed to be that cluster, because a restore may change its id.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ use crate::parts::batches;
 use crate::plan::{has_expired, has_hidden_secret, is_locked, with_secret};
 use crate::{CopyError, ServerContext};
 
-/// All rows to replicate from another datacenter, read with the queries that older versions of
+/// All current rows of another datacenter, read with the queries that *earlier* versions of
 /// Tribune understand. Those queries return only the rows' content, without the version vectors
 /// that normal replication uses.
 #[derive(Clone, Debug, Default)]
@@ -38,13 +39,13 @@ pub struct EarlierRows {
     pub index: Index,
 }
 
-/// Returns true if `origins` identifies the same cluster from which an older version of Tribune
-/// replicated our rows in `scope`. `origins` holds values such as a cluster id or the ids of CA
+/// Returns true if `reported` identifies the same cluster from which an older version of Tribune
+/// replicated our rows in `scope`. `reported` holds values such as a cluster id or the ids of CA
 /// roots, and one match is enough.
-pub(crate) fn is_origin(view: &View, scope: &CopyScope, source: &str, origins: &[String]) -> bool {
-    self::origins(view, scope, source)
+pub(crate) fn is_origin(view: &View, scope: &CopyScope, source: &str, reported: &[String]) -> bool {
+    origins(view, scope, source)
         .iter()
-        .any(|origin| origins.contains(origin))
+        .any(|origin| reported.contains(origin))
 }
 
 /// Returns values that identify the cluster from which our rows in `scope` came, such as its
@@ -94,8 +95,9 @@ pub fn plan(
     source: &str,
     answer: &EarlierRows,
 ) -> Result<Vec<Command>, CopyError> {
-    let changes = changes(context, scope, answer)?;
+    let changes = differing_rows(context, scope, answer)?;
     let is_same_cluster = is_origin(context.view, scope, source, &answer.origins);
+    // The id of a restored source proves nothing. Trust it if we have copied from it before.
     let may_have_new_id = answer.is_restored && !origins(context.view, scope, source).is_empty();
     if !is_same_cluster && !may_have_new_id {
         let lost_rows = changes
@@ -141,7 +143,7 @@ fn record_origin(context: ServerContext<'_>, source: &str, prefix: &Key, origin:
 
 /// Compares all local rows in `scope` with the other datacenter's rows in `answer`, and returns
 /// those that differ.
-fn changes(
+fn differing_rows(
     context: ServerContext<'_>,
     scope: &CopyScope,
     answer: &EarlierRows,
@@ -154,17 +156,20 @@ fn changes(
         .collect_map();
     for row in answer.rows.iter().filter(|row| !has_expired(context, row)) {
         let id = row.id();
-        let is_hidden = has_hidden_secret(row);
+        let is_secret_hidden = has_hidden_secret(row);
         if let (CopiedRow::Acl(token), RowId::Acl(AclKind::Token, _)) = (row, &id)
             && !should_copy_token(context, token)
         {
+            // The token counts as missing in the source, so a copy of it here is deleted.
             continue;
         }
-        if is_hidden && !context.lacks_tokens() {
+        let replicates_all_tokens = !context.lacks_tokens();
+        if is_secret_hidden && replicates_all_tokens {
             return Err(CopyError::HiddenSecrets);
         }
         let (_, new) = old_and_new.entry(id).or_default();
-        *new = if is_hidden {
+        *new = if is_secret_hidden {
+            // This is `None` if the accessor now belongs to another token, so ours is deleted.
             with_secret(context, row)
         } else {
             Some(row.clone())
@@ -229,6 +234,7 @@ fn loses_local_row(change: &Change) -> bool {
 enum CopyOrder {
     /// The anonymous token is stored first. Its creation time identifies the cluster that we
     /// replicate from, so that we can recognize that cluster even if replication is interrupted.
+    /// The kind is part of the key only because the row is recognized by its id alone.
     AnonymousToken(AclKind),
     /// The remaining rows are sorted by kind, so that a policy is stored before the roles and
     /// tokens that refer to it.

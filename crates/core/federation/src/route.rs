@@ -11,7 +11,7 @@ use tribune_state::copies::{ConflictKind, CopyCommand, RowId, refuse_copied_keys
 use tribune_state::{Caller, Command, Origin, Outcome, Permissions, Refusal, View};
 
 use crate::ServerContext;
-use crate::context::command;
+use crate::context::command as copies_command;
 
 /// A datacenter that receives a forwarded write may reply that another one is the primary. This is
 /// the maximum number of datacenters that are tried for one write.
@@ -45,7 +45,7 @@ pub fn route(
     is_own: &dyn Fn(&RowId) -> bool,
 ) -> Route {
     let refuse = |message: String| Route::Refuse(Outcome::Refused(Refusal::Invalid(message)));
-    let Command::Acl(command) = command else {
+    let Command::Acl(acl_command) = command else {
         // This is not an ACL write. Refuse it if it changes KV keys that we replicate from another
         // datacenter, and otherwise apply it here.
         let refusal = context
@@ -60,16 +60,16 @@ pub fn route(
     if context.is_primary() {
         return Route::Here;
     }
-    match command {
+    match acl_command {
+        // The actual primary differs from this server's setting, as it does after a promotion.
         AclCommand::Bootstrap { .. } if context.primary() != context.settings.primary => {
             refuse(format!(
                 "cannot bootstrap here: {} has become the primary datacenter, and owns the tokens",
                 context.primary()
             ))
         }
-        // A secondary gets its tokens from the primary, so operators never use its one-time ACL
-        // bootstrap. If we did not refuse it, any anonymous caller could use it to get a management
-        // token.
+        // A secondary gets its tokens from the primary, so its one-time ACL bootstrap stays unused.
+        // A bootstrap needs no token, so anybody could use it here to get a management token.
         AclCommand::Bootstrap { .. } => refuse(format!(
             "cannot bootstrap while primary_datacenter is {:?}: bootstrap that datacenter, and set \
              acl.tokens.replication here",
@@ -85,7 +85,9 @@ pub fn route(
         // replicate tokens from the primary.
         _ if context.has_own_tokens() || !context.settings.has_acl => Route::Here,
         AclCommand::Delete(kind, id) if is_own(&RowId::acl(*kind, id)) => Route::PrimaryAndHere,
-        command if command.is_global(context.view.acl()) => Route::Primary,
+        write if write.is_global(context.view.acl()) => Route::Primary,
+        // Only local objects are left. `lacks_tokens` means that this datacenter does replicate
+        // ACLs, but with `acl.enable_token_replication` off.
         AclCommand::Create(row) if row.token().is_some() && context.lacks_tokens() => {
             refuse("Local tokens are disabled: set acl.enable_token_replication".to_owned())
         }
@@ -103,6 +105,7 @@ pub fn may_send_on(from: &str, hops: usize, target: &str) -> bool {
 /// Returns the outcome of a write that this datacenter applied before it stopped being the primary.
 /// The new primary must not apply that write again.
 pub fn earlier_outcome(view: &View, origin: &Origin) -> Option<Outcome> {
+    // A write that was refused with `NotOwner` was not applied, so the primary must still get it.
     view.result_of(origin)
         .filter(|outcome| !matches!(outcome, Outcome::Refused(Refusal::NotOwner(_))))
 }
@@ -156,7 +159,7 @@ fn entry_deleted_from(context: ServerContext<'_>, write: &EntryWrite) -> Option<
         return None;
     };
     // Deleting one of an entry's several intentions rewrites the entry. Its key is then in
-    // `planned.put` rather than in `planned.delete`.
+    // `planned.put` rather than in `planned.delete`. A deletion puts no other entry.
     let key = match planned.put.first() {
         Some(row) => row.key(),
         None => planned.delete.into_iter().next()?,
@@ -167,6 +170,8 @@ fn entry_deleted_from(context: ServerContext<'_>, write: &EntryWrite) -> Option<
 /// If `write` deletes a configuration entry or intention that the primary does not have, returns a
 /// command that records the deletion anyway. The primary may have lost the item in a restore, and
 /// secondaries that still have it must learn of the deletion.
+/// This runs in the primary. A deletion with `cas` is not recorded, because it applies only to one
+/// version of the entry.
 pub fn absent_deletion(write: &EntryWrite, planned: &EntryCommand) -> Option<Command> {
     if !planned.put.is_empty() || !planned.delete.is_empty() {
         return None;
@@ -185,7 +190,7 @@ pub fn absent_deletion(write: &EntryWrite, planned: &EntryCommand) -> Option<Com
         }
         _ => {
             let intention = write.deleted_intention()?;
-            Some(command(CopyCommand::DeleteIntention(intention)))
+            Some(copies_command(CopyCommand::DeleteIntention(intention)))
         }
     }
 }

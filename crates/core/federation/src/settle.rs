@@ -1,8 +1,10 @@
 //! Resolves replication conflicts as an operator has decided. The *copy* is this datacenter, and
-//! the *source* is the one that it replicates from. Either side can take the other's rows.
+//! the *source* is the one that it replicates from: for ACLs and entries, the primary. A conflict's
+//! field `other` is the source's row, or ours if replication has `Replaced` it.
 //!
-//! `choose` selects the rows, and the `check_*` functions refuse a selection that would be unsafe.
-//! `for_source` and `for_copy` then return the commands for each side.
+//! `choose` selects the rows, and `for_source` and `for_copy` return the commands for each side.
+//! Before that, `-keep=source` must pass `check_users`, and `-keep=copy` must pass `check_links`
+//! and `check_entries`. If it names no rows, it must also pass `check_source` and `check_peer`.
 //!
 //! Invariant: the copy never takes back a token whose revocation is pending.
 
@@ -97,9 +99,10 @@ pub fn choose(
     let mut unmatched_names: SortedSet<&String> = names.iter().collect();
     let has_wildcard = unmatched_names.remove(&ALL_ROWS.to_owned());
     let is_for_all = has_wildcard || names.is_empty();
-    // True if the operator wants this datacenter's version to win every conflict, but has given
-    // neither row names nor `*`. That gets extra safety checks below.
+    // Both `*` and an empty list select all rows. But `*` also confirms that the operator has
+    // compared them, so only the empty list gets the extra checks below.
     let keeps_unnamed_rows = settlement.keep == Side::Copy && names.is_empty();
+    // A revoked token that was not named is skipped. That is an error only if nothing is left.
     let mut skipped_token_error = None;
 
     for (scope, stream) in copies.streams() {
@@ -192,6 +195,7 @@ fn unchosen_links(
         let Some(conflict) = context.view.copies().conflict(&linked_id) else {
             continue;
         };
+        // A `Replaced` row already has the primary's version here, so it no longer differs.
         if conflict.kind == ConflictKind::Replaced || chosen.contains(&linked_id) {
             continue;
         }
@@ -236,7 +240,8 @@ pub fn check_peer(
         // rows was written by `peer` in the same period. A period (`Era`) lasts from one restore of
         // a cluster to the next.
         let era = Era::of(epoch);
-        if !head.has_era(era) || has_row_from_era(context, scope, chosen, era) {
+        let is_written_by_peer = head.has_era(era);
+        if !is_written_by_peer || has_row_from_era(context, scope, chosen, era) {
             return Err(SettleError::Behind(peer.to_owned()));
         }
     }
@@ -421,6 +426,7 @@ fn with_free_name(
     if is_name_free {
         return row.clone();
     }
+    // This is the name that a local row gets when it is kept beside another of the same name.
     with_kept_name(acl_row)
 }
 
@@ -446,11 +452,7 @@ pub fn check_entries(
         // edit (`Replaced`), it holds our edit instead.
         let is_chosen = chosen.contains(id);
         let is_other_ours = conflict.kind == ConflictKind::Replaced;
-        let takes_other = if is_chosen {
-            is_other_ours
-        } else {
-            !is_other_ours
-        };
+        let takes_other = is_chosen == is_other_ours;
         if takes_other {
             entries.remove(key);
             if let Some(CopiedRow::Entry(row)) = conflict.other.as_ref().map(|other| &other.row) {

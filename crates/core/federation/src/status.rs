@@ -85,6 +85,7 @@ impl FederationStatus {
         scopes.order();
         scopes.dedup();
 
+        // `has_learned` is true once the first copy from the primary has been stored.
         let is_in_step = |scope: CopyScope| {
             copies.has_learned(&scope) && copies.conflicts(&scope).next().is_none()
         };
@@ -111,6 +112,7 @@ impl FederationStatus {
 }
 
 fn digest(token: &RowId) -> [u8; 32] {
+    // The row id is no secret. `Caller` is used only for its hash function.
     Caller::from(token.to_string().as_str()).digest()
 }
 
@@ -166,6 +168,7 @@ pub(crate) fn supersedes(context: ServerContext<'_>, claim: &Claim) -> bool {
     if accepted.is_some_and(|accepted| rank(claim) <= rank(accepted)) {
         return false;
     }
+    // `former` lists the datacenters that were the primary before `claim.primary`.
     if claim.primary == context.primary() || claim.former.contains(context.primary()) {
         return true;
     }
@@ -173,7 +176,8 @@ pub(crate) fn supersedes(context: ServerContext<'_>, claim: &Claim) -> bool {
     // that we follow B. C's announcement (`claim`) does not mention B. Accept it anyway, because it
     // also replaces A and has won the `rank` comparison above.
     accepted.is_some_and(|accepted| {
-        accepted.primary == context.primary() && !accepted.former.is_disjoint(&claim.former)
+        let replaces_same_primary = !accepted.former.is_disjoint(&claim.former);
+        accepted.primary == context.primary() && replaces_same_primary
     })
 }
 
@@ -223,6 +227,8 @@ pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
     former.insert(context.primary().to_owned());
     former.remove(context.name());
 
+    // A datacenter without a replication token borrows the one in `claim.token`. `context.token()`
+    // is our configured token, or else the one that we have borrowed ourselves.
     let replication_token = context.view.acl().token(&context.token().expose().into());
     let mut claim = Claim {
         term: last_term.saturating_add(1),
@@ -240,6 +246,8 @@ pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
 ///
 /// A datacenter may know only its own replication token. So we include every token that could be
 /// used for replication, up to `PROOFS_MAX`, beginning with those that are meant for it.
+/// A replication token needs only `acl:read` if token replication is off. The receiver accepts the
+/// proof of such a token only if it is the receiver's own.
 fn add_proofs(context: ServerContext<'_>, claim: &mut Claim) {
     let tokens = context.view.acl().list(AclKind::Token).map(|row| &**row);
     let mut candidates: Vec<_> = tokens

@@ -37,6 +37,7 @@ pub fn is_needed(context: ServerContext<'_>, caller: &Caller) -> bool {
         return false;
     };
     let is_unknown = context.view.acl().token(secret).is_none();
+    // A secondary that was never set up to replicate ACLs has only its own tokens.
     is_unknown && !context.is_primary() && !context.has_own_tokens()
 }
 
@@ -58,8 +59,10 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
         };
     };
     let id = token.row.id();
+    // A conflict means that replication has delivered the token, and this datacenter rejected it.
     let is_already_replicated =
         context.view.copied_row(&id).is_some() || copies.conflict(&id).is_some();
+    // A foreign primary has lost its data or is another cluster, so its tokens are not taken.
     if is_already_replicated || stream.is_foreign {
         return Lookup::Done;
     }
@@ -74,6 +77,7 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
     else {
         return Lookup::Wait;
     };
+    // Replication has not reached the token's last write yet, so its policies may be missing.
     let changed_at = token.version.changed;
     if changed_at.epoch == cursor.epoch && changed_at.index > cursor.index {
         return Lookup::Wait;
@@ -85,6 +89,7 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
     if replicates_all_tokens || is_id_in_use(context, &id) {
         return Lookup::Done;
     }
+    // Replication has passed the answer, and may have passed a deletion of the token too.
     if cursor.index > answered_at.index {
         return Lookup::AskAgain;
     }
@@ -99,9 +104,9 @@ fn is_id_in_use(context: ServerContext<'_>, id: &RowId) -> bool {
     context.view.acl().get(*kind, id).is_some()
 }
 
-/// Decides what to do with a token that was fetched from a primary that runs an older version of
-/// Tribune. The token is not stored until all its policies and roles have been replicated, because
-/// a missing one may deny something.
+/// Decides what to do with a token that was fetched from a primary that runs an *earlier* version
+/// of Tribune. The token is not stored until all its policies and roles have been replicated,
+/// because a missing one may deny something.
 pub fn earlier_step(context: ServerContext<'_>, token: &AclRow) -> Lookup {
     let tables = context.view.acl();
     let is_missing_link =

@@ -115,11 +115,11 @@ impl Comparison<'_> {
             SourceState::Deleted(deletion) => self.for_deleted_row(pair, deletion),
             SourceState::Absent => self.for_absent_row(pair),
         };
-        self.apply_source_deletions(pair, verdict)
+        self.adjust_for_source_deletions(pair, verdict)
     }
 
-    /// Returns true if this datacenter has not yet seen the write that produced `source_row` in the
-    /// source datacenter.
+    /// Returns true if this datacenter has not yet seen the write that produced `source_row`. A new
+    /// write need not be a later one: the source may have made it without seeing our version.
     pub fn is_new(&self, id: &RowId, source_row: &VersionedRow) -> bool {
         !self.seen_by_copy.knows(id, source_row.version.changed)
     }
@@ -195,8 +195,11 @@ impl Comparison<'_> {
             // Accept its choice, and save our version as a conflict for the operator.
             Verdict::Overrule
         };
+        // A list of changes gets here only for a row with an open conflict. If the source has not
+        // seen our version, its write then counts as the operator's decision (rule 4), and
+        // intentions that were deleted here are not removed from the result.
         let applies_local_deletions = is_later || !self.is_incremental;
-        self.apply_intention_deletions(pair, theirs, verdict, applies_local_deletions)
+        self.adjust_for_deletions_on_both_sides(pair, theirs, verdict, applies_local_deletions)
     }
 
     /// `verdict` says whether the local or the replicated version of a `service-intentions` entry
@@ -206,7 +209,7 @@ impl Comparison<'_> {
     ///
     /// Deletions in the other datacenter always apply. Deletions made here apply only if
     /// `applies_local_deletions` is true.
-    fn apply_intention_deletions(
+    fn adjust_for_deletions_on_both_sides(
         &self,
         pair: &RowPair<'_>,
         source_row: &VersionedRow,
@@ -230,6 +233,8 @@ impl Comparison<'_> {
                     &intention_id(source_entry, caller, peer),
                 )
         };
+        // `without_deleted` never removes an intention that its second argument still has. That
+        // argument is the entry of the deleting side, which may have written the intention again.
         let remaining = chosen_entry
             .and_then(|entry| self.without_source_deletions(entry, Some(source_entry)))
             .and_then(|entry| merge::without_deleted(&entry, copy_entry, &was_deleted_here));
@@ -259,6 +264,8 @@ impl Comparison<'_> {
             return Verdict::Follow;
         }
 
+        // Intentions are merged one by one. An open conflict admits all of the source's changes
+        // since it was recorded (rule 4). Otherwise only stricter intentions are taken (rule 3).
         if let Some(source_entry) = intentions_entry(Some(source_row)) {
             let versions = Versions {
                 copy: intentions_entry(pair.copy),
@@ -273,9 +280,12 @@ impl Comparison<'_> {
             return Verdict::Merge(merged);
         }
 
+        // Other rows are kept or replaced whole. Rule 2 keeps them, unless the source is trusted
+        // and the final `match` finds that rule 3 or 4 applies.
         if !is_trusted {
             return Verdict::Keep;
         }
+        // Bringing back a deleted ACL row could undo a revocation.
         if is_acl_row(pair.id) && may_revive_row {
             return Verdict::Keep;
         }
@@ -304,8 +314,8 @@ impl Comparison<'_> {
         let is_new_deletion = !self.seen_by_copy.knows(pair.id, deletion);
         if is_acl_row(pair.id) {
             // ACL ids are never shared by unrelated rows, so the other datacenter has deleted this
-            // very row. Always delete it here too. If we already knew of the deletion, also save
-            // our row as a conflict for the operator.
+            // very row. Always delete it here too. If we had seen the deletion before, our row
+            // has outlived it, so also save the row as a conflict for the operator.
             return if is_new_deletion {
                 Verdict::Follow
             } else {
@@ -387,6 +397,7 @@ impl Comparison<'_> {
     /// Returns true if an ACL row or a configuration entry is missing in this datacenter, and may
     /// have been deleted here rather than not yet replicated.
     fn may_have_deleted(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> bool {
+        // A key that comes back restores no permission, so a missing key counts as not yet copied.
         if pair.copy.is_some() || matches!(pair.id, RowId::Key(_)) {
             return false;
         }
@@ -404,6 +415,8 @@ impl Comparison<'_> {
         source_row: &VersionedRow,
         intention: &IntentionId,
     ) -> bool {
+        // A row on another branch may ignore writes that its datacenter has seen. Having seen our
+        // deletion proves nothing then, so every deletion made here counts.
         if is_other_branch(pair.copy, source_row) {
             self.copies.has_deleted(intention)
         } else {
@@ -415,7 +428,7 @@ impl Comparison<'_> {
     /// Handles a `service-intentions` entry that the other datacenter no longer has, but that
     /// `verdict` keeps here. The returned verdict also removes the `allow` intentions that the
     /// other datacenter has explicitly deleted. Other verdicts are returned unchanged.
-    fn apply_source_deletions(&self, pair: &RowPair<'_>, verdict: Verdict) -> Verdict {
+    fn adjust_for_source_deletions(&self, pair: &RowPair<'_>, verdict: Verdict) -> Verdict {
         let kept_entry = match &verdict {
             Verdict::Follow | Verdict::Overrule => None,
             Verdict::Keep => intentions_entry(pair.copy),

@@ -92,7 +92,8 @@ impl Updater {
     /// Advances an update of the files. Takes the result of the step `done`, and returns the step
     /// to perform next, or `None` if the update has finished or failed.
     ///
-    /// For [`Step::Stage`], `Ok(false)` means that the files are already up to date.
+    /// For [`Step::Stage`], `Ok(false)` means that the files are already up to date. The other
+    /// steps ignore the `bool`.
     pub fn next(&mut self, done: Step, result: Result<bool, String>) -> Option<Step> {
         if done == Step::Rename {
             // This step renames the files one by one, so it may have replaced some of them even if
@@ -108,8 +109,10 @@ impl Updater {
             }
             (Step::Stage, Ok(true)) => return Some(Step::Check),
             (Step::Check, _) => return Some(Step::Rename),
-            (Step::Stage | Step::Rename, _) if self.owes_reload => return Some(Step::Reload),
-            (Step::Stage | Step::Rename | Step::Reload, _) => self.succeed(),
+            (Step::Rename, _) => return Some(Step::Reload),
+            // The files are up to date, but an earlier update has not been followed by a reload.
+            (Step::Stage, _) if self.owes_reload => return Some(Step::Reload),
+            (Step::Stage | Step::Reload, _) => self.succeed(),
         }
         None
     }

@@ -22,6 +22,7 @@ pub struct Import {
     pub services: Vec<ImportedService>,
     pub checks: Vec<ImportedCheck>,
     pub reports: Vec<TtlReport>,
+    /// The services that were deregistered from Consul's agent since the previous import.
     pub removed_services: Vec<ServiceId>,
     pub removed_checks: Vec<CheckId>,
 }
@@ -83,9 +84,8 @@ impl Import {
         // Drop the probe results that Tribune saved. They are outdated, because Consul's agent has
         // run on this node in the meantime. The states of TTL checks are kept, because they carry
         // their own expiry time.
-        saved
-            .states
-            .retain(|_, state| state.until_wall_ms.is_some());
+        let is_of_ttl_check = |state: &PersistedState| state.until_wall_ms.is_some();
+        saved.states.retain(|_, state| is_of_ttl_check(state));
         saved
             .services
             .retain(|id, _| !self.removed_services.contains(id));
@@ -201,8 +201,8 @@ fn persisted_check(check: ImportedCheck, saved: &SavedRegistrations) -> Persiste
     let within_service = definition
         .check_id
         .starts_with(&format!("service:{service}"));
-    // If the check has the same ACL token as its service, store no token for the check. It then
-    // always uses the service's token, even after the service is registered again with a new one.
+    // If the check has the same ACL token as its service, store none (`Anonymous`). The check then
+    // uses the service's token, even after the service is registered again with a new one.
     let shares_token = saved
         .services
         .get(&service)

@@ -80,10 +80,10 @@ pub(crate) struct Journal {
     /// The check statuses that were loaded from disk when the agent started. Each is kept here
     /// until its check is registered.
     pub restored: SortedMap<CheckId, PersistedState>,
-    /// Counts the lines that have been queued for the journal file, for comparison with `saved`. A
-    /// batch of check statuses adds only 1, however many lines it has.
+    /// Counts the changes that have been queued for the file. Each line adds 1, and so does a
+    /// requested rewrite. Changed check states add 1 together, when a save takes them.
     pub put: u64,
-    /// The number of lines on disk.
+    /// The value that the counter `put` had when the last successful save began.
     pub saved: u64,
     /// The value that `saved` will take when the current write to disk succeeds, or `None` if no
     /// write is in progress.
@@ -143,8 +143,8 @@ pub enum RestoreError {
 
 /// The format of the file.
 const FORMAT: u32 = 1;
-/// The format number that the earliest versions of Tribune wrote. Their files differ only in how
-/// check states are encoded.
+/// The format number that the earliest versions of Tribune wrote. It is the older format, although
+/// its number is higher. The files differ only in how check states are encoded.
 const FORMAT_OF_FIRST_AGENTS: u32 = 2;
 /// How long a changed check status waits before it is saved to disk, so that one write can save
 /// many of them. Registrations are saved without delay.
@@ -224,7 +224,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<SavedRegistrations, RestoreError> {
         };
         let line = match parse(text) {
             Ok(line) => line,
-            Err(error) if is_saved_after(complete_lines, line_end) => {
+            Err(error) if has_sync_marker_after(complete_lines, line_end) => {
                 return Err(damaged(error.to_string()));
             }
             Err(_) => {
@@ -284,7 +284,7 @@ fn parse_line(text: &[u8]) -> serde_json::Result<Line> {
 /// True if `body` has a valid `Line::Saved` marker at or after the offset `from`. A marker proves
 /// that all bytes before it were synced, so damage before `from` cannot come from an interrupted
 /// write.
-fn is_saved_after(body: &[u8], from: usize) -> bool {
+fn has_sync_marker_after(body: &[u8], from: usize) -> bool {
     let rest = body.get(from..).unwrap_or_default();
     let mut offset = from;
     for text in rest.split_inclusive(|byte| *byte == b'\n') {
@@ -306,6 +306,7 @@ pub(crate) fn flush(state: &mut State) {
     }
     let has_registration_changes = !journal.lines.is_empty();
     if has_registration_changes {
+        // A new registration is saved at once, even while a failed save waits for its retry.
         save(state);
         return;
     }
@@ -336,6 +337,7 @@ pub(crate) fn save(state: &mut State) {
 
     let batch = take_batch(state);
     let journal = &state.journal;
+    // Estimate the length that the file would have after a rewrite.
     let live_bytes = journal.rewritten_bytes + journal.added_bytes;
     let is_too_long = journal.file_bytes + batch.len() > live_bytes * GROWTH_FACTOR + GROWTH_BYTES;
     let save = if is_too_long || !journal.can_append {
@@ -359,7 +361,10 @@ fn take_batch(state: &mut State) -> Vec<u8> {
     write_line(&Line::Saved(state.journal.file_bytes), &mut batch);
     batch.append(&mut state.journal.lines);
     let changed_checks = std::mem::take(&mut state.journal.states);
-    for line in changed_checks.iter().filter_map(|id| state_line(state, id)) {
+    for line in changed_checks
+        .iter()
+        .filter_map(|id| check_state_line(state, id))
+    {
         write_line(&line, &mut batch);
     }
     if !changed_checks.is_empty() {
@@ -387,11 +392,11 @@ pub(crate) fn on_persisted(state: &mut State, is_saved: bool) {
 /// Returns `None` if everything is certainly on disk already.
 pub(crate) fn unsaved(state: &State) -> Option<Save> {
     let journal = &state.journal;
-    let is_saved = journal.lines.is_empty()
+    let is_all_on_disk = journal.lines.is_empty()
         && journal.states.is_empty()
         && !journal.is_saving()
         && journal.saved == journal.put;
-    if !journal.is_on || is_saved {
+    if !journal.is_on || is_all_on_disk {
         return None;
     }
     Some(Save::Replace(encode_whole_file(state)))
@@ -411,7 +416,7 @@ fn encode_whole_file(state: &State) -> Vec<u8> {
         if !check.is_declared {
             write_line(&RegistrationLine::Check(id, &check.persisted), &mut bytes);
         }
-        if let Some(line) = state_line(state, id) {
+        if let Some(line) = check_state_line(state, id) {
             write_line(&line, &mut bytes);
         }
     }
@@ -420,7 +425,7 @@ fn encode_whole_file(state: &State) -> Vec<u8> {
 }
 
 /// Returns the line that saves a check's current state, or `None` if the check is gone.
-fn state_line(state: &State, id: &CheckId) -> Option<Line> {
+fn check_state_line(state: &State, id: &CheckId) -> Option<Line> {
     let check = state.checks.get(id)?;
     let until_wall_ms = state
         .schedule
@@ -433,6 +438,7 @@ fn state_line(state: &State, id: &CheckId) -> Option<Line> {
 
     // For a mesh proxy's check, the agent may have appended a line that says what is wrong with the
     // proxy. Do not save that line, because it may be false by the time this state is restored.
+    // That line, the note, always follows a newline of its own, even if the output is empty.
     let output = match check.row.output.rsplit_once('\n') {
         Some((without_note, _)) if check.history.had_note => without_note,
         _ => check.row.output.as_str(),

@@ -32,6 +32,7 @@ pub(crate) struct Service {
     /// True until the tags from the service's definition have been written to the catalog. After
     /// that, if `enable_tag_override` is set, the agent adopts tags that are changed in the catalog
     /// instead of overwriting them.
+    /// `anti_entropy` clears this after the write, and `restore` at the agent's start.
     pub has_new_tags: bool,
 }
 
@@ -209,19 +210,19 @@ fn to_catalog(definition: &ServiceDefinition) -> NodeService {
 /// If the service's address is an IP address, makes it the default for the tagged LAN and WAN
 /// addresses. An empty map of tagged addresses becomes `None`.
 fn fill_tagged_addresses(service: &mut NodeService, definition: &ServiceDefinition) {
-    let tags = match definition.address.parse::<IpAddr>() {
+    let address_keys = match definition.address.parse::<IpAddr>() {
         Ok(IpAddr::V4(_)) => ["lan_ipv4", "wan_ipv4"].as_slice(),
         Ok(IpAddr::V6(_)) => ["lan_ipv6", "wan_ipv6"].as_slice(),
         Err(_) => [].as_slice(),
     };
-    for tag in tags {
+    for key in address_keys {
         let service_address = ServiceAddress {
             address: definition.address.clone(),
             port: service.port,
         };
         let addresses = service.tagged_addresses.get_or_insert_default();
         addresses
-            .entry((*tag).to_owned())
+            .entry((*key).to_owned())
             .or_insert(service_address);
     }
     service

@@ -103,8 +103,8 @@ pub struct Views {
     /// The highest version number given out so far. Whenever an entry in `views` changes, it gets
     /// the next number.
     last_version: u64,
-    /// A counter that increases when a token gains or loses access to one of the local copies in
-    /// `views`.
+    /// A counter that increases when a token gains or loses access to one of `views`. A view can be
+    /// read only once it has content, so its first content counts too.
     grants: u64,
     effects: Vec<ViewEffect>,
 }
@@ -173,6 +173,7 @@ impl Views {
 
     /// Returns the agent's local copy of `topic` (such as a service or a key prefix), if there is
     /// one and the token `id` may read it.
+    /// `now` is the time since the agent started. `wall_ms` serves to check the token's expiry.
     pub fn find(
         &mut self,
         now: Duration,
@@ -192,6 +193,8 @@ impl Views {
         Some(Found {
             content: view.content.clone()?,
             version: view.version,
+            // The older of the two streams counts. A live stream has the age `None`, which is
+            // lowest.
             age: view.stream.age(now).max(token.stream.age(now)),
             is_followed: token.stream.is_followed() && view.stream.is_followed(),
         })
@@ -260,6 +263,7 @@ impl Views {
 
     /// The query and token with which to start a stream, or `None` if the stream is no longer
     /// wanted.
+    /// If no token with a known secret reads a view, this also stops the view's stream.
     pub fn subscription(&mut self, id: &StreamId) -> Option<(FeedQuery, Caller)> {
         let (topics, after, caller) = match id {
             StreamId::Token(id) => {
@@ -457,6 +461,8 @@ impl Views {
         self.remove_unused_tokens();
     }
 
+    /// Returns what may be saved across a restart. `live_age` is recorded as the age of the data
+    /// whose stream is live. `wall_ms` lets `restore` work out how long the agent was down.
     pub fn save(&self, now: Duration, wall_ms: u64, live_age: Duration) -> SavedViews {
         saved::save(self, now, wall_ms, live_age)
     }
@@ -488,18 +494,20 @@ impl Views {
     /// caller's ACL token. Data is cached separately for each cluster and set of permissions. So if
     /// either has changed, the token reads different cache entries from now on.
     ///
-    /// Returns the state of the agent's subscription to changes of the token.
+    /// Returns the token's stream, so that the caller can mark it as live or as confirmed.
     fn set_scope(&mut self, now: Duration, caller: &Caller, batch: &Batch) -> Option<&mut Stream> {
         let id = caller.digest();
         let scope = batch.end.scope?;
         let token = self.tokens.get_mut(&id)?;
         let old_scope = token.scope();
         // Compare indexes only within one epoch (a stretch of the log without an election, a
-        // restore or a recovery). Between epochs, the index may have gone backwards.
+        // restore or a recovery). Between epochs, the index may have gone backwards. A batch that
+        // *rewinds* goes back on purpose, because the servers may have lost writes.
         let is_outdated_batch = token.position.is_some_and(|current| {
             let is_same_epoch = batch.end.epoch == current.epoch;
             is_same_epoch && batch.end.index < current.index && !batch.rewinds(current)
         });
+        // The indexes of another cluster say nothing about age, so its batch is always taken.
         let is_other_cluster = old_scope.is_none_or(|old| old.cluster != scope.cluster);
         if !is_outdated_batch || is_other_cluster {
             token.position = Some(batch.end);
@@ -515,8 +523,9 @@ impl Views {
         self.tokens.get_mut(&id).map(|token| &mut token.stream)
     }
 
-    /// Applies `batch` to the local copy of `topic`, and drops the copy if it no longer fits into
-    /// memory. Returns the state of the copy's stream, or `None` if there is no such copy.
+    /// Applies `batch`, which reflects the log entry `at`, to the view of `topic`. Drops the view
+    /// if it no longer fits into memory. Returns the view's stream, if the view still exists, so
+    /// that the caller can mark it as live or as confirmed.
     fn apply(
         &mut self,
         now: Duration,

@@ -155,6 +155,8 @@ fn restored_token(saved: SavedToken, downtime: Duration) -> Token {
 /// Adds an entry that was loaded from disk to `cache`. Skips the entry if it is older than
 /// `age_max`, or if no ACL token in `cache.tokens` may read it.
 fn restore_view(cache: &mut Views, saved: SavedView, downtime: Duration, age_max: Duration) {
+    // The scope (the cluster and the permissions) is not saved separately. A view only takes
+    // batches of its own scope, so its position always names that scope.
     let scope = saved.content.position.scope.unwrap_or_default();
     let stream = restored_stream(saved.age, downtime);
     let has_reader = cache
@@ -181,6 +183,7 @@ fn restore_view(cache: &mut Views, saved: SavedView, downtime: Duration, age_max
 fn restored_stream(saved_age: Duration, downtime: Duration) -> Stream {
     Stream {
         confirmed: Confirmation {
+            // The agent's clock starts at zero, so this is the moment of the restart.
             at: Duration::ZERO,
             age: saved_age.saturating_add(downtime),
         },

@@ -22,9 +22,10 @@ pub struct Content {
     pub rows: TopicRows,
     /// The blocking-query index to return with `rows`, and whether ACLs have filtered out any rows.
     pub index: TopicIndex,
-    /// How far into the stream of changes `rows` have been updated.
+    /// How far into the stream of changes `rows` have been updated. A new stream resumes here.
     pub position: Position,
-    /// The index of the Raft log entry as of which `rows` are current.
+    /// The Raft log entry as of which `rows` are current. `position.index` is not a Raft index: it
+    /// counts in the indexes of the API, as `index` does.
     pub at: LogIndex,
     /// The position in the Raft log at which this struct's `rows` or `index` field last changed.
     pub changed_at: LogIndex,
@@ -37,6 +38,7 @@ impl Content {
         let body = self.rows.answer(query)?;
         Some(Answer {
             index,
+            // A view reports the same index to blocking and to non-blocking queries.
             index_without_wait: index,
             at: self.at,
             body,
@@ -72,6 +74,7 @@ impl SealedRows {
             index: self.seal.index,
             is_filtered: filter.is_filtered(),
         };
+        // A seal names no Raft log entry, so `at` keeps its default.
         let content = Content {
             rows: rows.into(),
             index,
@@ -84,6 +87,7 @@ impl SealedRows {
 /// The moment at which a server last confirmed that data in the agent's cache was current.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Confirmation {
+    /// The time since the agent started.
     pub at: Duration,
     /// How stale the server's own data was at the time `at`, when the server told the agent that
     /// its cache was current.
@@ -177,6 +181,7 @@ impl TopicView {
     ///
     /// The batch must come from the same cluster as the cached data, and have been read with the
     /// same permissions. No change may be missing between the cached data and the batch.
+    /// If the result is true, the caller must update `self.version` and `self.changed_at`.
     pub fn apply(&mut self, batch: &Batch, at: LogIndex, sender: BatchSender) -> bool {
         if let Some(position) = self.position() {
             // If the servers may have lost writes, for example in a restore, the cached data must
@@ -185,6 +190,7 @@ impl TopicView {
             // never sent again.
             let is_rewind = sender == BatchSender::Stream && batch.rewinds(position);
             if is_rewind {
+                // A rewind always carries a snapshot. The signed rows may contain lost writes.
                 self.sealed = None;
             } else if batch.end.index <= position.index {
                 return false;
