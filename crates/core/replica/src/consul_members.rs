@@ -37,6 +37,7 @@ pub enum Program {
 impl Program {
     pub fn of(member: &Member) -> Program {
         let tag = |name| member.tags.get(name);
+        // Consul's agents announce a `build` tag, so a member without one is not taken for Consul.
         if tag("build").is_none_or(|build| build.ends_with(TRIBUNE_BUILD)) {
             Program::Tribune
         } else if tag(ROLE) == Some(ROLE_SERVER) {
@@ -158,10 +159,20 @@ impl PoolCensus {
 /// Decides whether a cluster accepts writes, answers reads, and handles requests from Consul's
 /// agents. This depends on whether the cluster is in standby, and on the Consul servers in its
 /// gossip pool.
+///
+/// While Consul's servers could elect a leader, the cluster is superseded: it accepts no writes and
+/// answers no Consul agent. Otherwise the mode decides:
+///
+/// | Mode        | Accepts writes | Superseded | Answers Consul's agents         |
+/// |-------------|----------------|------------|---------------------------------|
+/// | `None`      | yes            | no         | unless a Consul server is alive |
+/// | `Serving`   | yes            | no         | yes                             |
+/// | `Standby`   | no             | no         | yes                             |
+/// | `Withdrawn` | no             | yes        | no                              |
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ServingPolicy {
     /// Whether the cluster was told to serve normally or to stand by and refuse writes. `None` if
-    /// it was never told either, in which case it serves normally.
+    /// it was never told either, as before any migration. It then serves normally.
     pub mode: Option<Mode>,
     pub consul_quorum: ConsulQuorum,
 }
@@ -181,6 +192,9 @@ impl ServingPolicy {
 
     /// True once this cluster has taken over from Consul in a migration. Consul servers that are
     /// started again on their former machines must then be kept out of the gossip pool.
+    ///
+    /// `Standby` counts too, because a cluster cannot get there from `Withdrawn`, the mode in which
+    /// it waits to take over.
     pub fn has_replaced_consul(self) -> bool {
         matches!(self.mode, Some(Mode::Serving | Mode::Standby))
     }
@@ -225,6 +239,7 @@ pub fn needs_current_data(query: &Query, read: &Read) -> bool {
         Query::Acl(_) | Query::SignOnMethods | Query::ConnectRoots | Query::Trust => false,
         Query::Summary | Query::TxnBytes(_) | Query::ListIndex(_) | Query::Copies(_) => false,
     };
+    // `Source::Agent` marks reads that an agent makes for itself, such as for anti-entropy.
     let is_internal = read.source == Source::Agent || read.caller == Caller::Server;
     is_user_data && !is_internal && read.consistency != Consistency::Stale
 }
@@ -259,6 +274,7 @@ impl Candidate {
         let has_older_tribune_agents = !census.earlier_agents.is_empty();
         let has_begun_migration = self.mode.is_some();
         if has_begun_migration {
+            // A server that lags behind may have missed a later change to `Mode::Withdrawn`.
             let is_needed = self.serves_consul_agents || has_older_tribune_agents;
             return self.is_current && is_needed;
         }
@@ -274,8 +290,8 @@ impl Candidate {
         }
 
         // The tag `role=consul` is risky: if a Consul server joins the pool, it may add this server
-        // to its own Raft cluster. So outside a migration, set the tag only while a Consul client
-        // agent needs it.
+        // to its own Raft cluster. Only Consul's client agents can need the tag here, and no
+        // election depends on them. So wait until the tag is both needed and known to be harmless.
         let is_needed = self.serves_consul_agents && !census.consul_clients.is_empty();
         is_needed && has_no_consul_servers && self.is_current
     }

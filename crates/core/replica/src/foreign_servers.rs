@@ -128,7 +128,8 @@ pub(crate) enum Comparison {
     /// The other server must not take part in this cluster, for the given reason.
     Refused(Refusal),
     /// An operator has rebuilt the cluster after an outage, and this server missed that, so its
-    /// data is outdated. It must stop, unless the old cluster still has a leader.
+    /// data is outdated. It must stop, unless the old cluster still has a leader, which
+    /// `members::receive` checks.
     Outdated(Fatal),
 }
 
@@ -141,7 +142,8 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
             other: other.datacenter.clone(),
         });
     }
-    // A nil id means that the server has no cluster yet.
+    // A nil id means that the server names no cluster. The id is no proof of membership: an empty
+    // server names the cluster that it wants to join, so `is_member` is tested below.
     if own_hello.cluster_id.is_nil() || other.cluster_id.is_nil() {
         return Comparison::Same;
     }
@@ -168,7 +170,8 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
 
 /// Decides which of two server processes may keep running, if one runs on a copy of the other's
 /// data directory. A process that knows of a leader is preferred. If both or neither do, the one
-/// with fewer recorded starts (`boot_count`) is preferred.
+/// with fewer recorded starts (`boot_count`) is preferred: starting a copy of a running server
+/// counts one more start, so the original has the lower number.
 ///
 /// # Errors
 /// Returns [`Fatal::Copied`] if the other process is preferred, so that this one must stop.

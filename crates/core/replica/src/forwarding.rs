@@ -49,9 +49,9 @@ pub(crate) struct Forwarding {
     /// The random id of this server's process, which changes at each start.
     process: u64,
     /// The sequence number of this server's newest request.
-    last_number: u64,
-    /// The sequence numbers of all unanswered requests, including those that this server executes
-    /// as the leader.
+    last_sequence: u64,
+    /// The sequence numbers of this server's requests that may still be sent to a leader, including
+    /// those that this server executes as the leader.
     unanswered: BTreeSet<u64>,
     /// The requests that wait for the leader's response, whether they have been sent or not.
     waiting: BTreeMap<RequestKey, WaitingRequest>,
@@ -70,7 +70,7 @@ pub(crate) struct Forwarding {
     /// The highest log index of a write that this server has confirmed to a client without having
     /// applied it yet. Reads go to the leader until that index is applied, so that clients see
     /// their own writes.
-    answered_at: u64,
+    early_answer_index: u64,
 }
 
 /// The leader's result for a forwarded write, which this server has not passed on to the client
@@ -87,7 +87,7 @@ struct WaitingRequest {
     work: LeaderWork,
     /// Client agents number their writes. If this write came from an agent, that agent is done with
     /// all of its writes up to this number, and will not retry them.
-    answered: u64,
+    agent_done_through: u64,
     bytes: usize,
     /// The request fails at this time. Each new leader extends the deadline.
     deadline: Duration,
@@ -109,7 +109,7 @@ impl WaitingRequest {
         WaitingRequest {
             request,
             work,
-            answered: 0,
+            agent_done_through: 0,
             bytes,
             deadline,
             sent_at: None,
@@ -183,7 +183,7 @@ impl Forwarding {
     /// Returns the highest log index of a write that this server answered before it had applied the
     /// write. This server's clients must not read an older state.
     pub fn answered_at(&self) -> u64 {
-        self.answered_at
+        self.early_answer_index
     }
 
     /// Returns the random id of this server's process, which changes at each start.
@@ -192,24 +192,25 @@ impl Forwarding {
     }
 
     /// Returns a unique id for a new request, by which the cluster recognises retries. The request
-    /// counts as unanswered until its client gets a response.
+    /// counts as unanswered until it has an outcome or has failed, and so will not be sent again.
     pub fn begin(&mut self) -> Origin {
-        self.last_number += 1;
-        self.unanswered.insert(self.last_number);
-        self.origin(self.last_number)
+        self.last_sequence += 1;
+        self.unanswered.insert(self.last_sequence);
+        self.origin(self.last_sequence)
     }
 
-    /// Records that the client has received its answer to the write that `origin` identifies.
+    /// Marks a request that this server has executed itself as answered. Forwarded requests need no
+    /// such call, because `remove` marks them. The origin of a client agent is ignored.
     pub fn end(&mut self, origin: Origin) {
         if origin.process == self.process {
             self.unanswered.remove(&origin.sequence);
         }
     }
 
-    fn origin(&self, number: u64) -> Origin {
+    fn origin(&self, sequence: u64) -> Origin {
         Origin {
             process: self.process,
-            sequence: number,
+            sequence,
             answered: self.answered(),
         }
     }
@@ -218,7 +219,7 @@ impl Forwarding {
     fn answered(&self) -> u64 {
         self.unanswered
             .first()
-            .map_or(self.last_number, |first| first - 1)
+            .map_or(self.last_sequence, |first| first - 1)
     }
 
     /// Queues a client's request, to be forwarded to the leader. `origin` is the unique id by which
@@ -266,7 +267,7 @@ impl Forwarding {
     /// same request may already be waiting. In that case the new request replaces the old one, and
     /// an error answer for the old one is returned.
     fn insert(&mut self, origin: Origin, mut waiting: WaitingRequest) -> Option<ClientAnswer> {
-        waiting.answered = origin.answered;
+        waiting.agent_done_through = origin.answered;
         self.waiting_bytes += waiting.bytes;
         let key = (origin.process, origin.sequence);
         self.unsent.insert(key);
@@ -318,11 +319,11 @@ impl Forwarding {
             let Some(waiting) = self.waiting.get_mut(&key) else {
                 continue;
             };
-            let (process, number) = key;
+            let (process, sequence) = key;
             let answered = if process == self.process {
                 own_answered
             } else {
-                waiting.answered
+                waiting.agent_done_through
             };
             waiting.sent_at = Some(now);
             waiting.attempts += 1;
@@ -331,7 +332,7 @@ impl Forwarding {
             let work = waiting.work.clone();
             requests.push(LeaderRequest {
                 process,
-                number,
+                number: sequence,
                 answered,
                 term,
                 remaining_ms,
@@ -355,7 +356,7 @@ impl Forwarding {
                 Origin {
                     process,
                     sequence,
-                    answered: waiting.answered,
+                    answered: waiting.agent_done_through,
                 }
             },
         });
@@ -398,7 +399,9 @@ impl Forwarding {
                 ClientAnswer::Signal(request, Ok(outcome))
             }
             // The leader's error is passed on only if the request was sent once. A leader that got
-            // it twice may have refused one copy and written the other.
+            // it twice may have refused one copy and written the other. Copies sent to earlier
+            // leaders do not count: if one was committed, this leader answers with its recorded
+            // outcome.
             (work, Err(error)) if waiting.attempts <= 1 => {
                 ClientAnswer::failed(request, work, error)
             }
@@ -406,13 +409,14 @@ impl Forwarding {
         })
     }
 
+    /// Removes a waiting request, which from now on counts as answered.
     fn remove(&mut self, key: RequestKey) -> Option<WaitingRequest> {
         let waiting = self.waiting.remove(&key)?;
         self.waiting_bytes -= waiting.bytes;
         self.unsent.remove(&key);
-        let (process, number) = key;
+        let (process, sequence) = key;
         if process == self.process {
-            self.unanswered.remove(&number);
+            self.unanswered.remove(&sequence);
         }
         Some(waiting)
     }
@@ -445,7 +449,7 @@ impl Forwarding {
         });
         let mut answers = Vec::new();
         for ((log_index, request), held) in due {
-            self.answered_at = self.answered_at.max(log_index);
+            self.early_answer_index = self.early_answer_index.max(log_index);
             answers.push(ClientAnswer::Write(request, Ok(held.outcome)));
         }
         answers

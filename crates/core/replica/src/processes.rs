@@ -91,7 +91,7 @@ impl Processes {
         self.accepted.get(&server).map(|current| current.heard_at)
     }
 
-    /// Returns the random id that a server chose at startup, if the server has sent a message
+    /// Returns the id of the server's accepted process, if that process has sent a message
     /// recently.
     pub fn heard(&self, server: u64, now: Duration) -> Option<u64> {
         let current = self.accepted.get(&server);
@@ -119,6 +119,8 @@ impl Processes {
                 if !is_direct {
                     return false;
                 }
+                // A process without a known address has sent no `Hello`, so nothing shows that the
+                // new one runs elsewhere. A restart is accepted below.
                 let is_restart = current.address == UNKNOWN_ADDRESS || current.address == address;
                 if !is_restart {
                     current.duplicate = Some(Duplicate {
@@ -128,6 +130,7 @@ impl Processes {
                     return false;
                 }
             }
+            // No process uses this Raft id, or the last one has gone silent.
             _ => {}
         }
         self.accept(server, hello.process, address, now);

@@ -65,9 +65,12 @@ impl Claim {
             // This cluster has stepped back and Consul's servers can elect a leader, so the agents
             // use Consul again. This is the only case in which the result can be lower than `self`.
             Some(Mode::Withdrawn) if consul_can_elect => return Claim::Reserved,
+            // `Withdrawn` is the mode in which a cluster waits to take over from Consul.
             Some(Mode::Withdrawn) => Claim::Reserved,
             _ if serving.is_offered && serving.has_consul_clients => Claim::Held(Reverse(wall_ms)),
+            // No mode was ever set, so no migration has begun.
             None if !serving.is_offered => Claim::None,
+            // `Standby` only pauses writes. Unlike `Withdrawn`, it does not hide the servers.
             None | Some(Mode::Serving | Mode::Standby) => Claim::Ready(Reverse(wall_ms)),
         };
         self.max(earned)

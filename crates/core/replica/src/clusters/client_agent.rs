@@ -4,6 +4,8 @@
 //! `OwnCluster` chooses a cluster from those tags and keeps it, even across restarts. `Replacement`
 //! moves the agent to another cluster only if that one has taken the place of its own.
 //!
+//! Clusters are compared by UUID to decide which one the agent belongs to. To decide which servers
+//! it uses, the whole `ClusterId` must match, which excludes servers that missed a recovery.
 //! Invariant: an agent uses no server that is known to belong to another cluster.
 
 use std::collections::BTreeSet;
@@ -32,6 +34,9 @@ pub struct OwnCluster {
     /// The number of servers in the agent's cluster, capped at three. The agent only switches to
     /// another cluster that has at least this many live servers. The number is stored because,
     /// after a restart, gossip does not tell the agent about servers that are down.
+    ///
+    /// The number only falls when a server leaves gracefully, or when `replace` resets it. After a
+    /// switch back to `earlier`, it may therefore still be that of the other cluster.
     pub size: usize,
     /// The addresses of the servers that the agent uses.
     pub servers: BTreeSet<SocketAddr>,
@@ -134,7 +139,7 @@ impl OwnCluster {
     fn size_to_match(&self, servers: &[PoolServer], own_id: ClusterId) -> usize {
         let size_in_pool = servers
             .iter()
-            .filter(|server| server.tag == ClusterTag::Unknown || server.is_of(own_id))
+            .filter(|server| server.tag == ClusterTag::Unknown || server.has_uuid_of(own_id))
             .filter(|server| server.status != PoolStatus::Left)
             .count();
         if has_shrunk(servers, own_id) {
@@ -149,7 +154,7 @@ impl OwnCluster {
         let is_still_in_pool = |cluster| {
             pool_servers(members, datacenter)
                 .iter()
-                .any(|server| server.is_of(cluster))
+                .any(|server| server.has_uuid_of(cluster))
         };
         // Remember the cluster that the agent is leaving, so that the agent can return if its
         // servers come back. On a second switch, keep the cluster from the first switch instead,
@@ -158,6 +163,8 @@ impl OwnCluster {
             self.earlier = self.id;
         }
         self.id = Some(successor);
+        // `update` counts the new servers. It does not switch back, because every live server
+        // belongs to `successor`.
         self.size = 0;
         self.update(members, datacenter);
     }
@@ -181,15 +188,15 @@ impl OwnCluster {
         // An agent without a cluster id adopts one from the gossip tags in the pool. Older versions
         // of Tribune do not announce their cluster id, so wait while such a server is alive: the
         // agent might adopt the wrong cluster.
-        let has_old_server = servers
+        let has_live_old_server = servers
             .iter()
             .any(|server| server.is_old && server.status == PoolStatus::Alive);
-        if self.id.is_none() && !has_old_server && !self.is_joining {
+        if self.id.is_none() && !has_live_old_server && !self.is_joining {
             self.id = choose_cluster(members, datacenter);
         }
 
         self.update_size(&servers);
-        self.update_servers(&servers, has_old_server);
+        self.update_servers(&servers, has_live_old_server);
     }
 
     /// Counts the servers of the agent's cluster, provided that one of them is alive.
@@ -202,7 +209,7 @@ impl OwnCluster {
         }
         let size = servers
             .iter()
-            .filter(|server| server.status != PoolStatus::Left && server.is_of(id))
+            .filter(|server| server.status != PoolStatus::Left && server.has_uuid_of(id))
             .count()
             .min(SERVERS_USUAL);
         self.size = if has_shrunk(servers, id) {
@@ -214,7 +221,7 @@ impl OwnCluster {
 
     /// The gossip pool may contain servers of several clusters. Records which servers this agent
     /// may use, and which it must avoid because they belong to a different cluster.
-    fn update_servers(&mut self, servers: &[PoolServer], has_old_server: bool) {
+    fn update_servers(&mut self, servers: &[PoolServer], has_live_old_server: bool) {
         let is_own = |server: &&PoolServer| match (self.id, server.tag) {
             // This server does not gossip a cluster id. Use it, since nothing shows that it belongs
             // to a different cluster.
@@ -222,7 +229,7 @@ impl OwnCluster {
             // The agent has not chosen a cluster yet. The right one may be that of a live server
             // whose older version of Tribune gossips no cluster id, so avoid all other servers for
             // now.
-            (None, _) if has_old_server => false,
+            (None, _) if has_live_old_server => false,
             // The agent has not chosen a cluster yet. Until it has seen the whole gossip pool, a
             // server with data may belong to the wrong cluster, so use only empty servers.
             (None, tag) => !self.is_joining || tag == ClusterTag::Empty,
@@ -334,9 +341,9 @@ impl Replacement {
             self.joined_names.clear();
         }
         let was_joined = |successor: &ClusterId| {
-            servers
-                .iter()
-                .any(|server| server.is_of(*successor) && self.joined_names.contains(&server.name))
+            servers.iter().any(|server| {
+                server.has_uuid_of(*successor) && self.joined_names.contains(&server.name)
+            })
         };
         let successor = own_cluster
             .successor(members, datacenter)
@@ -366,7 +373,8 @@ struct PoolServer {
     status: PoolStatus,
     tag: ClusterTag,
     disk: DiskHealth,
-    /// True if the server runs a version that is too old to announce its cluster.
+    /// True if the server runs a version that is too old to announce its cluster. Its tag is
+    /// `Unknown`, but so is that of a newer server whose cluster is still forming.
     is_old: bool,
 }
 
@@ -393,7 +401,7 @@ impl PoolServer {
 
     /// True if the server belongs to `cluster`. Only the UUIDs are compared, so this also holds for
     /// a server that missed a disaster recovery of the cluster and has outdated data.
-    fn is_of(&self, cluster: ClusterId) -> bool {
+    fn has_uuid_of(&self, cluster: ClusterId) -> bool {
         self.tag
             .cluster()
             .is_some_and(|tagged| tagged.id == cluster.id)
@@ -412,14 +420,14 @@ fn pool_servers(members: &Members, datacenter: &str) -> Vec<PoolServer> {
 fn has_shrunk(servers: &[PoolServer], cluster: ClusterId) -> bool {
     servers
         .iter()
-        .any(|server| server.status == PoolStatus::Left && server.is_of(cluster))
+        .any(|server| server.status == PoolStatus::Left && server.has_uuid_of(cluster))
 }
 
 /// True if gossip reports a server of `cluster` as alive.
 fn has_live_server(servers: &[PoolServer], cluster: ClusterId) -> bool {
     servers
         .iter()
-        .any(|server| server.status == PoolStatus::Alive && server.is_of(cluster))
+        .any(|server| server.status == PoolStatus::Alive && server.has_uuid_of(cluster))
 }
 
 /// Returns the addresses of the best available servers: the live ones with a good disk, or else all

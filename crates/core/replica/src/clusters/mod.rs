@@ -155,6 +155,8 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
     let [own_name, other_name] = names;
     let own_cluster = ClusterTag::of(members.get(own_name)?).cluster()?;
     let other_cluster = ClusterTag::of(members.get(other_name)?).cluster()?;
+    // `recoveries` is left out. Client agents adopt the highest count by themselves, and servers
+    // settle a difference through their `Hello` messages.
     if own_cluster.id == other_cluster.id
         || will_join(members, own_cluster, other_cluster)
         || will_join(members, other_cluster, own_cluster)
@@ -174,14 +176,14 @@ fn will_join(members: &Members, cluster: ClusterId, other: ClusterId) -> bool {
         // `cluster` is a single server that has just started and has no user data. That server will
         // join `other`, provided that `other` is well established and both clusters store their
         // data on disk.
-        [ClusterTag::New(only)] if !only.is_temporary => is_permanent(members, other),
+        [ClusterTag::New(only)] if !only.is_temporary => is_established_on_disk(members, other),
         _ => false,
     }
 }
 
 /// True if a live server reports that `cluster` is here to stay: it stores its data on disk, and is
 /// past its first minutes or already has user data.
-fn is_permanent(members: &Members, cluster: ClusterId) -> bool {
+fn is_established_on_disk(members: &Members, cluster: ClusterId) -> bool {
     live_server_tags(members, cluster)
         .iter()
         .any(|tag| matches!(tag, ClusterTag::Of(established) if !established.is_temporary))

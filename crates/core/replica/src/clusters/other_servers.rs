@@ -77,6 +77,7 @@ impl OtherServers {
             found.lists_consul_server |= Program::of(member).is_consul_server();
             let cluster_and_claim = cluster_and_claim_of(member);
             let is_awaited = cluster_and_claim.is_some_and(|(id, _)| found.awaited == Some(id));
+            // Even a server that has left ends the wait: gossip now tells what became of it.
             if is_awaited {
                 found.awaited = None;
             }
@@ -92,20 +93,24 @@ impl OtherServers {
             }
         }
 
-        let own_claim = own_cluster
+        // This is `None` while gossip lists no server with this cluster's id and a claim. The
+        // cluster then takes no part in the ranking, and so cannot lose it.
+        let own_ranked_claim = own_cluster
             .and_then(|id| contenders.get(&id))
             .map(|contender| contender.claim);
-        found.own_claim = own_claim.unwrap_or(own_tag.claim);
+        found.own_claim = own_ranked_claim.unwrap_or(own_tag.claim);
         let first_ranked = contenders
             .into_iter()
             .max_by_key(|(id, contender)| (contender.claim, contender.is_durable, *id));
         if let Some((id, strongest)) = first_ranked
             && Some(id) != own_cluster
-            && own_claim.is_some_and(|own_claim| must_yield(own_claim, strongest.claim))
+            && own_ranked_claim.is_some_and(|claim| must_yield(claim, strongest.claim))
         {
             found.winner = Some(id);
             found.preferred = strongest.servers;
         } else if let Some(id) = found.awaited {
+            // The cluster that served before this server restarted still counts as the winner.
+            // Gossip lists none of its servers, so its id stands in for their names.
             found.winner = Some(id);
             found.preferred = [id.to_string()].into();
         }
@@ -119,7 +124,10 @@ impl OtherServers {
     /// This is always false if Consul's agents already use this cluster. Otherwise, adding a server
     /// could leave them without servers.
     pub fn is_undecided(&self, mode: Option<Mode>) -> bool {
-        mode.is_none() && self.were_met && self.own_claim == Claim::None
+        // The leader records its decision by setting a mode.
+        let has_decided = mode.is_some();
+        let has_met_other_servers = self.were_met;
+        !has_decided && has_met_other_servers && self.own_claim == Claim::None
     }
 }
 
@@ -137,8 +145,8 @@ fn cluster_and_claim_of(member: &Member) -> Option<(Uuid, Claim)> {
 /// The exception is a tie at `Claim::Reserved` or below, where neither cluster is trying to serve
 /// those agents yet.
 fn must_yield(own_claim: Claim, strongest_claim: Claim) -> bool {
-    let is_ready = own_claim > Claim::Reserved;
-    strongest_claim > own_claim || is_ready
+    let wants_to_serve = matches!(own_claim, Claim::Ready(_) | Claim::Held(_));
+    strongest_claim > own_claim || wants_to_serve
 }
 
 impl Contender {

@@ -176,6 +176,7 @@ impl RaftMessage {
         let body = match kind {
             MessageKind::Snapshot => MessageBody::SnapshotOffer(Box::new(SnapshotOffer {
                 raft,
+                // `ReplicatedLog::poll` fills these in.
                 lock_delays: Vec::new(),
             })),
             _ => MessageBody::Raft(raft),
@@ -212,7 +213,7 @@ impl RaftMessage {
             message.entries = self.entries.iter().map(raft_entry).collect();
         }
         if self.kind == MessageKind::Snapshot {
-            let (_, members) = Members::decode(&message.context)?;
+            let (_data_format, members) = Members::decode(&message.context)?;
             let index = message.index;
             let term = message.log_term;
             let metadata = message.mut_snapshot().mut_metadata();
@@ -263,7 +264,7 @@ impl SentEntries {
         }
         messages.retain(|message| !self.repeats_acknowledgement(message));
 
-        let mut batch_appends = BTreeSet::new();
+        let mut seen_in_this_call = BTreeSet::new();
         // Go through the messages backwards, so that the last of several equal appends is kept.
         messages.reverse();
         messages.retain(|message| match &message.body {
@@ -274,8 +275,9 @@ impl SentEntries {
                     preceding_index: raft.index,
                     entry_count: raft.entries.len(),
                 };
-                let is_last_in_batch = batch_appends.insert(append);
-                is_last_in_batch && !self.appends.contains(&append)
+                let is_last_copy = seen_in_this_call.insert(append);
+                let was_sent_this_tick = || self.appends.contains(&append);
+                is_last_copy && !was_sent_this_tick()
             }
             _ => true,
         });
@@ -284,7 +286,7 @@ impl SentEntries {
         // Record the appends, so that duplicates are dropped until the next tick. Empty appends are
         // left out, because one that looks like a duplicate may carry a newer commit index.
         self.appends.extend(
-            batch_appends
+            seen_in_this_call
                 .into_iter()
                 .filter(|append| append.entry_count > 0),
         );

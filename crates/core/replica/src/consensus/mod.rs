@@ -93,17 +93,20 @@ pub(crate) struct Consensus {
     sent_entries: SentEntries,
     /// Messages to send once the `Ready` with this number is durable.
     after_sync: VecDeque<(u64, ServerMessage)>,
-    /// The term that is durable on the disk.
+    /// The term that is durable on the disk. `persisted` takes it from `in_flight_term`.
     durable_term: u64,
     /// The term in the batch that the disk is writing.
     in_flight_term: u64,
-    /// The next batch for the disk.
+    /// The next batch for the disk. Setting its `hard_state` only marks the batch as due, because
+    /// `start_batch` replaces that field with the newest term, vote and commit index.
     pending: Batch,
     /// The number of the last `Ready` in the `pending` batch.
     pending_number: u64,
-    /// The `raft` crate numbers the `Ready` values in which it hands out work. This is the highest
-    /// number among those that are being written to disk right now.
+    /// The number of the last `Ready` in the batch that the disk is writing, or `None` if the disk
+    /// is idle. `start_batch` takes it from `pending_number`.
     in_flight_number: Option<u64>,
+    /// The bytes of the entries that are not durable yet. An entry counts as proposed until the
+    /// next `poll`, then as pending until `start_batch`, and then as in flight until `persisted`.
     unsynced: UnsyncedBytes,
     ticks: u32,
     /// The number of ticks since the disk began to write the current batch.
@@ -353,6 +356,9 @@ impl Consensus {
 
     /// Restarts Raft with an empty log, as if it had just loaded a snapshot that ends at `index`
     /// and `term`.
+    ///
+    /// This forgets both batches and the messages that wait for them, so callers must wait until
+    /// `is_writing` is false.
     fn rebuild(&mut self, members: Members, index: u64, term: u64) -> Result<(), Fatal> {
         let mut next = Consensus::new(ConsensusStart {
             id: self.node.raft.id,
@@ -528,6 +534,7 @@ impl Consensus {
     fn send_proposed_entries(&mut self) {
         let proposed_bytes = std::mem::take(&mut self.unsynced.proposed_bytes) as u64;
         if proposed_bytes > 0 && self.is_elected() {
+            // Each broadcast sends a follower one message of at most `MESSAGE_BYTES_MAX`.
             let message_count = proposed_bytes.div_ceil(MESSAGE_BYTES_MAX);
             for _ in 0..message_count {
                 self.node.raft.bcast_append();
@@ -592,6 +599,7 @@ impl Consensus {
     fn start_batch(&mut self) -> Batch {
         self.unsynced.in_flight_bytes = std::mem::take(&mut self.unsynced.pending_bytes);
         let mut batch = std::mem::take(&mut self.pending);
+        // `durable_hard_state` only converts to the disk's format. This batch makes it durable.
         batch.hard_state = Some(self.node.store().durable_hard_state());
         self.in_flight_number = Some(self.pending_number);
         self.in_flight_term = self.node.store().hard_state.get_term();

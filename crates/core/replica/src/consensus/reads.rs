@@ -40,11 +40,11 @@ const QUERIES_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct Reads {
     /// Identifies this start of the server.
     process: u64,
-    /// The number of the latest request that asks Raft to confirm the leader.
-    last_number: u64,
+    /// The number of the latest batch of reads for which Raft was asked to confirm the leader.
+    last_batch_number: u64,
     /// The reads that have not been submitted to Raft yet.
     new: Vec<UnconfirmedRead>,
-    /// The reads that wait for Raft's confirmation, by request number.
+    /// The reads that wait for Raft's confirmation, by batch number.
     unconfirmed: BTreeMap<u64, ReadBatch>,
     /// The confirmed reads. Each key starts with the log index that must be applied before the
     /// answer, so the first entry is the first to become ready.
@@ -78,13 +78,13 @@ struct PendingRead {
 }
 
 impl Reads {
-    /// `random` makes the request numbers differ from those used before a restart, because answers
+    /// `random` makes the batch numbers differ from those used before a restart, because answers
     /// to the old requests may still arrive.
     pub fn new(random: u64) -> Reads {
         Reads {
             process: random,
             // Halving leaves room to count upwards without an overflow.
-            last_number: random / 2,
+            last_batch_number: random / 2,
             ..Reads::default()
         }
     }
@@ -92,6 +92,7 @@ impl Reads {
     /// Adds a read that waits for the quorum until `deadline`.
     pub fn add(&mut self, request: RequestId, query: Bytes, deadline: Duration) {
         let fits = self.queries_bytes + query.len() <= QUERIES_BYTES_MAX;
+        // An empty query marks a read that is never sent to the leader.
         let query = if fits { query } else { Bytes::new() };
         self.queries_bytes += query.len();
         self.new.push(UnconfirmedRead {
@@ -103,8 +104,8 @@ impl Reads {
 
     /// Returns an unused number for a read index request.
     pub fn next_number(&mut self) -> u64 {
-        self.last_number += 1;
-        self.last_number
+        self.last_batch_number += 1;
+        self.last_batch_number
     }
 
     /// True if there are reads that have not been submitted to Raft yet.
@@ -117,7 +118,7 @@ impl Reads {
         self.new.is_empty() && self.unconfirmed.is_empty() && self.confirmed.is_empty()
     }
 
-    /// Groups all new reads under one request number, which the caller must ask Raft to confirm.
+    /// Groups all new reads under one batch number, which the caller must ask Raft to confirm.
     /// Returns `None` if there are no new reads.
     pub fn begin(&mut self, now: Duration) -> Option<u64> {
         if self.new.is_empty() {
@@ -132,7 +133,7 @@ impl Reads {
         Some(number)
     }
 
-    /// Records that Raft has confirmed the reads of request `number`. They can be answered once
+    /// Records that Raft has confirmed the reads of the batch `number`. They can be answered once
     /// this server has applied the entry at index `committed`.
     ///
     /// `is_stuck` is true if this server cannot apply entries because of a disk problem. The
@@ -181,12 +182,14 @@ impl Reads {
         let remaining_ms = u64::try_from(QUERY_WAIT.as_millis()).unwrap_or(u64::MAX);
         let mut requests = Vec::new();
         for ((needed_index, request), read) in &mut self.confirmed {
-            if read.ask_at > now || read.query.is_empty() {
+            let may_send = !read.query.is_empty();
+            if read.ask_at > now || !may_send {
                 continue;
             }
             read.ask_at = now + QUERY_WAIT;
             requests.push(QueryRequest {
                 process: self.process,
+                // In a query, `number` is the id of one client's read, and not a batch number.
                 number: request.0,
                 at: *needed_index,
                 remaining_ms,
@@ -200,7 +203,7 @@ impl Reads {
     pub fn receive(&mut self, response: QueryResponse, effects: &mut Vec<Effect>) {
         let QueryResponse {
             process,
-            number,
+            number: request_id,
             at,
             answer,
         } = response;
@@ -208,7 +211,7 @@ impl Reads {
         if process != self.process {
             return;
         }
-        let request = RequestId(number);
+        let request = RequestId(request_id);
         let Some(read) = self.confirmed.remove(&(at, request)) else {
             return;
         };

@@ -46,7 +46,7 @@ pub(crate) struct Tail {
     pub snapshot: Option<SnapshotSource>,
     /// True if a new snapshot must be written, because a follower needs one and none is suitable. A
     /// snapshot is suitable if it lists the follower as a member, and all entries after it are
-    /// still in memory.
+    /// still in memory. `Consensus::snapshot_saved` clears the flag.
     pub wants_snapshot: Cell<bool>,
     /// True while a follower is fetching a snapshot from this leader.
     pub is_sending_snapshot: bool,
@@ -118,10 +118,12 @@ impl Tail {
         self.entries.extend(entries);
     }
 
-    /// Frees memory by removing the oldest log entries, at most up to index `through`. Recent
-    /// entries are kept for followers that may still need them. Entries up to index `replicated`
-    /// are removed sooner, because all followers already have them.
-    pub fn trim(&mut self, through: u64, replicated: u64) {
+    /// Frees memory by removing the oldest log entries, at most up to index `applied`.
+    ///
+    /// All followers have the entries up to index `replicated`, so those are removed down to
+    /// `TAIL_BYTES_MIN`. Later entries are removed only above a higher limit, which is highest
+    /// while a follower needs a snapshot.
+    pub fn trim(&mut self, applied: u64, replicated: u64) {
         let is_only_server = self.members.only().is_some();
         let bytes_max = if is_only_server {
             0
@@ -133,7 +135,7 @@ impl Tail {
         while self.should_trim(bytes_max, replicated) {
             let Some(entry) = self
                 .entries
-                .pop_front_if(|entry| entry.get_index() <= through)
+                .pop_front_if(|entry| entry.get_index() <= applied)
             else {
                 break;
             };

@@ -46,6 +46,7 @@ impl AclTasks {
             self.has_built_ins = true;
             let mut settings = settings.clone();
             if ignores_initial_token(view, &settings) {
+                // `Anonymous` stands for no token, so none is created.
                 settings.initial_management = Caller::Anonymous;
             }
             commands = AclCommand::missing(tables, &settings, &admission.uuid().to_string());
@@ -53,6 +54,8 @@ impl AclTasks {
 
         if clock.now() >= self.expiry_due && tables.expired(clock.wall_ms).next().is_some() {
             self.expiry_due = clock.now() + EXPIRY_INTERVAL;
+            // An expired token is removed only once the cluster has run for its whole lifetime.
+            // That keeps a wrong wall clock from removing tokens early.
             if age::has_removable_tokens(view, clock.wall_ms) {
                 commands.push(AclCommand::RemoveExpired);
             }
@@ -88,11 +91,13 @@ impl AclTasks {
                 if used.accessor != accessor {
                     return false;
                 }
+                // Agents record a client's address only for requests without a token.
                 let is_without_token = used.client.is_some();
                 let is_new_rule = listed_rules.insert((is_without_token, used.rule.clone()));
                 is_new_rule || response_bytes < ANSWER_BYTES_MAX / 2
             });
             response_bytes += encoded_bytes(&report);
+            // The response is full, so this agent and all later ones are left out.
             if response_bytes >= ANSWER_BYTES_MAX {
                 break;
             }

@@ -137,12 +137,14 @@ impl Admission {
             return AdmissionResult::Failed(error);
         }
 
-        // The author is the accessor id of the caller's token, if the write has one.
         let author = match self.authorize(leader.apply.view(), &write) {
+            Err(denial) => return AdmissionResult::Failed(denial.into()),
+            // The permission check has already decided the outcome.
+            Ok((_, Some(outcome))) => return AdmissionResult::Answer(outcome),
+            // The author is the accessor id of the caller's token. There is none if the caller is a
+            // server or ACLs are disabled.
             Ok((Permissions::All, None)) => None,
             Ok((permissions, None)) => permissions.accessor().parse().ok(),
-            Ok((_, Some(outcome))) => return AdmissionResult::Answer(outcome),
-            Err(denial) => return AdmissionResult::Failed(denial.into()),
         };
 
         let PendingWrite {
@@ -156,12 +158,14 @@ impl Admission {
             return AdmissionResult::Answer(outcome);
         }
 
+        // In a transaction, this also marks the locks that the leader must refuse.
         self.add_ids(leader, &mut command);
         // A write can carry a note with the client's address and the reason for the change. Drop
         // the note if the cluster still uses an older log format that cannot store it.
         let can_store_note = level >= level::LEVEL_HISTORY;
         let note = note.filter(|_| can_store_note).unwrap_or_default();
-        // The client's address is recorded only if no token identifies the author.
+        // `source` says through which interface the write came. If no token identifies the author,
+        // the client's address is recorded in its place.
         let source = match note.address {
             Some(address) if author.is_none() => Source::Client(address),
             _ => source,
@@ -183,6 +187,7 @@ impl Admission {
         view: &View,
         write: &PendingWrite,
     ) -> Result<(Permissions, Option<Outcome>), Denial> {
+        // `RemoveExpired` is the leader's own cleanup, and not a client's use of the ACL API.
         let needs_acl =
             matches!(&write.command, Command::Acl(acl) if *acl != AclCommand::RemoveExpired);
         if needs_acl && !self.acl.settings.is_enabled {

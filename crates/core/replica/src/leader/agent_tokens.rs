@@ -28,7 +28,8 @@ pub(crate) struct ReportedTokens {
     /// Agents report to each new leader without being asked, so those first reports belong to round
     /// 0.
     round: u64,
-    reports: Cache<NodeName, TokenReport, TOKEN_REPORTS_BYTES_MAX>,
+    /// The latest report of each agent, by lower-case node name.
+    latest: Cache<NodeName, TokenReport, TOKEN_REPORTS_BYTES_MAX>,
 }
 
 #[derive(Debug)]
@@ -54,7 +55,7 @@ impl ReportedTokens {
             round: self.round,
             fingerprints: fingerprints.to_vec(),
         };
-        self.reports.insert(node, report, bytes);
+        self.latest.insert(node, report, bytes);
     }
 
     /// Marks all stored reports of agents' ACL tokens as outdated. Each agent is then listed as not
@@ -67,7 +68,7 @@ impl ReportedTokens {
     /// one message.
     pub fn fingerprints(&self) -> Vec<u64> {
         let reported = self
-            .reports
+            .latest
             .values()
             .flat_map(|report| &report.fingerprints)
             .copied();
@@ -76,10 +77,11 @@ impl ReportedTokens {
     }
 
     /// Returns the hashes of the ACL tokens that agents use, and lists those of `agents` that have
-    /// not reported their tokens since the leader last asked.
+    /// not reported their tokens since the leader last asked. That list is cut off at
+    /// `NAMES_BYTES_MAX`, so it may be incomplete.
     pub fn reports(&self, agents: Vec<KnownAgent>) -> TokenReports {
         let round_by_node: SortedMap<_, _> = self
-            .reports
+            .latest
             .values()
             .map(|report| (&report.node, report.round))
             .collect();
@@ -87,14 +89,15 @@ impl ReportedTokens {
         let mut missing = Vec::new();
         let mut missing_bytes = 0;
         for agent in agents {
-            let has_reported_before = match round_by_node.get(&agent.name.folded()) {
-                // Skip an agent that has reported its ACL tokens since the leader last asked. If
-                // the agent has left the pool, an earlier report is good enough, because its tokens
-                // cannot have changed.
-                Some(round) if *round == self.round || agent.has_left => continue,
-                Some(_) => true,
-                None => false,
-            };
+            let last_round = round_by_node.get(&agent.name.folded());
+            // If the agent has left the pool, an earlier report is good enough, because its tokens
+            // cannot have changed. Without any report, its tokens are still unknown.
+            let is_up_to_date =
+                last_round.is_some_and(|round| *round == self.round || agent.has_left);
+            if is_up_to_date {
+                continue;
+            }
+            let has_reported_before = last_round.is_some();
             let missing_agent = (agent.name, has_reported_before);
             missing_bytes += encoded_bytes(&missing_agent);
             if missing_bytes >= NAMES_BYTES_MAX {

@@ -59,6 +59,7 @@ impl DiskSpace {
     /// Fails if space is low and the command does not free any, or if the log cannot be written.
     pub fn admits(self, command: &Command) -> Result<(), ClusterError> {
         match self {
+            // `DiskFull` tells the client that deletes still work, and `DiskSpent` that none do.
             DiskSpace::Low if !frees_space(command) => Err(ClusterError::DiskFull),
             DiskSpace::Ample | DiskSpace::Low => Ok(()),
             DiskSpace::Exhausted | DiskSpace::Unwritable => Err(ClusterError::DiskSpent),
@@ -98,12 +99,15 @@ fn frees_space(command: &Command) -> bool {
         Command::Txn(txn) => txn.ops.iter().all(op_frees_space),
         Command::Acl(command) => matches!(command, AclCommand::Delete(..)),
         Command::Backup(command) => matches!(command, BackupCommand::Cancel { .. }),
+        // A lower limit drops old values. `PurgeDeleted` needs no entry here: only the leader
+        // proposes it, and the leader's own commands skip this check.
         Command::History(command) => {
             matches!(
                 command,
                 HistoryCommand::Purge(_) | HistoryCommand::Limit(..)
             )
         }
+        // Stopping a rollout undoes its change of keys.
         Command::Push(command) => matches!(command, PushCommand::Stop { .. }),
         Command::Prepared(command) => matches!(command, PreparedCommand::Delete(_)),
         Command::Entries(command) => command.put.is_empty(),

@@ -6,8 +6,8 @@
 //! extends every deadline by its length.
 //!
 //! Most tasks have their own module, with a `tick` method that returns the commands that are due.
-//! `Leader::tick` collects those commands and proposes them. In *standby*, the cluster refuses
-//! writes, and some of the tasks pause.
+//! `Leader::tick` collects those commands and proposes them. Some of the tasks pause while the
+//! cluster refuses writes, or while disk space is low.
 
 mod acl;
 pub(crate) mod admission;
@@ -63,12 +63,13 @@ pub(crate) struct Leader {
     pub pool: PoolNodes,
     /// Decides when the markers of deleted keys are old enough to be removed.
     tombstones: Tombstones,
-    /// Tracks how long the log has gone without a new entry.
+    /// Tracks how long the log has gone without a new entry. The first entry of a term resets it.
     idle_log: IdleLog,
     /// Keeps this server registered in the catalog.
     registration: OwnRegistration,
-    /// True if the cluster accepted no writes at the last tick.
-    was_in_standby: bool,
+    /// True if the cluster accepted no writes at the last tick, whether because of its mode or
+    /// because of Consul's servers.
+    refused_writes: bool,
 }
 
 /// The parts of the replica that the leader's tasks need. `now` is the time of the replica's clock.
@@ -90,7 +91,7 @@ impl Leader {
             tombstones: Tombstones::default(),
             idle_log: IdleLog::default(),
             registration: OwnRegistration::default(),
-            was_in_standby: false,
+            refused_writes: false,
         }
     }
 
@@ -102,9 +103,11 @@ impl Leader {
         self.registration = OwnRegistration::new(context.now, config.own.clone());
         self.pool.begin(context.now);
         let mut commands = Vec::new();
+        // Label this leader's writes, so that other datacenters can tell them from lost ones.
         if let Some(command) = self.writes.admission.begin_epoch(&view) {
             commands.push(command);
         }
+        // `config.first` holds the id and the CA root that were prepared for a new cluster.
         if view.connect().roots().is_empty()
             && let Some((cluster_id, root)) = config.first.clone()
         {
@@ -135,6 +138,7 @@ impl Leader {
     pub fn tick(&mut self, context: LeaderContext<'_>) {
         self.writes.refuse_late(context.now);
         self.state.relays.expire(context.now);
+        // Stop tracking the new sessions whose log entries have been applied.
         self.state.sessions.forget_beginnings(context.apply.at());
         let disk_space = self.writes.disk_space();
         if disk_space.is_blocked() {
@@ -146,11 +150,13 @@ impl Leader {
         let now = context.now;
         let view = context.apply.view();
         let accepts_writes = self.serving_policy().accepts_writes();
-        if accepts_writes && self.was_in_standby {
+        if accepts_writes && self.refused_writes {
             self.resume(now, view);
         }
-        self.was_in_standby = !accepts_writes;
+        self.refused_writes = !accepts_writes;
 
+        // Tasks that change what clients see need `accepts_writes`. Tasks that only add data and
+        // can wait need `has_ample_space`. Cleaning up and watching a restore need neither.
         let has_ample_space = disk_space == DiskSpace::Ample;
         let mut commands = Vec::new();
         if accepts_writes {
@@ -203,9 +209,8 @@ impl Leader {
         }))
     }
 
-    /// Restarts the leader's paused tasks when the cluster leaves standby, the mode in which it
-    /// refuses writes. Every session gets its full TTL again, and the catalog is reconciled with
-    /// the gossip pool.
+    /// Restarts the leader's paused tasks when the cluster accepts writes again. Every session gets
+    /// its full TTL again, and the catalog is reconciled with the gossip pool.
     fn resume(&mut self, now: Duration, view: &View) {
         for row in view.sessions().iter() {
             if !self.state.sessions.is_ending(row.id) {
@@ -247,6 +252,8 @@ impl Leader {
         for command in commands {
             writes.propose_own(&mut context, command);
         }
+        // These commands may change nodes. Until they are applied, comparing the catalog with the
+        // gossip pool would propose the same corrections again.
         let last_index = context.consensus.last_index();
         self.pool.written(last_index);
     }
@@ -276,7 +283,8 @@ impl Leader {
     }
 }
 
-/// The data that only the leader holds.
+/// The data that only the leader holds. All of it is reset when this server begins to lead, whereas
+/// the other fields of `Leader` are kept unless `Leader::begin` resets them.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderState {
     /// The deadlines of sessions.
@@ -289,11 +297,11 @@ pub(crate) struct LeaderState {
     /// The cluster's mode, which says whether it accepts writes. This includes a change of mode
     /// that is in the log but not applied yet.
     pub mode: Option<Mode>,
-    /// The Raft ids of the members that are running, including this server. The set is empty until
-    /// the leader's first tick.
+    /// The Raft ids of the members that are running, including this server. The `replica::members`
+    /// module updates the set at each tick.
     pub running: BTreeSet<u64>,
     /// A new leader first writes a few entries of its own, for example to register itself in the
-    /// catalog. This is the index of the last of those entries.
+    /// catalog. `members::begin_leading` sets this to the index of the last of those entries.
     pub registered_through: u64,
     /// The index of the last entry with which this leader finished a restore.
     pub restored_through: u64,
@@ -351,6 +359,7 @@ impl LeaderState {
 
     /// Gives a session its full time to live again.
     pub fn renew_session(&mut self, now: Duration, view: &View, id: SessionId) -> SignalOutcome {
+        let applied_index = view.at().0;
         // The state still contains a session whose end is already in the log. It must not be
         // renewed, because it will end.
         match view.sessions().get(id) {
@@ -360,7 +369,7 @@ impl LeaderState {
             }
             // The entry that creates this session is not applied yet. The renewal succeeds with
             // nothing to do, because the TTL starts only when that entry is applied.
-            None if self.sessions.is_beginning(id, view.at().0) => SignalOutcome::Done,
+            None if self.sessions.is_beginning(id, applied_index) => SignalOutcome::Done,
             _ => SignalOutcome::NotFound,
         }
     }

@@ -70,17 +70,16 @@ pub enum PoolStatus {
 }
 
 impl PoolMember {
-    fn knows_other_servers(&self) -> bool {
+    /// True if this member is a Consul server, or a server that has seen another cluster's servers.
+    fn is_sign_of_other_cluster(&self) -> bool {
         self.has_met_servers || self.program.is_consul_server()
     }
 
-    /// False if the agent announces that it belongs to a cluster other than `cluster`.
-    pub(crate) fn may_be_of(&self, cluster: uuid::Uuid) -> bool {
-        cluster.is_nil()
-            || self
-                .cluster
-                .cluster()
-                .is_none_or(|announced| announced.id == cluster)
+    /// False if the agent announces that it belongs to a cluster other than `cluster_id`.
+    /// A nil id stands for a cluster that has no id yet, and matches every agent.
+    pub(crate) fn may_be_of(&self, cluster_id: uuid::Uuid) -> bool {
+        let announced = self.cluster.cluster();
+        cluster_id.is_nil() || announced.is_none_or(|announced| announced.id == cluster_id)
     }
 }
 
@@ -102,7 +101,8 @@ pub(crate) struct PoolNodes {
     members: PoolMembers,
     /// True once `members` is known to contain every member of the pool.
     pub is_complete: bool,
-    /// The lower-case names of the nodes to compare with the catalog.
+    /// The lower-case names of the nodes to compare with the catalog. `queue_due_nodes` adds names
+    /// when one of three timers is due: `compare_at`, `early_compare_at` and `returning`.
     queue: BTreeSet<NodeName>,
     /// The next time at which all nodes are added to `queue`, so that the whole catalog is compared
     /// with the gossip pool.
@@ -143,7 +143,7 @@ impl PoolNodes {
     /// gone are queued so that their nodes in the catalog get updated.
     pub fn set_members(&mut self, members: PoolMembers, is_leader: bool) {
         let causes_standby =
-            |member: &&PoolMember| member.knows_other_servers() || member.asks_for_standby;
+            |member: &&PoolMember| member.is_sign_of_other_cluster() || member.asks_for_standby;
         self.standby_causes = members.values().filter(causes_standby).cloned().collect();
         let previous = std::mem::replace(&mut self.members, members);
         if !is_leader {
@@ -163,6 +163,9 @@ impl PoolNodes {
 
     /// Starts the reconciliation afresh, for example because this server has become the leader or
     /// a backup has replaced the catalog.
+    ///
+    /// `returning` is kept. Its entries only cause one more comparison of a node, which is
+    /// harmless.
     pub fn begin(&mut self, now: Duration) {
         self.queue = self.members.keys().cloned().collect_set();
         // A node that is missing from the gossip pool is normally marked as failed only after
@@ -212,7 +215,7 @@ impl PoolNodes {
     pub fn has_met_servers(&self, cluster: uuid::Uuid) -> bool {
         self.standby_causes
             .iter()
-            .any(|member| member.knows_other_servers() && member.may_be_of(cluster))
+            .any(|member| member.is_sign_of_other_cluster() && member.may_be_of(cluster))
     }
 
     /// True if a server of this cluster has just started with `start_in_standby`.
@@ -291,6 +294,9 @@ impl PoolNodes {
             if agrees_with_pool {
                 continue;
             }
+            // Another id on a server's node may mean that the server was replaced, and that gossip
+            // still shows the old one. A server registers itself through Raft, which can be faster
+            // than gossip.
             let has_other_id = view
                 .catalog()
                 .node(&member.name)
@@ -325,8 +331,8 @@ impl PoolNodes {
                 break;
             };
             match self.member(view, &name) {
-                // Never deregister the leader's own node. Gossip shows it as having left while it
-                // shuts down, but it is still leading the cluster.
+                // Gossip shows this leader as having left while it shuts down. Keep its node,
+                // because reads expect to find the leader in the catalog.
                 Some(member)
                     if member.status == PoolStatus::Left && name == own_node.node.folded() => {}
                 Some(member) => {
@@ -425,12 +431,12 @@ fn commands_for_member(view: &View, member: &PoolMember, datacenter: &str) -> Ve
     // Treat Consul's servers as having left, so that they are deregistered. After a snapshot from
     // Consul is restored, the catalog lists them under the `consul` service, and clients would
     // mistake them for servers of this cluster.
-    let status = if member.program.is_consul_server() {
+    let treated_as = if member.program.is_consul_server() {
         PoolStatus::Left
     } else {
         member.status
     };
-    match (status, node) {
+    match (treated_as, node) {
         (PoolStatus::Alive, Some(node)) if is_same(node) => mark_alive(view, node, member),
         (PoolStatus::Alive, previous) => {
             let mut commands = Vec::new();

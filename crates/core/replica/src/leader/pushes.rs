@@ -1,9 +1,10 @@
 //! The leader's part in distributing changes of keys to the nodes that sync them to files.
 //!
-//! Each node reports which versions of the keys it has applied. A rollout is a change that reaches
-//! the nodes in steps, and its witnesses are the nodes that have received the new values. A step
-//! passes once its nodes have applied the values, a hold time has gone by without harm, and every
-//! witness has reported again.
+//! Each node reports which versions of the keys it has applied. A *rollout* is a change that
+//! reaches the nodes in steps. Its *followers* are the nodes that must apply the new values by this
+//! step. Its *witnesses* are the nodes that got them, each with the services that it ran then. A
+//! step passes once the followers have applied the values, a hold time has gone by without harm,
+//! and every witness has reported again.
 //!
 //! Agents repeat their reports, and the state has the step of each rollout. So a new leader needs
 //! nothing from the old one: it only restarts the timers of the current step.
@@ -39,6 +40,8 @@ const PAGE_BYTES: usize = 256 << 10;
 /// If the leader's command to advance or stop a staged rollout has not taken effect after this
 /// time, the leader proposes it again.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
+/// The least time that the leader waits for a node that reports twice a second: two intervals.
+const QUICK_REPORT_WAIT: Duration = Duration::from_secs(1);
 
 /// While a staged rollout of new key values has reached at most this many nodes, those nodes report
 /// their status twice a second. Beyond that, the rollout waits for their regular, less frequent
@@ -46,7 +49,7 @@ const REPEAT_AFTER: Duration = Duration::from_secs(1);
 const QUICK_NODES_MAX: usize = 500;
 
 /// The leader's in-memory data about distributing key changes to nodes: which versions each node
-/// has applied, and the timers of changes that are rolled out in stages.
+/// has applied, and the timers of changes that are rolled out in steps.
 #[derive(Debug, Default)]
 pub struct Pushes {
     /// The latest status report of each node, by lower-case node name. A report says which version
@@ -57,8 +60,8 @@ pub struct Pushes {
     /// The nodes that have changed which key prefixes they sync to files. The leader has yet to
     /// write their new lists of prefixes to the log.
     changed_nodes: BTreeSet<NodeName>,
-    /// The timers of each running rollout (a change of keys that reaches the nodes in stages), by
-    /// the rollout's id and the number of its current stage.
+    /// The timers of each running rollout (a change of keys that reaches the nodes in steps), by
+    /// the rollout's id and the number of its current step.
     steps: SortedMap<(Index, usize), StepTimes>,
 }
 
@@ -75,17 +78,16 @@ struct StoredReport {
 #[derive(Clone, Copy, Debug)]
 struct StepTimes {
     began_at: Duration,
-    /// A rollout delivers new key values to the nodes in stages. This is the time at which the
-    /// leader first saw that every node of this stage had applied them.
-    reported_at: Option<Duration>,
+    /// When the leader first saw that every node of this step had applied the new key values.
+    all_applied_at: Option<Duration>,
     /// When the leader last proposed a command to advance or abort the rollout (a change of keys
-    /// that reaches the nodes in stages). The command is repeated if it does not take effect soon.
+    /// that reaches the nodes in steps). The command is repeated if it does not take effect soon.
     decided_at: Option<Duration>,
 }
 
-/// The leader's decision about the current stage of a staged rollout of key changes.
+/// The leader's decision about the current step of a staged rollout of key changes.
 enum Verdict {
-    /// The rollout goes on to its next stage.
+    /// The rollout goes on to its next step.
     Pass,
     /// Stop delivering the new key values to further nodes. The string gives the reason.
     Stop(String),
@@ -138,6 +140,9 @@ impl Pushes {
     /// Returns a copy of a node's file sync report for the leader to store. If memory is getting
     /// short, the copy omits the clients that watch keys. If it is nearly used up, only the synced
     /// key prefixes remain.
+    ///
+    /// A report with only prefixes cannot show that the node has applied a rollout. It also differs
+    /// from the node's next full report, so `changed_at` then moves with each report.
     fn shortened(&self, report: &NodeReport) -> NodeReport {
         let mut kept = report.clone();
         if self.bytes > REPORTS_BYTES_MAX / 2 {
@@ -206,6 +211,7 @@ impl Pushes {
                 ..stored.with_age(now)
             };
             bytes += encoded_bytes(&failure);
+            // This list has no further pages, so its limit is that of a whole report.
             if bytes > REPORT_BYTES_MAX {
                 break;
             }
@@ -233,14 +239,14 @@ impl Pushes {
         if let Some(command) = self.follow_command() {
             commands.push(command);
         }
-        // `steps` is built anew, which drops the timers of stages that have ended.
+        // `steps` is built anew, which drops the timers of steps that have ended.
         let mut steps = SortedMap::new();
         for rollout in view.pushes().running() {
             let step_number = rollout.begun.len();
             let step = (rollout.id, step_number);
             let just_begun = StepTimes {
                 began_at: now,
-                reported_at: None,
+                all_applied_at: None,
                 decided_at: None,
             };
             let mut times = self.steps.get(&step).copied().unwrap_or(just_begun);
@@ -285,8 +291,11 @@ impl Pushes {
         Some(PushCommand::Follow(nodes))
     }
 
-    /// Decides whether a staged rollout of key changes may go on to its next stage. Returns `None`
+    /// Decides whether a staged rollout of key changes may go on to its next step. Returns `None`
     /// while it is too early to tell.
+    ///
+    /// A step has three phases: the nodes apply the values, the hold time passes, and the nodes
+    /// report again. This records the end of the first phase in `times`.
     fn judge(
         &self,
         now: Duration,
@@ -301,13 +310,15 @@ impl Pushes {
             return Some(Verdict::Stop(reason));
         }
 
-        // Every node in the current stage of the rollout must apply the new key values before the
+        // Every node in the current step of the rollout must apply the new key values before the
         // timeout.
         let followers = rollout.followers(view.catalog(), view.pushes());
         let timeout = Duration::from_millis(rollout.plan.timeout_ms);
         let hold = Duration::from_millis(rollout.plan.hold_ms);
-        let timeout_start = match times.reported_at {
-            Some(reported_at) => reported_at + hold,
+        // A node may fall behind again after all had applied the values. Its timeout then starts at
+        // the end of the hold time.
+        let timeout_start = match times.all_applied_at {
+            Some(all_applied_at) => all_applied_at + hold,
             None => times.began_at,
         };
         let is_late = now >= timeout_start + timeout;
@@ -318,7 +329,7 @@ impl Pushes {
         // Once all nodes have applied the new values, wait for the `hold` time to see whether they
         // do harm. Then stop the rollout if a health check has turned critical or a service has
         // disappeared.
-        let hold_end = *times.reported_at.get_or_insert(now) + hold;
+        let hold_end = *times.all_applied_at.get_or_insert(now) + hold;
         if now < hold_end {
             return None;
         }
@@ -338,7 +349,7 @@ impl Pushes {
             return Some(Verdict::Pass);
         };
         let report_wait = if has_quick_reports(rollout) {
-            REPEAT_AFTER
+            QUICK_REPORT_WAIT
         } else {
             2 * REPORT_INTERVAL
         };
@@ -357,6 +368,8 @@ impl Pushes {
         rollout: &Rollout,
         followers: &[Follower],
     ) -> Option<NodeProgress> {
+        // The last step writes the new values to the KV store. Before that, they have no index, and
+        // nodes identify them by the rollout's id.
         let goal = match rollout.written() {
             Some(index) => TargetVersion::Index(index),
             None => TargetVersion::Rollout(rollout.id),
@@ -368,6 +381,7 @@ impl Pushes {
                 .map(|stored| stored.with_age(now));
             progress(follower, report.as_ref(), goal)
         });
+        // `NodeState` is ordered from best (`Current`) to worst (`Failed`).
         progress_of_nodes
             .max_by_key(|node| node.state)
             .filter(|node| node.state > NodeState::Current)

@@ -44,6 +44,9 @@ impl OwnRegistration {
     ///
     /// If the node itself still exists, it is left unchanged, because this server's agent keeps it
     /// up to date.
+    ///
+    /// Only the leader calls this. It looks for missing rows only, and then sends the whole
+    /// registration. `own_registration` also corrects changed fields.
     pub fn tick(&mut self, now: Duration, view: &View) -> Option<Command> {
         if now < self.checked_at + CHECK_INTERVAL {
             return None;
@@ -70,7 +73,9 @@ impl OwnRegistration {
     }
 }
 
-/// Returns the commands that update this server's registration, or none if it is up to date.
+/// Returns the commands that update this server's registration, or none if it is up to date. A
+/// server calls this when it begins to lead, and regularly while it follows. Existing checks are
+/// left out, so that they keep their status.
 ///
 /// A new node is registered in two steps: first without its metadata, then completely. In Consul
 /// the server and its agent do this one after the other, so clients see a modify index that is

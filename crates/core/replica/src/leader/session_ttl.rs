@@ -36,6 +36,8 @@ pub(crate) struct SessionTtl {
 
 impl SessionTtl {
     /// Restarts the TTL of a session. A session with a `ttl_ms` of 0 gets no deadline.
+    ///
+    /// This also clears `is_ending`, so `renew_session` and `resume` test that first.
     pub fn arm(&mut self, now: Duration, id: SessionId, ttl_ms: u64) {
         self.ending.remove(&id);
         self.deadlines.remove(&id);
@@ -69,10 +71,9 @@ impl SessionTtl {
     /// applied.
     pub fn note_risk(&mut self, risk: SessionRisk, index: u64, applied: u64) {
         if risk.has_unknown_node_id {
-            // This write uses a node id that is not in the catalog yet, so it is unknown which node
-            // it affects. It may rename a node that an earlier, unapplied write touches, which
-            // would end that node's sessions. To be safe, treat all sessions that those earlier
-            // writes endanger as endangered by this write too.
+            // An earlier, unapplied write may give the unknown id to some node. This write would
+            // then rename that node, which ends its sessions. So every session that is still at
+            // risk stays at risk until this write is applied.
             self.at_risk
                 .retain(|_, earlier_index| *earlier_index > applied);
             for earlier_index in self.at_risk.values_mut() {

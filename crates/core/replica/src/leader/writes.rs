@@ -3,6 +3,9 @@
 //! time) and appended. Its outcome is known only once the entry is applied, and another server may
 //! lead by that time. So the leader remembers who waits for each index and term.
 //!
+//! `DiskSpace::admits` may refuse a write for a full disk, and `has_room` for too many pending
+//! bytes. `log_accepts` refuses nothing: it only decides whether the write waits in the queue.
+//!
 //! An origin is a unique id that a write keeps when it is resent. If the leader is replaced, writes
 //! with an origin can go to the next leader: the state recognises them and applies each once.
 
@@ -83,7 +86,8 @@ pub(crate) struct Writes {
     /// A leader that is short of disk space may expect another server to take over. Until this
     /// deadline, it queues the writes that do not fit on its disk, instead of refusing them.
     takeover_until: Duration,
-    /// The unanswered writes that other servers have forwarded, by process id and sequence number.
+    /// The pending writes that other servers have forwarded, by process id and sequence number. A
+    /// resent copy of one is ignored. A write leaves the set when it is applied, answered or lost.
     forwarded: BTreeSet<(u64, u64)>,
     /// The answers that are ready to be sent, oldest first.
     answers: VecDeque<WriteAnswer>,
@@ -171,6 +175,7 @@ impl Writes {
         if !expects_takeover {
             space_check?;
         }
+        // The write has not been measured yet, so assume the largest size.
         if has_space && self.proposals.queue_is_empty() && log_accepts(context, ENTRY_BYTES_MAX) {
             return self.admit_and_append(context, write);
         }
@@ -202,6 +207,8 @@ impl Writes {
     }
 
     /// Proposes one of the leader's own commands, which bypass the limits on clients' writes.
+    ///
+    /// Nobody waits for an answer, so a refusal or a failed append is not reported.
     pub fn propose_own(&mut self, context: &mut WriteContext<'_>, command: Command) {
         let write = PendingWrite {
             requester: None,
@@ -263,6 +270,7 @@ impl Writes {
                     });
                 }
                 let priority = Priority::of_write(&command, stamp.source);
+                // A write that skipped the queue has not been checked against this limit yet.
                 if !self.proposals.has_room(bytes, priority) {
                     return Err(ClusterError::Overloaded);
                 }
@@ -317,7 +325,8 @@ impl Writes {
     }
 
     /// Answers the write whose entry has just been applied. A server that forwarded a write gets no
-    /// answer, because it learns the outcome by applying the entry itself.
+    /// answer, because it recognises the write by its origin when it applies the entry itself.
+    /// Every forwarded write has an origin.
     pub fn applied(&mut self, entry: &LogEntry, outcome: Outcome) {
         match self.proposals.take(entry.index, entry.term) {
             Some(LoggedWrite {
@@ -476,6 +485,7 @@ fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
 /// where a restore ends, and which sessions are being created or may end.
 fn note_for_admission(context: &mut WriteContext<'_>, command: &Command) {
     let stored_sessions = context.apply.view().sessions();
+    // Finishing a restore may end any session, so it must also reach the last arm below.
     if let Command::Backup(BackupCommand::Finish { .. }) = command {
         context.leader_state.restored_through = context.consensus.last_index();
     }

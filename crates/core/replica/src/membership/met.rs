@@ -46,6 +46,8 @@ impl MetServers {
     /// Stores the `Hello` message in which another server describes itself.
     pub fn meet(&mut self, hello: &Hello, now: Duration) {
         let id = hello.server.raft_id;
+        // Keep the timer running. Otherwise frequent `Hello` messages could put off asking for
+        // ever.
         let ignored_since = self.by_id.get(&id).and_then(|met| met.ignored_since);
         self.by_id.insert(
             id,
@@ -78,7 +80,7 @@ impl MetServers {
     }
 
     /// Returns the cluster id that a server stated in its last `Hello` message. The id is nil if
-    /// the server had no cluster.
+    /// the server had no cluster. `cluster_named_by` picks one id from several servers instead.
     pub fn named_cluster(&self, id: u64) -> Option<Uuid> {
         self.by_id.get(&id).map(|met| met.hello.cluster_id)
     }

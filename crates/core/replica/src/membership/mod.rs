@@ -45,11 +45,13 @@ pub(crate) struct Membership {
     /// The message in which this server describes itself to other servers. `None` in tests whose
     /// list of members is fixed.
     own_hello: Option<Hello>,
-    /// The `Hello` messages in which other servers have recently described themselves, by Raft id.
+    /// The recent `Hello` messages of the servers that may take part in this cluster, by Raft id.
+    /// They are the source of addresses and of new members.
     others: SortedMap<u64, Introduction>,
     /// The servers that were recently not allowed to join the cluster.
     pub refused: RefusedServers,
-    /// The last `Hello` message of other servers, including those of other clusters.
+    /// The last `Hello` message that each server sent directly. Unlike `others`, this includes
+    /// refused servers and does not expire, so it tells whose messages to ignore.
     pub met: MetServers,
     /// Tracks which process may send messages under each Raft id. Two processes use the same id if
     /// a data directory was copied.
@@ -57,14 +59,14 @@ pub(crate) struct Membership {
     /// The reason that another server last gave for refusing to let this server into the cluster,
     /// if any.
     pub refused_by: Option<Refusal>,
-    /// When the cluster last reported that it refuses this server.
+    /// When the cluster last reported that it refuses this server. `members::refused` sets it.
     pub refused_at: Duration,
     /// The membership facts, such as the servers to connect to, that were last passed to this
     /// server's I/O layer. They are kept so that only changes are passed on.
     pub published: DriverState,
-    /// When this server last sent its `Hello` message, which describes it to the other servers.
+    /// When `members::introduce_to_known_servers` last sent this server's own `Hello` message.
     pub introduced_at: Duration,
-    /// When this server last checked that its registration in the catalog is up to date.
+    /// When `members::register` last checked this server's registration in the catalog.
     pub registered_at: Option<Duration>,
     /// True if this server is about to stop.
     pub is_leaving: bool,
@@ -161,7 +163,8 @@ impl Membership {
             .filter(|id| !id.is_nil())
     }
 
-    /// Returns the cluster id that another server announced in its last `Hello` message, if any.
+    /// Returns the cluster id in another server's last `Hello` message, unless it is the nil id, by
+    /// which a server says that it has none.
     fn announced_cluster(&self, id: u64) -> Option<Uuid> {
         self.met
             .named_cluster(id)
@@ -176,9 +179,10 @@ impl Membership {
     /// This server's earlier id may be a wrong guess, and keeping it would make the server ignore
     /// the next leader. Learners are not consulted, because they may have joined another cluster.
     pub fn cluster_to_name(&self, leader: u64, members: &Members, now: Duration) -> Option<Uuid> {
-        let cluster = self.announced_cluster(leader).or(self.own_cluster())?;
+        // The voters are only asked to correct an id. With none to correct, announce none.
+        let presumed_cluster = self.announced_cluster(leader).or(self.own_cluster())?;
         if self.is_alive(leader, now) {
-            return Some(cluster);
+            return Some(presumed_cluster);
         }
         let voters_and_leader = members.voters.iter().copied().chain([leader]);
         self.met.cluster_named_by(voters_and_leader, now)
@@ -213,12 +217,13 @@ impl Membership {
     /// cluster.
     pub fn accept(&mut self, hello: Hello, now: Duration) {
         let id = hello.server.raft_id;
-        let is_self = self
+        // Tests with a fixed list of members have no `own_hello`, and store no `Hello` messages.
+        let is_other_server = self
             .own_hello
             .as_ref()
-            .is_none_or(|own_hello| own_hello.server.raft_id == id);
+            .is_some_and(|own_hello| own_hello.server.raft_id != id);
         let has_room = self.others.len() < OTHERS_MAX || self.others.contains_key(&id);
-        if is_self || !has_room {
+        if !is_other_server || !has_room {
             return;
         }
         let first_received_at = match self.others.get(&id) {
@@ -261,6 +266,7 @@ impl Membership {
         } else {
             system.cluster_id
         };
+        // In a `Hello`, `is_member` says that the server has any cluster, even one still forming.
         let is_member = !members.is_empty();
 
         let has_same_candidates = own_hello.candidates.len() == candidates.len()
@@ -273,6 +279,7 @@ impl Membership {
             && own_hello.has_leader == has_leader
             && own_hello.is_member == is_member
             && has_same_candidates;
+        // An unchanged `Hello` is still due if the network layer has not been given it yet.
         if is_unchanged && self.published.is_introduced {
             return None;
         }
@@ -407,9 +414,9 @@ impl Membership {
         }
         for hello in self.introduced() {
             let id = hello.server.raft_id;
-            let keeps_former_address =
-                addresses.contains_key(&id) && self.tries_former_address(id, now);
-            if !keeps_former_address {
+            let keeps_stored_address =
+                addresses.contains_key(&id) && self.tries_stored_address(id, now);
+            if !keeps_stored_address {
                 addresses.insert(id, hello.server.address.as_str());
             }
         }
@@ -422,7 +429,7 @@ impl Membership {
     /// The announced address may be wrong. Followers do not hear from each other, so if someone
     /// starts a second process with a copy of a member's data, a follower can conclude that the
     /// member has moved. That second process later stops, and nothing answers at its address.
-    fn tries_former_address(&self, id: u64, now: Duration) -> bool {
+    fn tries_stored_address(&self, id: u64, now: Duration) -> bool {
         let silence = self
             .heard_at(id)
             .map(|at| now.saturating_sub(at))

@@ -102,6 +102,7 @@ impl DriverState {
             learners: sorted_names(view, &members.learners),
         };
         let is_single_server = members.only().is_some();
+        // The names can still be unchanged: `have_names` also fails if a member has no row yet.
         let must_report = self.names != names && !is_single_server;
         self.names.clone_from(&names);
         must_report.then_some(names)

@@ -5,8 +5,9 @@
 //! receives the log but does not vote yet. `Hello` is the message in which a server describes
 //! itself.
 //!
-//! The autopilot settings and the feature gates are stored in the state. A new cluster takes both
-//! from the configuration of its first leader.
+//! A member is *running* if any message came lately, *responsive* if it lately answered the leader,
+//! and *gone* if it has not answered for `REMOVE_AFTER`. The autopilot settings and the feature
+//! gates are stored in the state. A new cluster takes both from its first leader's configuration.
 
 use std::time::Duration;
 
@@ -100,9 +101,10 @@ fn is_healthy(
     let contact_at = contact_at(replica, id).unwrap_or_default();
     // A follower is always silent between two heartbeats, so that interval is added to the limit.
     let silence_max = settings.last_contact_threshold + replica.clock.heartbeat_interval();
-    let is_in_contact = is_own || now.saturating_sub(contact_at) <= silence_max;
+    let meets_contact_threshold = is_own || now.saturating_sub(contact_at) <= silence_max;
+    // The operator's threshold may be long, so the fixed limit of `is_responsive` applies too.
     is_responsive(replica, id, now)
-        && is_in_contact
+        && meets_contact_threshold
         && replica
             .log
             .consensus
@@ -119,7 +121,8 @@ pub(super) fn has_good_disk(replica: &ReplicaState, id: u64) -> bool {
     row.is_none_or(|row| replica.leadership.tasks.pool.disk(row) == DiskHealth::Good)
 }
 
-/// True unless a server reports that its disk is full, almost full or unwritable.
+/// True unless a server gossips that its disk is full, almost full or unwritable. This serves to
+/// choose a successor, so unlike `has_good_disk` it needs no case for this server.
 pub(super) fn has_disk_space(replica: &ReplicaState, id: u64) -> bool {
     let disk = replica
         .log
@@ -177,6 +180,8 @@ pub(super) fn dead_member(replica: &ReplicaState, members: &Members, now: Durati
         MIN_QUORUM_UNSET => bootstrap_expect.max(VOTERS_MIN),
         min_quorum => min_quorum,
     };
+    // Followers do not hear from each other, so a new leader cannot tell how long a member has been
+    // silent. It first watches the members for `REMOVE_AFTER`.
     if !settings.cleanup_dead_servers || replica.requests.forwarding.leader_age(now) < REMOVE_AFTER
     {
         return None;
@@ -189,7 +194,7 @@ pub(super) fn dead_member(replica: &ReplicaState, members: &Members, now: Durati
     if let Some(voter) = gone_voters.next() {
         let gone_count = 1 + gone_voters.count();
         let running_count = members.voters.len() - gone_count;
-        if running_count >= voters_min && members.voters.len() > voters_min {
+        if running_count >= voters_min {
             return Some(*voter);
         }
     }
@@ -230,7 +235,9 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
     // Do not enable a newer data format while a new cluster still waits for an expected server.
     // That server may run an older version that cannot read the format.
     let has_expected_servers = !added.is_empty() && server_count >= expected as usize;
-    let knows_all_servers = replica.role.is_leader || has_expected_servers;
+    // An elected server accepts writes only once its cluster has formed with all expected voters.
+    let accepts_writes = replica.role.is_leader;
+    let knows_all_servers = accepts_writes || has_expected_servers;
     let Some(common) = common_level(replica, members, added) else {
         return;
     };
@@ -241,7 +248,7 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
     // If this leader already accepts writes, switch to the new data format at once, because those
     // writes will follow the upgrade entry in the log. A leader that does not accept writes yet can
     // wait until that entry is applied.
-    if replica.role.is_leader {
+    if accepts_writes {
         replica.leadership.tasks.state.level = common;
     }
     let (leader, context) = replica.leader_context();
@@ -270,9 +277,9 @@ pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
         };
         commands.push(Command::System(SystemCommand::FeatureGates(Box::new(set))));
     }
-    let now_ms = view.system().running_ms();
+    let running_ms = view.system().running_ms();
     for departed in view.left_servers() {
-        if departed.since_ms + LEFT_KEPT_MS < now_ms {
+        if departed.since_ms + LEFT_KEPT_MS < running_ms {
             let raft_id = departed.server.raft_id;
             let prune = SystemCommand::Leave {
                 raft_id,
@@ -282,6 +289,7 @@ pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
         }
     }
     let settings = &replica.config.acl.settings;
+    // Like the tasks in `Leader::tick`, the ACL tasks pause while the log cannot be written.
     if settings.is_enabled && level(replica) >= LEVEL_ACL && !replica.disk_space().is_blocked() {
         let Leader { state, writes, .. } = &mut replica.leadership.tasks;
         commands.extend(

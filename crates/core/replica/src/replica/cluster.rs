@@ -40,6 +40,7 @@ fn cluster_discovery<'a>(
     Some(ClusterDiscovery {
         own: &replica.membership.hello()?.server.name,
         pool: replica.leadership.tasks.pool.members(),
+        // True while this server has addresses to join, but does not know the whole pool yet.
         joins: replica.config.joins && !replica.leadership.tasks.pool.is_complete,
         remembered: replica.config.remembered_cluster,
         now: replica.clock.now(),
@@ -61,6 +62,7 @@ pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster
             is_joining: false,
         };
     }
+    // `is_joining` is about the gossip pool, and would hold back the `Hello` that names this id.
     let leader = replica.log.consensus.leader();
     let now = replica.clock.now();
     let id = replica.membership.cluster_to_name(leader, members, now);
@@ -106,7 +108,8 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
 }
 
 /// True if the cluster could be abandoned without loss: it has only just started, and contains no
-/// data of users.
+/// data of users. This is stricter than `is_unused`, because the data will be deleted: every
+/// configuration entry must be one that was written automatically.
 fn is_disposable(replica: &ReplicaState) -> bool {
     if !is_young(replica) {
         return false;
@@ -133,8 +136,10 @@ fn is_young(replica: &ReplicaState) -> bool {
         .is_some_and(|root| bootstrap::is_young(root.not_before_s, clock.wall_ms, clock.now()))
 }
 
-/// Puts a new cluster in standby, a mode in which it accepts no writes except restores. This
-/// happens if one of its servers was started with `start_in_standby`, or has seen servers of
+/// Puts a new cluster in `Mode::Withdrawn`, the standby that also hides it from Consul's agents.
+/// The cluster then accepts no writes except restores.
+///
+/// This happens if one of its servers was started with `start_in_standby`, or has seen servers of
 /// another cluster in the gossip pool. Those servers count even if they are down, because they hold
 /// the existing data and may come back.
 pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
@@ -144,6 +149,8 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
         return;
     }
     let cluster = view.system().cluster_id;
+    // Next to another cluster, a young one stands by even if it has taken writes already. A mere
+    // request for standby never stops a cluster that is in use.
     let is_due = if tasks.pool.has_met_servers(cluster) {
         is_young(replica) || is_unused(replica)
     } else {
@@ -158,7 +165,7 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     }
 }
 
-/// True if no user has stored anything in the cluster.
+/// True if no user seems to have stored anything in the cluster, so that it may enter standby.
 fn is_unused(replica: &ReplicaState) -> bool {
     let view = replica.log.view();
     let moving_server = None;
@@ -265,8 +272,10 @@ pub(super) fn give_way(
     let consensus = &replica.log.consensus;
     // To join the other cluster, this server must discard its log. That is safe for a sole voter,
     // because no other server relies on its entries or can add any.
-    let is_alone = members.voters == [own_id] && !members.is_changing() && consensus.is_elected();
-    let is_dispensable = is_alone || members.learners.contains(&own_id);
+    let is_sole_voter =
+        members.voters == [own_id] && !members.is_changing() && consensus.is_elected();
+    // It is safe for a learner too, because a learner's log counts towards no majority.
+    let is_dispensable = is_sole_voter || members.learners.contains(&own_id);
     // Wait until the whole gossip pool is known before abandoning this cluster for another. The
     // first server that gossip finds may belong to an unrelated cluster, which this server must not
     // join.
@@ -306,17 +315,18 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
     // Check that this server is certainly the only voter. It must be the leader and have applied an
     // entry of its own term. Otherwise its log might hold an unapplied entry that adds another
     // voter.
-    let is_alone = !membership.is_formed(log.view(), members)
+    let is_forming_alone = !membership.is_formed(log.view(), members)
         && members.voters == [replica.config.id]
         && log.consensus.is_elected()
         && log.applied_own_term()
         && !has_learner_with_entries(replica, members);
     // Unless this server is certainly alone, it may be a valid member of the other servers' cluster
     // that merely lags behind. In that case, discard its data only if their leader has explicitly
-    // refused to let it join.
-    let is_refused = membership.refused_by == Some(Refusal::Unformed)
-        && !(log.follows() && membership.is_alive(log.consensus.leader(), replica.clock.now()));
-    if !is_alone && !is_refused {
+    // refused it with `Unformed`: its log is from an attempt that never became a cluster.
+    let has_live_leader =
+        || log.follows() && membership.is_alive(log.consensus.leader(), replica.clock.now());
+    let is_refused = membership.refused_by == Some(Refusal::Unformed) && !has_live_leader();
+    if !is_forming_alone && !is_refused {
         return Ok(());
     }
     let Some(other) = membership.formed_elsewhere() else {
@@ -336,6 +346,7 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
 
 /// True if a learner (a member without a vote) has received any part of the log.
 fn has_learner_with_entries(replica: &ReplicaState, members: &Members) -> bool {
+    // With no limit on missing entries, `has_entries` only tests that the log is not empty.
     let missing_max = u64::MAX;
     members
         .learners
@@ -360,7 +371,8 @@ pub(super) fn own_servers(replica: &ReplicaState) -> usize {
     (members.voters.len() + staying_learners).max(1)
 }
 
-/// The number of servers that the gossip pool lists for a cluster, including those that failed.
+/// The number of servers that the gossip pool lists for a cluster, including those that failed. It
+/// is at least 1, because a server's `Hello` message may arrive before gossip lists the server.
 pub(super) fn servers_of(replica: &ReplicaState, cluster: uuid::Uuid) -> usize {
     let servers = replica
         .leadership

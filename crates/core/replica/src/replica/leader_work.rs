@@ -67,11 +67,11 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     }
     let leader = replica.log.consensus.leader();
     let leader_level = leader_level(replica);
-    for mut request in replica.requests.forwarding.take_unsent(now) {
-        if let Some(result) = refuse_unsupported(replica, leader_level, &request.work) {
+    for mut message in replica.requests.forwarding.take_unsent(now) {
+        if let Some(result) = refuse_unsupported(replica, leader_level, &message.work) {
             let response = LeaderResponse {
-                process: request.process,
-                number: request.number,
+                process: message.process,
+                number: message.number,
                 result,
             };
             // The leader's version of Tribune cannot decode this request, so it is not sent. Pass
@@ -83,7 +83,7 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
             }
             continue;
         }
-        if let LeaderWork::Write(_, options) = &mut request.work {
+        if let LeaderWork::Write(_, options) = &mut message.work {
             options.caller = replica.config.acl.for_peer(leader_level, &options.caller);
             if leader_level < LEVEL_HISTORY {
                 options.note = None;
@@ -91,7 +91,7 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         }
         replica
             .outbox
-            .send(leader, MessageBody::Request(Box::new(request)));
+            .send(leader, MessageBody::Request(Box::new(message)));
     }
 }
 
@@ -117,6 +117,8 @@ fn refuse_unsupported(
             if command::may_write(leader_level, command).is_ok() {
                 return None;
             }
+            // Build the refusal as the leader would, from the level in the state. That level is at
+            // most `leader_level`, so this check fails too.
             let refusal = command::may_write(replica.log.view().system().level, command).err()?;
             Some(Ok(LeaderAnswer::Write {
                 outcome: Outcome::Refused(refusal),
@@ -132,6 +134,9 @@ fn refuse_unsupported(
 }
 
 /// Carries out a request from one of this server's own clients while this server is the leader.
+///
+/// A request with an `origin` ends in one of two ways. `forwarding.end` marks it as answered, and
+/// ignores a client agent's origin. `forwarding.take_back` queues it for the next leader.
 pub(super) fn carry_out(
     replica: &mut ReplicaState,
     request: RequestId,
@@ -197,10 +202,13 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
     let leads_in_term = replica.leads() && term == replica.role.term;
     let has_timed_out = remaining_ms == 0;
     if !leads_in_term || has_timed_out {
+        // The sender repeats the request until its deadline, and then fails it for its client.
         return;
     }
     match work {
         LeaderWork::Write(command, options) => {
+            // `process` is the random id of the process that numbered the write. That process will
+            // not repeat any of its writes up to the number `answered`.
             let origin = Origin {
                 process,
                 sequence: number,
@@ -268,6 +276,7 @@ fn carry_out_signal(
         wall_ms: replica.clock.wall_ms,
     };
     Some(Ok(match signal {
+        // This `?` is the only source of `None`: the transfer has begun.
         Signal::TransferLeadership { term, to } => transfer::request(replica, *term, *to)?,
         // Renew no session while Consul servers may be in charge, as during a migration, because
         // they may give this cluster's locks to other clients. The error is `NoLeader` because
@@ -288,6 +297,7 @@ fn carry_out_signal(
         }
         Signal::Usage(accessor) => SignalOutcome::Usage(state.acl.usage(accessor)),
         Signal::Relay(relay) => state.relays.carry_out(replica.clock.now(), relay),
+        // The next three signals store and list the status of the nodes that sync keys to files.
         Signal::Report(report) => {
             let is_settled = state
                 .pushes
@@ -309,6 +319,7 @@ fn carry_out_signal(
             let next_page = None;
             SignalOutcome::Reports(state.pushes.failures(replica.clock.now()), next_page)
         }
+        // An agent tells which ACL tokens it uses.
         Signal::ReportTokens(node, tokens) => {
             state.tokens.keep(node, tokens);
             SignalOutcome::Done
@@ -328,6 +339,7 @@ fn carry_out_signal(
             state.tokens.ask();
             SignalOutcome::Done
         }
+        // A restore asks which ACL tokens are in use, and which agents have not told yet.
         Signal::TokenReports => {
             let agents = replica.leadership.tasks.pool.agents(replica.log.view());
             SignalOutcome::TokenReports(state.tokens.reports(agents))

@@ -69,6 +69,7 @@ impl MemberHealth {
     }
 
     /// Forgets the health and the response times of all members, because this server does not lead.
+    /// `members::report_failures` clears `failed` and `bad_disks`.
     pub fn forget(&mut self) {
         self.stable_since.clear();
         self.answered_at.clear();
@@ -85,15 +86,15 @@ impl MemberHealth {
 /// The progress of a transfer of leadership from this server to another.
 #[derive(Debug, Default)]
 pub(super) struct Transfer {
-    /// An operator's request to hand the leadership to another server. It holds the Raft id of that
-    /// server (`None` for any), and the time at which the request expires.
+    /// An operator's request to hand the leadership to another server, as `(successor,
+    /// expires_at)`. `successor` is a Raft id, or `None` if any server will do.
     pub requested: Option<(Option<u64>, Duration)>,
     /// The last term in which another server was asked to take over. That server may do so at any
     /// later time without waiting for the lease to expire, so the lease is not renewed in this
     /// term.
     pub term: u64,
-    /// The last Raft term in which this server, as the leader, was short of disk space and began to
-    /// wait for another server to replace it.
+    /// The term in which `takeover_until` was last set. Unlike `term`, it does not mean that a
+    /// server was asked to take over: this leader only began to wait for one.
     pub takeover_term: u64,
     /// A leader that is short of disk space tries to hand the leadership to another server. Until
     /// this deadline, it holds writes back instead of failing them. The deadline is set at most

@@ -15,10 +15,9 @@ use tribune_state::{Event, Origin, Outcome, View};
 use tribune_storage::{HardState, LogEntry};
 
 use super::snapshots::Snapshots;
-use crate::apply;
-use crate::apply::Apply;
 use crate::apply::compaction::Compaction;
 use crate::apply::lock_delays::LockDelays;
+use crate::apply::{Apply, replay};
 use crate::config::ReplicaConfig;
 use crate::consensus::NO_LEADER;
 use crate::consensus::entry::{KIND_COMMAND, KIND_MEMBERS};
@@ -70,7 +69,8 @@ impl ReplicatedLog {
         let mut member_changes = Vec::new();
         let mut lock_delays = LockDelays::saved(&store.view(), config.wall_ms);
         while let Some(entry) = entries.next_if(|entry| entry.index <= hard_state.commit) {
-            let events = apply::replay(&mut store, &entry)?;
+            let events = replay(&mut store, &entry)?;
+            // `changed` counts changes that are slow to replay, and `applied` counts log bytes.
             let entry_count = 1;
             compaction.changed(entry_count, &events);
             let entry_age_ms = config.wall_ms.saturating_sub(store.stamp_ms());
@@ -85,9 +85,9 @@ impl ReplicatedLog {
 
         let view = store.view();
         if let Some(clock) = &view.system().age_clock {
-            // Work out how much remains of each lock delay from the cluster's own clock, which
-            // advances with log entries. Do not use this machine's wall clock: if it started with a
-            // wrong date, lock delays would expire early.
+            // A state with this clock stores every lock delay, including the replayed ones. So load
+            // them again, and measure them by that clock, which advances with log entries. This
+            // machine's wall clock could be wrong, and make them expire early.
             lock_delays = LockDelays::saved(&view, running_ms_at_end_of_log(clock, &unapplied));
         }
 
@@ -104,14 +104,16 @@ impl ReplicatedLog {
             consensus.apply_members(&change)?;
         }
         // Only a snapshot in the current format may be offered to other servers.
+        let is_current_format = format == DataFormat::Two;
         let has_snapshot = snapshot.index > 0;
-        if has_snapshot && format == DataFormat::Two {
+        if has_snapshot && is_current_format {
             consensus.snapshot_saved(snapshot);
         }
         consensus.begin()?;
 
         let mut apply = Apply::new(store);
         apply.lock_delays = lock_delays;
+        // Clients may have seen every entry on the disk, so reads wait until all are applied.
         apply.recovered_index = consensus.last_index();
         let snapshots = Snapshots::new(compaction);
         let disk = DiskWatch::default();
@@ -146,8 +148,8 @@ impl ReplicatedLog {
     /// send.
     ///
     /// Two things are added to the messages. Heartbeats get a hash of the state, so that servers
-    /// can detect divergence. Messages that offer a snapshot get the lock delays, which snapshots
-    /// do not contain.
+    /// can detect divergence. Messages that offer a snapshot get the lock delays as this server's
+    /// clock measures them, because a running server does not use those in the snapshot.
     pub fn poll(&mut self, now: Duration) -> ConsensusOutput {
         let mut output = self.consensus.poll(self.apply.at());
         if output.messages.is_empty() {
@@ -179,6 +181,7 @@ impl ReplicatedLog {
             self.snapshots.compaction.applied(entry.data.len());
             if entry.kind == KIND_MEMBERS {
                 self.consensus.apply_members(&entry.data)?;
+                // With an older commit index on disk, a restart would bring back the old members.
                 persist_commit(&mut self.consensus);
             }
         }
@@ -204,7 +207,7 @@ fn initial_members(config: &ReplicaConfig, stored_vote: u64) -> Members {
 /// that the time has passed.
 ///
 /// Counting stops at the first entry that is not a command, such as a new leader's empty entry,
-/// because `clock` pauses there.
+/// because `clock` pauses there: the stamps before and after it may come from different clocks.
 fn running_ms_at_end_of_log(clock: &AgeClock, entries: &[LogEntry]) -> u64 {
     let last = entries
         .iter()

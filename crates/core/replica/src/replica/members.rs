@@ -1,6 +1,6 @@
 //! Changes of the Raft members. Nobody configures the list of servers: each one introduces itself
-//! in a `Hello` message, and the leader brings the members in line with those messages, one change
-//! at a time. So a lost message or a new leader only delays a change.
+//! in a `Hello` message, and the leader brings the members in line with those messages, one log
+//! entry at a time. So a lost message or a new leader only delays a change.
 //!
 //! A server is recorded twice: by its Raft id in `Members`, and as a `ServerRow` in the replicated
 //! state (the `View`). A "process" is the random id of one run of a server. It tells a restarted
@@ -66,6 +66,7 @@ pub(super) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
             false
         }
         _ if membership.is_foreign(message.from, log.view(), log.members()) => {
+            // Now and then, send this server's `Hello` and echo the sender's, to get a fresh one.
             if let Some(hellos) = membership.ignore(message.from, clock.now()) {
                 for hello in hellos {
                     outbox.send(message.from, MessageBody::Hello(Box::new(hello)));
@@ -101,7 +102,7 @@ pub(super) fn receive(
         let address = own_hello.server.address.clone();
         if is_direct && hello.process != own_hello.process {
             foreign_servers::compare_copies(own_hello, &hello)?;
-            refuse(replica, &hello, Refusal::Copied { address }, effects);
+            refuse_other(replica, &hello, Refusal::Copied { address }, effects);
         }
         return Ok(());
     }
@@ -112,36 +113,40 @@ pub(super) fn receive(
     ];
     let comparison = foreign_servers::compare(own_hello, &hello, cluster_sizes);
     if is_direct {
+        // Remember the sender's cluster even if it is refused, to filter its later messages.
         replica.membership.met.meet(&hello, now);
     }
     match comparison {
         Comparison::Same => {}
         Comparison::Refused(refusal) => {
-            refuse(replica, &hello, refusal, effects);
+            refuse_other(replica, &hello, refusal, effects);
             return Ok(());
         }
         // An operator has rebuilt the cluster without this server, which would normally make this
         // server stop. But the old cluster still has a leader, and clients may be using it. So keep
         // running, and refuse the server from the rebuilt cluster.
         Comparison::Outdated(_) if has_leader => {
-            refuse(replica, &hello, Refusal::Divided, effects);
+            refuse_other(replica, &hello, Refusal::Divided, effects);
             return Ok(());
         }
         Comparison::Outdated(fatal) => return Err(fatal),
     }
     if is_removed(replica, id) {
-        refuse(replica, &hello, Refusal::Removed, effects);
+        refuse_other(replica, &hello, Refusal::Removed, effects);
         return Ok(());
     }
     let stored_row = replica.log.view().server(id);
     let has_old_data = stored_row.is_some_and(|row| hello.server.boot_count < row.boot_count);
+    // A relayed `Hello` may date from before a restart, so its `boot_count` proves nothing.
     if is_direct && has_old_data {
-        refuse(replica, &hello, Refusal::OldData, effects);
+        refuse_other(replica, &hello, Refusal::OldData, effects);
         return Ok(());
     }
 
     let is_recorded_member =
         stored_row == Some(&hello.server) && replica.log.members().contains(id);
+    // `introduce` decides whether this process may use the Raft id. If so, `accept` keeps the
+    // `Hello` for connecting to the server and for adding it as a member.
     let is_accepted = replica
         .membership
         .processes
@@ -160,8 +165,13 @@ pub(super) fn receive(
     Ok(())
 }
 
-/// Records that a server is refused, and notifies the operator if that is news.
-fn refuse(replica: &mut ReplicaState, hello: &Hello, refusal: Refusal, effects: &mut Vec<Effect>) {
+/// Records that this server refuses another one, and notifies the operator if that is news.
+fn refuse_other(
+    replica: &mut ReplicaState,
+    hello: &Hello,
+    refusal: Refusal,
+    effects: &mut Vec<Effect>,
+) {
     let is_new = replica
         .membership
         .refused
@@ -230,7 +240,7 @@ fn resolve_duplicate_processes(
                 replica.membership.accept(hello, now);
             }
             DuplicateVerdict::Copy(hello, address) => {
-                refuse(replica, &hello, Refusal::Copied { address }, effects);
+                refuse_other(replica, &hello, Refusal::Copied { address }, effects);
             }
         }
     }
@@ -272,6 +282,8 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     // Both calls fail if this server must drop its data and join another cluster.
     cluster::give_way(replica, &members, gossip_tag)?;
     cluster::give_up_forming(replica, &members)?;
+
+    // An obstacle is a reason why an empty server must not start a cluster now.
     let obstacle = cluster::obstacle(replica, &members);
     // Do not start a cluster once a leader is known. This server then belongs to that leader's
     // cluster, even though `members` stays empty until the leader's snapshot has arrived.
@@ -283,6 +295,8 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     }
     introduce_to_known_servers(replica, &members, has_leader, now);
 
+    // This cannot wait for `role.is_leader`, which stays false until the cluster has formed. The
+    // elected server must first add the other servers.
     if replica.log.consensus.is_elected() && replica.log.applied_own_term() {
         autopilot::watch(replica, &members);
         change_members(replica, &members, now, effects);
@@ -431,21 +445,21 @@ fn change_members(
     }
     if replica.role.is_leader {
         let ids = members.voters.iter().chain(&members.learners).copied();
-        let running = ids
+        let responsive = ids
             .filter(|id| autopilot::is_responsive(replica, *id, now))
             .collect_set();
-        replica.leadership.tasks.state.running = running;
+        replica.leadership.tasks.state.running = responsive;
         commands.append(&mut autopilot::commands(replica));
     }
     let (leader, context) = replica.leader_context();
     leader.propose_own(context, commands);
     for (hello, refusal) in refused {
-        refuse(replica, &hello, refusal, effects);
+        refuse_other(replica, &hello, refusal, effects);
     }
 }
 
-/// Proposes the next change of the Raft members, if one is due. Returns the rows of the servers
-/// that the change adds, and appends the servers that may not join to `refused`.
+/// Proposes the changes of the Raft members that are due, together in one log entry. Returns the
+/// rows of the servers that it adds, and appends the servers that may not join to `refused`.
 fn propose_member_changes(
     replica: &mut ReplicaState,
     members: &Members,
@@ -476,6 +490,7 @@ fn propose_member_changes(
             changes.push((id, MemberChange::Remove));
         }
     }
+    // Raise the data format even if no member changes, as after an upgrade of all servers.
     autopilot::raise_level(replica, members, &added);
 
     // Return the new servers' rows for writing only if Raft has accepted the membership change.

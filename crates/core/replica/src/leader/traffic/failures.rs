@@ -65,6 +65,7 @@ impl Failures {
         let shows_success = self.extend_streak(observation.counts);
         let errors = observation.counts.errors();
         if errors == 0 {
+            // After a success, the outage ends as soon as the next report of errors is overdue.
             if shows_success && let Some(outage) = &mut self.outage {
                 let next_report_due_at = self.last_error_at + observation.repeats_within;
                 outage.until = outage.until.min(next_report_due_at);
@@ -80,7 +81,10 @@ impl Failures {
         // If the caller makes calls only rarely, let the outage last for twice the time between its
         // errors. Otherwise the called service would seem to recover between two failed calls.
         let streak_errors = self.streak.errors();
-        let calls_are_rare = errors < BAD_CALLS_MIN && streak_errors > errors;
+        // Calls are rare if this report has few errors, and none succeeded since an earlier error.
+        // A streak that has just restarted has no earlier error.
+        let continues_streak = streak_errors > errors;
+        let calls_are_rare = errors < BAD_CALLS_MIN && continues_streak;
         let keep_open_for = if calls_are_rare {
             (2 * since_last_error).min(PAUSE_MAX)
         } else {
@@ -113,8 +117,9 @@ impl Failures {
         // A call that timed out for the caller may still look successful to the called service's
         // proxy. So while the caller reports unanswered calls, do not let that proxy's successes
         // reset the count of consecutive errors.
+        let is_from_called_service = reported.sent == 0;
         let is_inconclusive =
-            reported.sent == 0 && reported.errors() == 0 && self.streak.unanswered > 0;
+            is_from_called_service && reported.errors() == 0 && self.streak.unanswered > 0;
         if has_success(reported) && !is_inconclusive {
             self.streak = Counts::default();
             return true;
@@ -128,7 +133,10 @@ impl Failures {
         false
     }
 
+    /// True if enough of the `recent` calls have failed to start or extend an outage.
     fn is_outage(&self, recent: Counts) -> bool {
+        // `requests` prefers the called service's count. That count lags if the caller's proxy has
+        // reported first, which would overstate the share of errors.
         let calls = recent.requests().max(recent.sent);
         let errors = recent.errors();
         let fails_at_least = |percent| errors.saturating_mul(100) >= calls.saturating_mul(percent);
@@ -147,7 +155,8 @@ impl Failures {
             .map(|outage| outage.failing)
     }
 
-    /// True if the last failed call is so long ago that the recorded errors can be forgotten.
+    /// True if the last failed call is so long ago that the recorded errors can be forgotten. An
+    /// outage usually ends much sooner; `current` tells whether one is going on.
     pub fn is_over(&self, now: Duration) -> bool {
         now > self.last_error_at + PAUSE_MAX
     }

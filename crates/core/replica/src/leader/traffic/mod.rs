@@ -5,7 +5,7 @@
 //!
 //! Each report is added to three sliding windows: `recent`, which shows whether calls are failing
 //! now, and `minute` and `hour`, which are shown to users. A `Series<STEP_S, STEPS>` is a window of
-//! `STEPS` intervals of `STEP_S` seconds each.
+//! `STEPS` intervals of `STEP_S` seconds each. `Counts` defines the counters of both proxies.
 
 mod failures;
 mod pairs;
@@ -107,6 +107,7 @@ impl Traffic {
 
     /// Adds the calls that the reporting proxy has received from other services.
     fn add_received(&mut self, at: ClockReading, report: &CallReport, repeats_within: Duration) {
+        // This limits the number of tracked pairs. Callers beyond the limit are counted as `*`.
         let pairs_max = self.pairs.room_for(&report.service);
         for received in &report.received {
             let calls = &received.calls;
@@ -136,10 +137,12 @@ impl Traffic {
                 datacenter: sent.datacenter.clone(),
                 ..Pair::local(&sent.destination, &report.service)
             };
+            // `send` applies limits of its own, to pairs that only the caller has reported.
             let pair = self.pairs.send(at.now, pair);
             let observation = Observation {
                 counts: Counts {
                     sent: sent.calls,
+                    // In `Counts`, `error_responses` is the destination's count of these errors.
                     returned_errors: sent.error_responses,
                     unreached: sent.unreached,
                     unanswered: sent.unanswered,
@@ -192,9 +195,10 @@ impl Traffic {
         // Both the caller's proxy and the called service's proxy report error responses, but the
         // latter knows more about their cause. So ignore the caller's report if it only repeats
         // errors of that kind.
-        let is_echo = counts.returned_errors == counts.errors()
-            && counts.returned_errors > 0
-            && recent.error_responses > 0;
+        let caller_saw_only_error_responses =
+            counts.returned_errors == counts.errors() && counts.returned_errors > 0;
+        let destination_reported_errors = recent.error_responses > 0;
+        let is_echo = caller_saw_only_error_responses && destination_reported_errors;
         if !is_echo {
             self.failures
                 .entry(pair)
@@ -236,6 +240,7 @@ impl Traffic {
             destination: pair.destination.clone(),
             datacenter: pair.datacenter.clone(),
             source: pair.source.clone(),
+            // True if the destination's proxy still lists this caller in its reports.
             is_received: sighting.is_reported(at.now),
             was_allowed: sighting.was_allowed,
             minute: self.minute.total(pair).summary(),
@@ -260,8 +265,11 @@ impl Traffic {
         let led_for_s = at.now.saturating_sub(self.leader_since).as_secs();
         // Call counts are kept for at most 59 whole minutes, plus the current minute.
         let window_s = 59 * 60 + now_s % 60;
-        let start_s = now_s.saturating_sub(led_for_s.min(window_s));
-        start_s.max(self.dropped_until_s.min(now_s))
+        let recorded_for_s = led_for_s.min(window_s);
+        let recorded_since_s = now_s.saturating_sub(recorded_for_s);
+        // `dropped_until_s` lies in the future if the wall clock was set back.
+        let kept_since_s = self.dropped_until_s.min(now_s);
+        recorded_since_s.max(kept_since_s)
     }
 
     /// Returns a pair's calls of the last hour, with one data point for every `step_s` seconds.

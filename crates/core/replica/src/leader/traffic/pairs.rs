@@ -19,6 +19,9 @@ const PAIRS_MAX: usize = 20_000;
 /// The maximum number of callers that are tracked for one service, so that a single service cannot
 /// use up `PAIRS_MAX`.
 pub(super) const CALLERS_MAX: usize = 2000;
+/// The limit on pairs when one with `*` as the caller is added. It exceeds `PAIRS_MAX`, because
+/// such pairs are needed just when that limit is reached.
+const PAIRS_WITH_WILDCARDS_MAX: usize = PAIRS_MAX + CALLERS_MAX;
 /// The maximum number of (caller, called service) pairs that are tracked although only the caller's
 /// proxy has reported them.
 const UNCONFIRMED_PAIRS_MAX: usize = 5000;
@@ -82,7 +85,7 @@ impl Pair {
 #[derive(Debug, Default)]
 pub(super) struct Pairs {
     /// The (caller, called service) pairs that the called service's proxy has reported.
-    received: Sightings,
+    confirmed: Sightings,
     /// The (caller, called service) pairs that the caller's proxy reported without confirmation
     /// from the called service's proxy. They are grouped by the caller's name.
     unconfirmed: SortedMap<String, Sightings>,
@@ -98,7 +101,7 @@ pub(super) struct Sighting {
     reported_at: Duration,
     /// True if the proxy of the called service, and not only that of the caller, has told the
     /// leader about calls between the two services.
-    is_received: bool,
+    is_confirmed: bool,
     /// True if the called service's proxy has allowed at least one call.
     pub was_allowed: bool,
 }
@@ -107,23 +110,23 @@ impl Sighting {
     /// True if the called service's proxy has recently confirmed to the leader that the calling
     /// service is one of its callers.
     pub fn is_reported(self, now: Duration) -> bool {
-        self.is_received && now < self.reported_at + REMINDER_PAUSE_MAX
+        self.is_confirmed && now < self.reported_at + REMINDER_PAUSE_MAX
     }
 }
 
 impl Pairs {
-    /// Returns the size to which the `received` map may grow while callers of the service
+    /// Returns the size to which the `confirmed` map may grow while callers of the service
     /// `destination` are added. This enforces both the overall limit and the limit on the callers
-    /// of one service.
+    /// of one service. It scans those callers, so it is called once per report, not in `receive`.
     pub fn room_for(&self, destination: &str) -> usize {
         // Count the known callers of `destination`. The map is sorted by destination and then by
         // caller, so an empty caller name marks the start of their range.
         let first = Pair::local(destination, "");
-        let from_first = self.received.iter_from::<Pair>(Included(&first));
+        let from_first = self.confirmed.iter_from::<Pair>(Included(&first));
         let caller_count = from_first
             .take_while(|(pair, _)| pair.destination == destination)
             .count();
-        let pairs_of_other_services = self.received.len() - caller_count;
+        let pairs_of_other_services = self.confirmed.len() - caller_count;
         PAIRS_MAX.min(pairs_of_other_services + CALLERS_MAX)
     }
 
@@ -141,15 +144,14 @@ impl Pairs {
     ) -> Arc<Pair> {
         if !self.can_receive(&pair, pairs_max) {
             pair.source = WILDCARD.to_owned();
-            // This caller cannot be tracked by name, so its calls are counted under `*`. Entries
-            // for `*` may exceed `PAIRS_MAX` by a margin. If that is used up too, the called
-            // service also becomes `*`.
-            if !self.can_receive(&pair, PAIRS_MAX + CALLERS_MAX) {
+            // This caller cannot be tracked by name, so its calls are counted under `*`. If even
+            // that has no room, the called service also becomes `*`.
+            if !self.can_receive(&pair, PAIRS_WITH_WILDCARDS_MAX) {
                 pair = Pair::of_wildcards();
             }
         }
-        let (pair, sighting) = record_sighting(&mut self.received, pair, now);
-        sighting.is_received = true;
+        let (pair, sighting) = record_sighting(&mut self.confirmed, pair, now);
+        sighting.is_confirmed = true;
         sighting.was_allowed |= was_allowed;
         pair
     }
@@ -158,14 +160,14 @@ impl Pairs {
         if !pair.has_short_names() {
             return false;
         }
-        self.received.len() < pairs_max || self.received.contains_key(pair)
+        self.confirmed.len() < pairs_max || self.confirmed.contains_key(pair)
     }
 
     /// Records a (caller, called service) pair that the caller's proxy has reported. Returns the
     /// key under which to count the calls. If there is no room for another pair, both names in that
     /// key are `*`.
     pub fn send(&mut self, now: Duration, pair: Pair) -> Arc<Pair> {
-        if let Some((confirmed, _)) = self.received.get_key_value(&pair) {
+        if let Some((confirmed, _)) = self.confirmed.get_key_value(&pair) {
             return confirmed.clone();
         }
         let destinations = self.unconfirmed.get(&pair.source);
@@ -188,7 +190,7 @@ impl Pairs {
     }
 
     pub fn forget_silent(&mut self, now: Duration) {
-        self.received
+        self.confirmed
             .retain(|_, sighting| now < sighting.reported_at + SILENCE_MAX);
         self.unconfirmed.retain(|_, destinations| {
             destinations.retain(|_, sighting| now < sighting.reported_at + UNCONFIRMED_SILENCE_MAX);
@@ -202,9 +204,9 @@ impl Pairs {
     pub fn select(&self, is_wanted: impl Fn(&Pair) -> bool) -> SortedMap<&Pair, Sighting> {
         let mut found = SortedMap::new();
         // Both the caller's proxy and the called service's proxy may have reported the same pair of
-        // services. The called service's version is in `received`, which is inserted last so that
+        // services. The called service's version is in `confirmed`, which is inserted last so that
         // it wins.
-        for (pair, sighting) in self.unconfirmed.values().flatten().chain(&self.received) {
+        for (pair, sighting) in self.unconfirmed.values().flatten().chain(&self.confirmed) {
             if is_wanted(pair) {
                 found.insert(&**pair, *sighting);
             }

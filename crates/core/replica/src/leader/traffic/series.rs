@@ -38,6 +38,7 @@ impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
     }
 
     /// Adds calls between the two services of `pair` to the time interval that contains `now_s`.
+    /// Call `advance` first, which keeps the intervals in order if the clock was set back.
     pub fn add(
         &mut self,
         now_s: u64,
@@ -126,25 +127,26 @@ impl Tally {
 /// The calls from one service (the source) to another (the destination), as the proxies at both
 /// ends have counted them. The source's proxy sends its counts only while calls are failing or have
 /// recently failed.
+///
+/// The first four counters come from the destination, and the last four from the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
-    /// The calls that the destination received.
+    /// The calls that the destination received and allowed.
     pub received: u64,
-    /// The calls that the called service's proxy counted as errors.
+    /// The calls that the destination counted as errors.
     pub error_responses: u64,
-    /// The number of failed calls that appear in both `error_responses` and `unanswered`. This
-    /// happens if the caller had already given up when the error was sent, or saw the response
-    /// break off.
+    /// The failed calls that appear in both `error_responses` and `unanswered`. This happens if the
+    /// source had already given up when the error was sent, or saw the response break off.
     pub late_errors: u64,
-    /// The calls that the destination denied.
+    /// The calls that the destination denied. They are not part of `received`.
     pub denied: u64,
     /// The calls that the source made, including those that failed.
     pub sent: u64,
-    /// The error responses that the calling service's proxy received.
+    /// The error responses that the source received.
     pub returned_errors: u64,
-    /// The calls that the caller attempted, but that never arrived at the called service.
+    /// The calls that the source attempted, but that never arrived at the destination.
     pub unreached: u64,
-    /// The calls that the caller sent, but for which it got no complete response.
+    /// The calls that arrived, but for which the source got no complete response.
     pub unanswered: u64,
 }
 
@@ -164,8 +166,10 @@ impl Counts {
     /// destination. The source's count is used if the destination does not report, for example
     /// because it runs Envoy or is in another datacenter.
     pub fn requests(self) -> u64 {
+        // The source's report may come first, and prove that more calls arrived than `received`.
         let arrived = self.received.max(self.failed_at_source());
         let requests = arrived.saturating_add(self.unreached);
+        // Denied calls are shown separately, but they prove that the destination reports.
         let destination_reports = self.received > 0 || self.denied > 0;
         if destination_reports {
             requests
@@ -181,12 +185,14 @@ impl Counts {
     /// counted twice. To limit that, the called service is never charged with more errors than the
     /// number of calls that reached it.
     pub fn errors(self) -> u64 {
-        let arrived = self.received.max(self.unanswered).max(self.error_responses);
+        // This caps the sum below, but never at less than either of the two counters in it.
+        let errors_max = self.received.max(self.unanswered).max(self.error_responses);
         let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
         let failed_after_arrival = self
             .error_responses
             .saturating_add(only_unanswered)
-            .min(arrived);
+            .min(errors_max);
+        // The source's count is the higher one if the destination has not reported its errors.
         failed_after_arrival
             .max(self.failed_at_source())
             .saturating_add(self.unreached)
