@@ -88,6 +88,8 @@ impl Broadcasts {
     pub fn push_other(&mut self, topic: Topic, message: Vec<u8>) -> BroadcastId {
         let other_count = self.queue.len() - self.subjects.len();
         if other_count >= OTHERS_MAX {
+            // Skip `OldLiveness` at the end of the queue. `Liveness` sorts first, and other
+            // messages are queued here, so the message that is found is never about liveness.
             let lowest_priority = self
                 .queue
                 .last_where(|position| position.topic < Topic::OldLiveness);
@@ -147,9 +149,9 @@ impl Broadcasts {
                 selected.push(position);
                 search_from = Bound::Excluded(position);
             } else {
-                // This message does not fit into the remaining space. The queue is sorted by topic,
-                // send count and descending length, so jump past the neighbors that do not fit
-                // either.
+                // Jump past the messages that are too long. Among those with the same topic and
+                // send count, longer and newer ones sort first. So this key precedes exactly those
+                // that have at most `bytes_max` bytes.
                 let first_that_fits = Position {
                     bytes: Reverse(bytes_max),
                     id: Reverse(u64::MAX),

@@ -86,7 +86,8 @@ pub(crate) fn spread_as(
     Some(id)
 }
 
-/// Queues a serf message for broadcast. A message that is too long for a packet is dropped.
+/// Queues a message of serf, the layer above, for broadcast. The wire format calls it a user
+/// message. A message that is too long for a packet is dropped.
 pub(crate) fn spread_user(state: &mut State, topic: Topic, bytes: &[u8]) -> Option<BroadcastId> {
     let message = Message::User(bytes).encode();
     if message.len() + PART_BYTES > packet_capacity(state) {
@@ -109,14 +110,16 @@ pub(crate) fn schedule(state: &mut State) {
 pub(crate) fn on_due(state: &mut State) {
     state.gossip_after = state.now + state.timing.gossip_interval;
     // Failed nodes also receive gossip until they are forgotten, in case they are still running.
+    // `NodeState::Left` means that the node itself has announced its end.
     let is_wanted = |node: &Node| node.state != NodeState::Left;
     for (name, address) in state
         .nodes
         .next_for_gossip(state.timing.gossip_nodes, is_wanted)
     {
-        // A member that was forced to leave has probably stopped. It gets only liveness messages
-        // and join or leave intents, so that it can refute its removal if it is still running. It
-        // gets no events, because that would waste their few retransmissions.
+        // A node that only the member list shows as left has probably stopped: it was forced to
+        // leave, or fell silent while leaving. It gets only liveness messages and join or leave
+        // intents, so that it can refute its removal if it is still running. It gets no events,
+        // because that would waste their few retransmissions.
         let last_topic = if state.members.has_left(&name) {
             Topic::Intent
         } else {
@@ -137,6 +140,8 @@ fn take_broadcasts(state: &mut State, free_bytes: usize, last_topic: Topic) -> V
     // raised to one send for each other node, up to `2 * multiplier` sends.
     let sends_max = (multiplier * digits).max(other_nodes.min(2 * multiplier));
     state.broadcasts.take(free_bytes, last_topic, |topic| {
+        // `OldLiveness` is learned from another node's full state. The pool probably knows it
+        // already, so it is sent less often.
         if topic == Topic::OldLiveness {
             multiplier
         } else {

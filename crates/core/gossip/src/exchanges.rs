@@ -176,6 +176,8 @@ pub(crate) fn on_reply(state: &mut State, id: ExchangeId, reply: Result<&[u8], S
     let result = reply.and_then(|bytes| read_reply(state, &purpose, bytes));
     match purpose {
         Purpose::Join(id, address) => on_join_reply(state, id, address, result),
+        // The ping named the node, and a node with another name does not reply. So any reply other
+        // than an error counts as a sign of life.
         Purpose::CheckConflict(conflict, from) if result.is_ok() => {
             on_namesake_answer(state, from, conflict);
         }
@@ -183,7 +185,8 @@ pub(crate) fn on_reply(state: &mut State, id: ExchangeId, reply: Result<&[u8], S
     }
 }
 
-/// Decodes and applies a reply. Returns the sender's name if the reply is another node's state.
+/// Decodes and applies a reply. Returns the sender's name if the reply is another node's state, and
+/// `None` for any other valid reply, such as an ack. Only a join uses the name.
 fn read_reply(
     state: &mut State,
     purpose: &Purpose,
@@ -203,7 +206,7 @@ fn read_reply(
         StreamMessage::PushPull(reply) => {
             let partner = partner_of(state, &reply);
             if matches!(purpose, Purpose::Join(..)) {
-                check_tags(state, &reply).map_err(|error| error.to_string())?;
+                check_names_and_tags(state, &reply).map_err(|error| error.to_string())?;
             }
             reclaim_own_name(state, &reply);
             merge(state, &reply, Topic::OldLiveness).map_err(|error| error.to_string())?;
@@ -313,7 +316,7 @@ fn answer_push_pull(state: &mut State, request: &PushPull<'_>) -> Result<Vec<u8>
         return Ok(StreamMessage::Error(&not_allowed(state, address)).encode());
     }
     if request.is_join
-        && let Err(reason) = check_tags(state, request)
+        && let Err(reason) = check_names_and_tags(state, request)
     {
         return Ok(StreamMessage::Error(&reason.to_string()).encode());
     }
@@ -331,15 +334,17 @@ fn answer_push_pull(state: &mut State, request: &PushPull<'_>) -> Result<Vec<u8>
 /// Encodes this node's state as a push/pull message. If the pool is too large for one message, the
 /// message contains a different subset of the nodes each time.
 fn encode_own_state(state: &State, is_join: bool) -> Vec<u8> {
-    let own_state = if state.local.stage.has_left() {
+    let own_liveness = if state.local.stage.has_left() {
         Liveness::Left
     } else {
         Liveness::Alive
     };
     let own_node = NodeState {
         node: state.local.describe(),
-        state: own_state,
+        state: own_liveness,
     };
+    // `in_order` starts at the node that is probed next, so the size limit cuts off different nodes
+    // over time.
     let others = state.nodes.in_order().map(|(_, node)| NodeState {
         node: node.describe(),
         state: node.state,
@@ -384,8 +389,8 @@ fn not_allowed(state: &State, address: IpAddr) -> String {
     format!("{address} is not in its {}", state.allowed_networks.setting)
 }
 
-fn is_present(state: Liveness) -> bool {
-    matches!(state, Liveness::Alive | Liveness::Suspect)
+fn is_present(reported: Liveness) -> bool {
+    matches!(reported, Liveness::Alive | Liveness::Suspect)
 }
 
 /// Why a node of another pool may not join this one.
@@ -411,7 +416,7 @@ enum JoinConflict {
 
 /// Checks that the new nodes in a join can be added to this pool. Their names must be unique, and
 /// their tags must satisfy `state.tag_rules`. Nodes that are already known are not checked.
-fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), JoinConflict> {
+fn check_names_and_tags(state: &State, other: &PushPull<'_>) -> Result<(), JoinConflict> {
     let is_known = |name: &str| name == &*state.local.name || state.nodes.get(name).is_some();
     let new_nodes: Vec<(&str, Tags)> = other
         .nodes
@@ -518,18 +523,17 @@ fn check_unique_tag(
 ///
 /// While the node at the other address is alive, `Effect::NameHolder` reports that address.
 fn reclaim_own_name(state: &mut State, reply: &PushPull<'_>) {
-    let namesake = reply
+    let own_entry = reply
         .nodes
         .iter()
         .find(|entry| *entry.node.node == *state.local.name);
-    let holder = namesake.filter(|namesake| {
-        is_present(namesake.state) && namesake.node.address != state.local.address
-    });
-    state.set_name_holder(holder.map(|holder| holder.node.address));
+    let namesake = own_entry.filter(|entry| entry.node.address != state.local.address);
+    let live_namesake = namesake.filter(|entry| is_present(entry.state));
+    state.set_name_holder(live_namesake.map(|entry| entry.node.address));
     let Some(namesake) = namesake else { return };
     let listed_incarnation = namesake.node.incarnation;
-    let is_superseded = liveness::is_later(state.local.incarnation, listed_incarnation);
-    if namesake.node.address != state.local.address && !is_superseded {
+    let is_own_incarnation_later = liveness::is_later(state.local.incarnation, listed_incarnation);
+    if !is_own_incarnation_later {
         state.local.incarnation = liveness::next_incarnation(listed_incarnation);
         liveness::announce(state);
     }
@@ -546,14 +550,15 @@ fn partner_of(state: &State, sent: &PushPull<'_>) -> Option<NodeName> {
     if lists_only_this_node {
         return None;
     }
-    // Tribune lists the sender first in a push/pull message.
+    // Tribune lists the sender first. Other programs need not, so for them this may be the name of
+    // another member of the sender's pool.
     sent.nodes.first().map(|entry| entry.node.node.into())
 }
 
 /// Merges another node's state into this node's state. Live nodes that this node did not know are
-/// broadcast with the priority `topic`. Callers pass a low priority if the rest of the pool
+/// broadcast with `priority`. Callers pass a low priority if the rest of the pool
 /// probably knows those nodes already.
-fn merge(state: &mut State, other: &PushPull<'_>, topic: Topic) -> Result<(), WireError> {
+fn merge(state: &mut State, other: &PushPull<'_>, priority: Topic) -> Result<(), WireError> {
     let user_state = match other.user_state {
         // A node that runs memberlist without serf sends no user state.
         [] => SerfState::default(),
@@ -571,7 +576,7 @@ fn merge(state: &mut State, other: &PushPull<'_>, topic: Topic) -> Result<(), Wi
             from,
         };
         match reported {
-            Liveness::Alive => liveness::on_alive(state, node, topic),
+            Liveness::Alive => liveness::on_alive(state, node, priority),
             // A node that has left counts as having declared itself dead.
             Liveness::Left => liveness::on_dead(state, &accusation(node.node)),
             // The sender considers the listed node suspect or dead, but that node may still be

@@ -24,7 +24,8 @@ use crate::wire::message::{Accusation, Alive, Message};
 use crate::wire::stream::{NODES_MAX, State as NodeState};
 use crate::{exchanges, members, probes};
 
-/// Handles the claim that a node is alive. If the claim is new, it is rebroadcast under `topic`.
+/// Handles the claim that a node is alive. If the claim is new, it is rebroadcast. `topic` sets the
+/// priority of that broadcast, which is low if the pool probably knows the claim already.
 pub(crate) fn on_alive(state: &mut State, alive: &Alive<'_>, topic: Topic) {
     if !is_valid(alive) {
         return;
@@ -37,13 +38,16 @@ pub(crate) fn on_alive(state: &mut State, alive: &Alive<'_>, topic: Topic) {
     }
     let is_ignored = match state.nodes.get(alive.node) {
         // An unknown node needs a valid incarnation, and room in the pool.
-        None => alive.incarnation == 0 || state.nodes.len() + 1 >= NODES_MAX,
+        None => {
+            let pool_size_with_self = state.nodes.len() + 1;
+            alive.incarnation == 0 || pool_size_with_self >= NODES_MAX
+        }
         Some(node) if node.description.address == alive.address => {
             !is_later(alive.incarnation, node.incarnation)
         }
         // The known node has failed or left, so a node at another address may take over its name.
         Some(node) if node.is_gone() => false,
-        Some(_) => return on_claimed_name(state, alive),
+        Some(_) => return on_new_address(state, alive),
     };
     if is_ignored {
         return;
@@ -69,8 +73,8 @@ fn on_alive_self(state: &mut State, alive: &Alive<'_>) {
         exchanges::check_conflict(state, conflict);
         return;
     }
-    let needs_refutation =
-        *alive != own_description && !is_later(own_description.incarnation, alive.incarnation);
+    let is_outdated = is_later(own_description.incarnation, alive.incarnation);
+    let needs_refutation = *alive != own_description && !is_outdated;
     // The message has this node's address, so no other node holds its name.
     state.set_name_holder(None);
     if needs_refutation {
@@ -79,9 +83,9 @@ fn on_alive_self(state: &mut State, alive: &Alive<'_>) {
 }
 
 /// Handles an alive message that gives a new address for a node that is still alive. The message is
-/// kept until the old address has failed or left, because it usually comes from the same node after
-/// a restart.
-fn on_claimed_name(state: &mut State, alive: &Alive<'_>) {
+/// kept in `name_claim` until the old address has failed or left, because it usually comes from the
+/// same node after a restart.
+fn on_new_address(state: &mut State, alive: &Alive<'_>) {
     let now = state.now;
     let message = Message::Alive(*alive).encode();
     let Some(node) = state.nodes.get_mut(alive.node) else {
@@ -97,6 +101,8 @@ fn on_claimed_name(state: &mut State, alive: &Alive<'_>) {
         message,
     }));
     if let Some(suspicion) = &mut node.suspicion {
+        // Nodes that have accepted the new address no longer probe the old one, so they will not
+        // confirm the suspicion.
         suspicion.expect_no_confirmation();
         schedule_suspicion(state, alive.node);
     }
@@ -129,6 +135,7 @@ pub(crate) fn suspect(state: &mut State, accusation: &Accusation<'_>) -> bool {
         on_accused(state, accusation);
         return false;
     }
+    // `state.nodes` does not include this node.
     let pool_size = state.nodes.present_count() + 1;
     let Some(node) = state.nodes.get_mut(accusation.node) else {
         return false;
@@ -145,6 +152,8 @@ pub(crate) fn suspect(state: &mut State, accusation: &Accusation<'_>) -> bool {
         }
     } else {
         let mut suspicion = Suspicion::new(state.now, accusation.from, pool_size, &state.timing);
+        // The suspect has announced a new address. Nodes that have accepted it no longer probe the
+        // old one, so they will not confirm the suspicion.
         if node.name_claim.is_some() {
             suspicion.expect_no_confirmation();
         }
@@ -206,6 +215,8 @@ fn reschedule_suspicions(state: &mut State) {
     if !state.timers.has_suspicion() {
         return;
     }
+    // A suspicion counts at most `suspicion_mult - 2` confirmations. With more than
+    // `suspicion_mult` live nodes, enough of them can always confirm it.
     let small_pool_max = usize::try_from(state.timing.suspicion_mult).unwrap_or(usize::MAX);
     let alive = state.nodes.iter().filter(|(_, node)| is_alive(node));
     // `take` avoids counting all the nodes of a large pool.
@@ -256,8 +267,8 @@ pub(crate) fn on_suspicion_over(state: &mut State, name: &str) {
     on_dead(state, &accusation);
     if !is_confirmed && state.nodes.get(name).is_some_and(Node::is_gone) {
         // No other node has confirmed the suspicion, so this node may be the one that is cut off.
-        // It therefore broadcasts a suspect message instead of a dead message, which leaves the
-        // accused node time to refute it.
+        // The queue holds one message per node, so this suspect message replaces the dead message
+        // that `on_dead` has just queued. That leaves the accused node time to refute it.
         spread(state, &Message::Suspect(accusation));
     }
 }
@@ -313,7 +324,7 @@ pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
     // The node that had this name has failed or left. If another node recently announced the same
     // name from a different address, accept that announcement.
     if let Some(claim) = name_claim
-        && state.now < claim.received_at + CLAIM_AGE_MAX
+        && state.now < claim.received_at + NAME_CLAIM_AGE_MAX
         && let Ok(Message::Alive(alive)) = Message::decode(&claim.message)
     {
         on_alive(state, &alive, Topic::Liveness);
@@ -326,22 +337,22 @@ fn on_accused(state: &mut State, accusation: &Accusation<'_>) {
     if !state.local.stage.is_member() || pretends_to_have_failed {
         return;
     }
-    if !is_later(state.local.incarnation, accusation.incarnation) {
-        // Being accused usually suggests that this node answers probes too slowly. The exception is
-        // a message sent under this node's own name, which comes from before a restart.
-        if *accusation.from != *state.local.name {
-            // This node was accused, so it may be slow. Raise its Lifeguard awareness score, which
-            // gives its own probes more time.
-            state.change_awareness(1);
-            state.notice(Notice::Accused {
-                by: accusation.from.into(),
-            });
-        }
-        refute(state, accusation.incarnation);
-    } else {
-        // The accuser has missed an earlier refutation, so this node repeats it.
-        announce(state);
+    let is_already_refuted = is_later(state.local.incarnation, accusation.incarnation);
+    if is_already_refuted {
+        // The accuser has missed the refutation, so this node repeats it.
+        return announce(state);
     }
+    // Being accused usually suggests that this node answers probes too slowly. The exception is
+    // a message sent under this node's own name, which comes from before a restart.
+    if *accusation.from != *state.local.name {
+        // This node was accused, so it may be slow. Raise its Lifeguard awareness score, which
+        // gives its own probes more time.
+        state.change_awareness(1);
+        state.notice(Notice::Accused {
+            by: accusation.from.into(),
+        });
+    }
+    refute(state, accusation.incarnation);
 }
 
 /// Refutes a gossip message about this node, such as a suspicion, that carries `incarnation`. This
@@ -402,4 +413,4 @@ const FINAL_PROBES: u32 = 2;
 /// If a node announces a name that is in use at another address, the announcement is kept this
 /// long, in case the name becomes free. This is two push/pull intervals, within which a running
 /// node repeats its announcement.
-const CLAIM_AGE_MAX: Duration = Duration::from_secs(60);
+const NAME_CLAIM_AGE_MAX: Duration = Duration::from_secs(60);

@@ -50,7 +50,7 @@ struct ListedMember {
     /// The Lamport time of the latest intent about this member.
     status_time: LamportTime,
     /// True if the member must be removed from the list as soon as it has failed or left.
-    is_pruned: bool,
+    prune_when_gone: bool,
     /// True if this node remembers the member from before a restart, and has not heard of it since.
     is_recalled: bool,
 }
@@ -247,7 +247,7 @@ impl ListedMember {
         Self {
             member,
             status_time,
-            is_pruned: false,
+            prune_when_gone: false,
             is_recalled: false,
         }
     }
@@ -265,18 +265,20 @@ pub(crate) fn on_alive(state: &mut State, name: &NodeName) {
     let event = match state.members.listed.get_mut(name) {
         Some(listed) => {
             let was_gone = state.members.gone_at.remove(name).is_some();
-            let event = if was_gone {
-                MemberEvent::Joined
-            } else {
+            if !was_gone {
+                // A member that is leaving keeps that status.
                 member.status = listed.member.status;
                 if listed.member == member {
                     return;
                 }
-                MemberEvent::Updated
-            };
+            }
             listed.member = member.clone();
             listed.is_recalled = false;
-            event
+            if was_gone {
+                MemberEvent::Joined
+            } else {
+                MemberEvent::Updated
+            }
         }
         None => {
             let intent = state.members.early_intents.remove(name);
@@ -377,7 +379,7 @@ pub(crate) fn on_leave_intent(state: &mut State, intent: &LeaveIntent<'_>) -> bo
         return false;
     }
     listed.status_time = time;
-    listed.is_pruned |= intent.prune;
+    listed.prune_when_gone |= intent.prune;
     match listed.member.status {
         MemberStatus::Alive => set_status(state, intent.node, MemberStatus::Leaving),
         MemberStatus::Failed => set_status(state, intent.node, MemberStatus::Left),
@@ -402,6 +404,8 @@ pub(crate) fn on_join_intent(state: &mut State, intent: &JoinIntent<'_>) -> bool
     if time <= listed.status_time {
         return false;
     }
+    // The time is checked first, because this node's own join intent comes back with an equal time
+    // and needs no answer.
     if *intent.node == *state.local.name && state.local.stage.is_member() {
         // Someone else has sent a join intent in this node's name, so a leave intent in its name
         // may be circulating too. Broadcast a newer join intent, so that no node marks this one as
@@ -411,7 +415,7 @@ pub(crate) fn on_join_intent(state: &mut State, intent: &JoinIntent<'_>) -> bool
     }
     listed.status_time = time;
     if listed.member.status == MemberStatus::Leaving {
-        listed.is_pruned = false;
+        listed.prune_when_gone = false;
         set_status(state, intent.node, MemberStatus::Alive);
     }
     true
@@ -460,7 +464,8 @@ pub(crate) fn merge(state: &mut State, other: &SerfState<'_>) -> Result<(), Wire
         }
         // The push/pull partner lists this member as left, so mark it as left here too. Add to the
         // Lamport time, because `on_leave_intent` ignores a leave message that is no newer than the
-        // last one it saw for the member.
+        // last one it saw for the member. Adding 2 keeps the time odd or even, which is what tells
+        // leave intents from join intents.
         let intent = LeaveIntent {
             time: time.saturating_add(2),
             node,
@@ -611,7 +616,7 @@ fn set_status(state: &mut State, name: &str, status: MemberStatus) {
 /// Removes a member that has failed or left, if a leave intent has asked for its removal.
 fn remove_pruned(state: &mut State, name: &str) {
     if let Some(listed) = state.members.listed.get(name)
-        && listed.is_pruned
+        && listed.prune_when_gone
         && is_gone(&listed.member)
     {
         remove(state, name);

@@ -124,6 +124,7 @@ impl Pool {
         let first_push_pull = exchanges::first_push_pull(&mut state);
         state.start_timer(Timer::PushPull, first_push_pull);
         state.start_timer(Timer::Reconnect, state.timing.reconnect_interval);
+        // This is only the first delay. Later rounds use the fixed interval in `on_reap_due`.
         state.start_timer(Timer::Reap, state.timing.reconnect_interval);
         liveness::announce(&mut state);
         Ok(Pool {
@@ -234,11 +235,12 @@ impl Pool {
     fn advance_clock(&mut self, now: Duration) {
         let lateness = now.saturating_sub(self.next_deadline());
         if lateness > LATE_MAX {
+            // Set the pool's clock back to the deadline of the overdue timer.
             self.clock_offset += lateness;
             let deadline = self.state.timers.next().unwrap_or_default();
             if deadline > self.postponed_deadline {
-                // Postpone the overdue timer, so that packets which arrived during the pause are
-                // read before it fires. Do this only once per timer. Otherwise, a constantly
+                // Set the clock back by `probe_timeout` more, so that waiting packets are read
+                // before the timer fires. Do this only once per timer. Otherwise, a constantly
                 // overloaded machine would never fire a timer, and never detect a failure.
                 self.clock_offset += self.state.timing.probe_timeout;
                 self.postponed_deadline = deadline;

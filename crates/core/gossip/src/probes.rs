@@ -127,8 +127,9 @@ pub(crate) fn on_end(state: &mut State) {
     //
     // Add 1 in total, and not 1 for each missing nack. Agents built on memberlist send their nacks
     // too late, so they would inflate the score.
-    let has_all_nacks = probe.nacks_expected > 0 && probe.nacks >= probe.nacks_expected;
-    if !has_all_nacks {
+    let has_all_nacks = probe.nacks >= probe.nacks_expected;
+    // If no nack was asked for, nothing shows that this node's own network works.
+    if probe.nacks_expected == 0 || !has_all_nacks {
         state.change_awareness(1);
     }
 
@@ -200,8 +201,8 @@ pub(crate) fn on_ping(state: &mut State, from: SocketAddr, ping: &Ping<'_>) {
     if let Some(sender) = state.nodes.get(sender_name)
         && sender.state == NodeState::Dead
     {
-        // The sender was cut off, and does not know that it was declared dead. Telling it lets it
-        // refute that.
+        // The sender was cut off, and does not know that it was declared dead. A suspect message
+        // makes it refute that just as a dead message would, by raising its incarnation.
         let incarnation = sender.incarnation;
         answer.push(Message::Suspect(Accusation {
             incarnation,
@@ -248,6 +249,8 @@ pub(crate) fn on_forwarded_timeout(state: &mut State, sequence: u32) {
     }
 }
 
+/// Builds a ping from the node `from` to `node`, without sending it. `exchanges::ping` sends one
+/// over TCP.
 pub(crate) fn ping<'a>(state: &State, sequence: u32, node: &'a str, from: &'a str) -> Ping<'a> {
     Ping {
         sequence,

@@ -35,7 +35,10 @@ pub(crate) struct State {
     pub envelope: Envelope,
     pub rng: ChaCha12Rng,
     pub local: Local,
+    /// The failure detector's view of the other nodes: alive, suspect, dead or left.
     pub nodes: Nodes,
+    /// The member list that operators see. It includes this node, and keeps failed members for much
+    /// longer than `nodes` does.
     pub members: Members,
     pub broadcasts: Broadcasts,
     /// The earliest time at which the next round of gossip may be sent.
@@ -143,6 +146,7 @@ impl State {
 }
 
 impl Local {
+    /// Returns an owned copy of this node's name, address and tags, for the member list.
     pub fn description(&self) -> NodeDescription {
         NodeDescription {
             name: self.name.clone(),

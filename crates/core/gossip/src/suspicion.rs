@@ -28,6 +28,8 @@ pub(crate) struct Suspicion {
 impl Suspicion {
     /// Starts a suspicion that the node `from` has raised, in a pool of `nodes` nodes.
     pub fn new(now: Duration, from: &str, nodes: usize, timing: &Timing) -> Self {
+        // There is no separate setting for this number, so it follows `suspicion_mult`: a
+        // multiplier of 4 asks for 2 confirmations.
         let confirmations_max =
             usize::try_from(timing.suspicion_mult.saturating_sub(2)).unwrap_or_default();
         let timeout_min =
@@ -48,13 +50,18 @@ impl Suspicion {
     /// time until the suspect is declared dead.
     pub fn confirm(&mut self, from: &str) -> bool {
         let is_final_stage = self.final_probes > 0;
-        // The first accuser has raised the suspicion, and is not a confirmation.
-        let needs_confirmations = self.accusers.len() <= self.confirmations_max;
+        let needs_confirmations = self.accusers.len() < self.accusers_wanted();
         let shortens_timeout = self.may_confirm(from) && !is_final_stage && needs_confirmations;
         if shortens_timeout {
             self.accusers.push(from.into());
         }
         shortens_timeout
+    }
+
+    /// Returns the number of accusers that reduces the timeout to its minimum: the node that has
+    /// raised the suspicion, and those that confirm it.
+    fn accusers_wanted(&self) -> usize {
+        self.confirmations_max + 1
     }
 
     /// Returns true if any node other than `own_name` suspects the node.
@@ -77,7 +84,7 @@ impl Suspicion {
     /// number of live nodes that could still confirm the suspicion.
     pub fn deadline(&self, witnesses: usize) -> Duration {
         let possible_accusers = self.accusers.len() + witnesses;
-        let accusers_max = possible_accusers.min(self.confirmations_max + 1);
+        let accusers_max = possible_accusers.min(self.accusers_wanted());
         if accusers_max <= 1 {
             return self.started_at + self.timeout_min;
         }

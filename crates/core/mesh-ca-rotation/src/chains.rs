@@ -41,11 +41,13 @@ pub fn plan_rotation(
     wan: &WanDatacenters,
     cross_signature: String,
 ) -> Result<String, LaggingDatacenters> {
+    // `own` holds the roots of this datacenter's own CA. Its chain lists the earlier
+    // cross-signatures, newest first.
     let own = Trust::of_own_roots(context.view.connect());
     let mut chain = vec![cross_signature];
     chain.extend(own.chain.iter().cloned());
-    // The oldest certificates in the chain may be signed by roots that nobody trusts any more. Drop
-    // them, since they are of no use.
+    // Drop the oldest cross-signatures if nobody trusts their issuers any more. The first element
+    // is the new cross-signature, which always stays.
     let has_retired_issuer = |pem: &String| issuer(context, pem, &own).is_none();
     while chain.len() > 1 && chain.last().is_some_and(has_retired_issuer) {
         chain.pop();
@@ -61,6 +63,8 @@ pub fn plan_rotation(
     let length_max = if is_promoted { 1 } else { CROSS_SIGNATURES_MAX };
     let is_cut_short = chain.len() > length_max;
     chain.truncate(length_max);
+    // A secondary datacenter rotates its own roots too, but they sign only the certificates of its
+    // agents. No other datacenter depends on them.
     if is_cut_short && context.owns_mesh_roots() {
         let lagging = unreached_datacenters(context, wan, &chain, &own);
         if !lagging.is_empty() {
@@ -103,11 +107,14 @@ pub fn check_new_key(
     context: CaContext<'_>,
     received: PrimaryReport<'_>,
 ) -> Result<(), LaggingDatacenters> {
-    let our_trust = context.view.trust();
-    let primary_root = our_trust
+    let stored_trust = context.view.trust();
+    // `stored_trust` is this datacenter's copy of the primary's roots. If the primary reports
+    // another active root, that root is unknown here, and may come from a promotion.
+    let primary_root = stored_trust
         .active()
         .filter(|root| received.report.active.as_ref() == Some(&root.id));
     let leads_to_earlier_roots = primary_root.is_some_and(|root| !is_from_promotion(context, root));
+    // `received.secondary` is this datacenter, which gets the root along with its intermediate.
     let lagging = received.report.lagging_except(received.secondary);
     if leads_to_earlier_roots || lagging.is_empty() {
         return Ok(());
@@ -126,14 +133,16 @@ pub fn reusable_chain(
     primary_trust: &Trust,
     is_awaited: bool,
 ) -> Option<Vec<String>> {
+    // This datacenter's own root has the key that its intermediate must match.
     let own_root = context.view.connect().active()?;
     let primary_root = primary_trust.active()?;
     let chain = signing_chain(context);
     let signer = chain
         .first()
         .filter(|pem| can_sign(context, own_root, pem))?;
-    let our_trust = context.view.trust();
-    let has_primary_root = our_trust
+    // `stored_trust` is this datacenter's copy of `primary_trust`, and may be older.
+    let stored_trust = context.view.trust();
+    let has_primary_root = stored_trust
         .active()
         .is_some_and(|root| root.id == primary_root.id);
     if has_primary_root && context.is_issued_by(signer, primary_root) {
@@ -147,12 +156,13 @@ pub fn reusable_chain(
     // A newly promoted primary creates a new root, and an intermediate issued by it cannot be
     // verified with any earlier root. So the local datacenter, a secondary, keeps signing with its
     // current intermediate until every datacenter has had time to receive the new root.
-    let age_s = context
-        .now_s
-        .saturating_sub(made_at_s(primary_root.not_before_s));
+    let root_issued_at_s = made_at_s(primary_root.not_before_s);
+    let age_s = context.now_s.saturating_sub(root_issued_at_s);
     let half_leaf_life_s = (context.service_life / 2).as_secs().cast_signed();
     let is_new = age_s < half_leaf_life_s;
     let must_wait = is_from_promotion(context, primary_root) && (is_new || is_awaited);
+    // Waiting is possible only while a root that the primary still trusts has signed a certificate
+    // of the current chain.
     let is_old_chain_trusted = chain
         .iter()
         .any(|pem| issuer(context, pem, primary_trust).is_some());
@@ -171,9 +181,10 @@ pub fn has_early_signer(context: CaContext<'_>, primary_trust: &Trust) -> bool {
         return false;
     };
     let chain = signing_chain(context);
+    let is_not_valid_yet = |pem: &str| context.is_early(pem);
     chain
         .first()
-        .is_some_and(|pem| context.is_issued_by(pem, primary_root) && context.is_early(pem))
+        .is_some_and(|pem| context.is_issued_by(pem, primary_root) && is_not_valid_yet(pem))
 }
 
 /// Returns the full chain of a secondary datacenter whose intermediate, `signer`, was issued by the
@@ -207,6 +218,8 @@ pub(crate) fn signing_root(context: CaContext<'_>) -> Option<String> {
 /// the certificates above it.
 fn signing_chain(context: CaContext<'_>) -> Vec<String> {
     let mut chain = context.view.trust().chain;
+    // In a secondary datacenter, `chain` starts with the intermediate that signs. In the primary,
+    // it has only cross-signatures, and the root itself signs.
     let signs_with_own_root = context.view.mesh_ca().primary.is_none();
     if signs_with_own_root && let Some(own_root) = context.view.connect().active() {
         chain.insert(0, own_root.root_cert.clone());

@@ -130,6 +130,7 @@ impl Enrollment {
                 self.enrolled.insert(name.clone());
                 continue;
             }
+            // The name was on the list earlier, and is missing now.
             let was_removed_by_operator = self.enrolled.contains(name);
             if wan.alive.contains(name) || !was_removed_by_operator {
                 let confirmed_root = None;
@@ -150,6 +151,8 @@ pub fn writes_to_confirm(context: CaContext<'_>, reports: &Reports) -> Vec<Comma
     let mut commands = Vec::new();
     for (name, report) in reports {
         let is_recorded = context.ledger().datacenters.get(name) == Some(&own_report.active);
+        // A datacenter outside the mesh never lags, so it is recorded as having the root too. It
+        // verifies none of the mesh's certificates, and must not block a rotation.
         if !is_recorded && !report.lags_behind(&own_report) {
             commands.push(put_datacenter(name, own_report.active.clone()));
         }

@@ -5,6 +5,8 @@
 //! Before a server signs, it makes sure that the root is held for longer than the certificate's
 //! lifetime. The leader counts each hold down by its monotonic clock, so neither a shorter lifetime
 //! in the settings nor a wrong wall clock can end a hold early.
+//!
+//! `has_ledger` is false until all servers run a version that can store holds.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,7 +34,7 @@ const LAST_STEP_MS: u64 = 3000;
 
 /// A server signs a certificate only if the CA root will stay trusted for at least this many half
 /// lifetimes of the certificate.
-const SIGNING_HOLD_HALF_LIVES: u64 = 3;
+const SIGNING_HOLD_LIFE_HALVES: u64 = 3;
 /// The leader gradually lowers the stored time for which a CA root must stay trusted. Each step
 /// except the last subtracts at most `1 / STEP_DIVISOR` of that time.
 const STEP_DIVISOR: u64 = 3;
@@ -51,7 +53,7 @@ pub fn before_signing(context: CaContext<'_>, kind: LeafKind) -> Option<Command>
         LeafKind::Agent => context.view.connect().active()?.id.clone(),
     };
     let root_use = RootUse { root_id, kind };
-    let needed_ms = life_ms(context, kind).saturating_mul(SIGNING_HOLD_HALF_LIVES) / 2;
+    let needed_ms = life_ms(context, kind).saturating_mul(SIGNING_HOLD_LIFE_HALVES) / 2;
     let hold_ms = match context.ledger().holds_ms.get(&root_use) {
         Some(held_ms) if *held_ms >= needed_ms => return None,
         Some(_) => full_hold_ms(context, kind),
@@ -76,9 +78,9 @@ struct StepTimer {
 }
 
 impl Countdown {
-    /// Returns the commands that update the stored time for which each CA root must stay trusted.
-    /// That time is kept at two certificate lifetimes for roots in use, and gradually lowered to
-    /// zero for all others. `now` comes from the monotonic clock.
+    /// Returns the commands that update each hold, the time for which a CA root must stay trusted.
+    /// A hold is kept at two certificate lifetimes for a root in use, and gradually lowered to zero
+    /// for any other. `now` comes from the monotonic clock.
     pub fn step(&mut self, context: CaContext<'_>, now: Duration) -> Vec<Command> {
         if !context.has_ledger() {
             return Vec::new();
@@ -87,8 +89,7 @@ impl Countdown {
         let in_use = current_uses(context);
         let mut changes = Vec::new();
 
-        // Each replaced root needs a stored time for which it must stay trusted, which the leader
-        // then lowers to zero. Store an initial value for any replaced root that has none yet.
+        // Give each replaced root that has no hold yet a first one to count down from.
         for root_use in trusted_uses(context) {
             if !in_use.contains(&root_use) && !holds_ms.contains_key(&root_use) {
                 let hold_ms = first_hold_ms(context, root_use.kind);
@@ -96,9 +97,8 @@ impl Countdown {
             }
         }
 
-        // Each timer measures how long a root's entry in `holds_ms` (the time for which the root
-        // must stay trusted) has had its current value. Drop the timers whose entry has changed, so
-        // that they start again.
+        // A timer measures how long a hold has had its current value. Drop the timer of each hold
+        // that has changed, and `lowered_ms` starts a new one.
         self.timers
             .retain(|root_use, timer| holds_ms.get(root_use) == Some(&timer.hold_ms));
 
@@ -133,7 +133,7 @@ impl Countdown {
 
     /// Returns the next lower value for `hold_ms`, the stored time for which a CA root must stay
     /// trusted. The value falls in steps. Returns `None` until the length of the next step has
-    /// elapsed on the clock.
+    /// elapsed since the first call with this `hold_ms`, which starts the timer.
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
         let new_timer = StepTimer {
             hold_ms,
@@ -174,9 +174,12 @@ pub(crate) fn needed_roots(context: CaContext<'_>, kind: LeafKind) -> BTreeSet<S
 /// Returns the CA roots on which newly signed certificates depend, each paired with the kind of
 /// certificate (agent or service).
 fn current_uses(context: CaContext<'_>) -> SortedSet<RootUse> {
+    // Every datacenter signs the certificates of its agents with its own root.
     let own_root_id = context.view.connect().active().map(|root| root.id.clone());
     let mut uses: SortedSet<RootUse> = uses_of(own_root_id, LeafKind::Agent).collect();
     if context.has_mesh {
+        // The mesh's active root and the signing root differ while a secondary datacenter still
+        // signs with an intermediate from an earlier root. Both count as in use.
         let mesh_root_id = context.view.trust().active().map(|root| root.id.clone());
         uses.extend(uses_of(mesh_root_id, LeafKind::Service));
         uses.extend(uses_of(chains::signing_root(context), LeafKind::Service));
@@ -221,8 +224,8 @@ fn uses_of(
 /// The root may have signed certificates under an older version of Tribune, or in the cluster that
 /// a backup came from. The result is long enough for all of those to expire.
 fn first_hold_ms(context: CaContext<'_>, kind: LeafKind) -> u64 {
-    // If the wall clock shows a time before the active root was created, the clock is behind, so
-    // use the root's creation time instead.
+    // A wall clock that shows a time before the active root was issued is behind, so use the time
+    // of issue instead. `made_at_s` finds it by undoing the backdating of `not_before_s`.
     let active = context.view.connect().active();
     let now_s = active.map_or(context.now_s, |root| {
         context.now_s.max(made_at_s(root.not_before_s))

@@ -22,6 +22,8 @@ pub struct Successor {
 /// Describes the CA root that this datacenter must create after it has been promoted from secondary
 /// to primary. Returns `None` if it can reuse its old root, because it was the primary before and
 /// the mesh still trusts that root.
+///
+/// Also returns `None` if this datacenter has no root of its own, or no copy of a primary's roots.
 pub fn successor(context: CaContext<'_>) -> Option<Successor> {
     let own_root = context.view.connect().active()?;
     let primary_trust = context.view.mesh_ca().primary.as_ref()?;
@@ -41,12 +43,15 @@ pub fn successor(context: CaContext<'_>) -> Option<Successor> {
     if is_trusted && has_no_intermediate {
         return None;
     }
+    // Without a certificate for its key, the datacenter starts from an unrelated root.
     let Some(signer) = signer else {
         return Some(Successor {
             name: None,
             cross_signed: String::new(),
         });
     };
+    // `signer` is the intermediate, or the datacenter's own root if the mesh no longer trusts that.
+    // In both cases, the new root takes its name.
     let name = context.reader.read(signer).map(|facts| facts.subject);
     Some(Successor {
         name,

@@ -4,6 +4,8 @@
 //! module `holds`). The primary asks each other datacenter for a `RootReport`, which lists the
 //! roots that it trusts and needs. A datacenter that does not answer, or has not learned the active
 //! root yet, may need any root.
+//!
+//! `has_ledger` is false until all servers can store the records of which roots are needed.
 
 use std::collections::BTreeSet;
 
@@ -31,11 +33,11 @@ pub fn datacenters_to_ask(context: CaContext<'_>, wan: &WanDatacenters) -> Vec<S
         return Vec::new();
     }
     let active_root = context.view.connect().active().map(|root| root.id.clone());
-    let mut confirmed_roots = datacenters::known(context, wan);
+    let mut to_ask = datacenters::known(context, wan);
     if unused_here(context).is_empty() {
-        confirmed_roots.retain(|_, confirmed_root| *confirmed_root != active_root);
+        to_ask.retain(|_, confirmed_root| *confirmed_root != active_root);
     }
-    confirmed_roots.into_keys().collect()
+    to_ask.into_keys().collect()
 }
 
 /// Returns the datacenters that must say which roots they still need before an old root can be
@@ -50,6 +52,8 @@ pub fn awaited_datacenters(context: CaContext<'_>, wan: &WanDatacenters) -> Vec<
 /// Decides which old CA roots to stop trusting, because no datacenter's certificates depend on
 /// them. `reports` says which roots each other datacenter still uses, and must have just been
 /// received.
+///
+/// No check of `has_ledger` is needed here: a root without a record counts as needed.
 pub fn decide(context: CaContext<'_>, wan: &WanDatacenters, reports: &Reports) -> Retirement {
     let mut unused = unused_here(context);
     let mut silent = Vec::new();
@@ -91,7 +95,8 @@ fn unused_here(context: CaContext<'_>) -> BTreeSet<String> {
     if context.owns_mesh_roots() {
         // So far, only agent certificates have been considered. In the primary datacenter, the
         // roots are also used for service certificates, so do not count a root as unused while
-        // those depend on it.
+        // those depend on it. `is_needed` takes a datacenter's report and the primary's, and here
+        // they are the same.
         let own_report = RootReport::of(context);
         unused.retain(|root| !is_needed(root, &own_report, &own_report));
     }

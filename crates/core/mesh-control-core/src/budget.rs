@@ -1,14 +1,13 @@
-//! The memory budget that all proxies and xDS clients of an agent share.
-//!
-//! A reservation gets its memory from three places, in this order:
+//! The memory budget that all proxies and xDS clients of an agent share. A reservation gets its
+//! memory from three places, in this order:
 //! 1. The first 70 to 90 percent of the budget, depending on its `Holder`.
-//! 2. The headroom, which is the rest of the budget. New clients cannot use it, so that those that
-//!    are already running still get their next intention or instance.
-//! 3. The spare pool, a small allowance on top of the budget. It lets proxies reconnect and
-//!    acknowledge updates even if large configurations have used up the budget.
+//! 2. The headroom, which is the rest. It is kept for the updates of reservations that exist
+//! already.
+//! 3. The spare pool, a small reserve on top of the budget, with which proxies can still reconnect.
 //!
 //! When the spare pool is full too, a proxy that reconnects is refused, and its health check
-//! reports that.
+//! reports that. A running proxy may still exceed the budget with `overdraw`, to get its
+//! intentions.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -18,16 +17,14 @@ use std::sync::atomic::Ordering::Relaxed;
 pub struct Budget {
     bytes_max: usize,
     used_bytes: AtomicUsize,
-    /// The bytes in use from a small extra allowance on top of `bytes_max`. That allowance lets
-    /// proxies reconnect even when `bytes_max` is used up.
+    /// The bytes in use from the spare pool, a small reserve on top of `bytes_max` that lets
+    /// proxies reconnect when the budget is used up.
     spare_bytes: AtomicUsize,
 }
 
-/// When the memory budget (`bytes_max`) is used up, small reservations can use an extra allowance.
-/// That allowance is a tenth of the budget.
+/// The spare pool, a reserve on top of the memory budget, is a tenth of the budget.
 const SPARE_DIVISOR: usize = 10;
-/// When the memory budget (`bytes_max`) is used up, small reservations can still draw on an
-/// emergency reserve. A single reservation may draw at most `bytes_max` divided by this number.
+/// One reservation may take at most the budget divided by this number from the spare pool.
 const SPARE_SHARE_DIVISOR: usize = 256;
 const BYTES_PER_MIB: usize = 1024 * 1024;
 
@@ -63,8 +60,8 @@ pub struct Reservation {
     /// Once the budget is nearly used up (70 to 90 percent, depending on `holder`), the reservation
     /// may grow only to twice this size.
     granted_bytes: usize,
-    /// The bytes that did not fit into the memory budget, and were taken from a small emergency
-    /// reserve instead. They are not included in `bytes`.
+    /// The bytes that did not fit into the memory budget, and were taken from the spare pool
+    /// instead. They are not included in `bytes`.
     spare_bytes: usize,
 }
 
@@ -100,32 +97,30 @@ impl Reservation {
     /// Changes the size of this memory reservation. Shrinking always succeeds.
     ///
     /// A reservation grows freely until the shared budget is 70 to 90 percent full, depending on
-    /// its `Holder`. After that, it may grow only to twice its earlier size. This keeps new clients
+    /// its `Holder`. After that, it may grow only to twice its earlier size. This keeps new holders
     /// from taking the memory that running ones need for their updates.
     ///
     /// # Errors
     /// Fails if there is not enough memory. The reservation then keeps its size.
     pub fn resize(&mut self, bytes: usize) -> Result<(), OverBudget> {
-        let main_result = self.resize_main_part(bytes);
-        // If `resize_main_part` failed, `self.bytes` is still the old size, so the difference is
-        // what did not fit. Otherwise the difference is 0.
+        let Err(error) = self.resize_main_part(bytes) else {
+            // Everything fits into the budget, so give back what the spare pool has lent.
+            self.resize_spare_part(0);
+            return Ok(());
+        };
+        // The part in the budget keeps its old size. The spare pool may lend the rest.
         let lacking_bytes = bytes - self.bytes;
         let may_use_spare = !matches!(self.holder, Holder::Client)
             && lacking_bytes <= self.budget.bytes_max / SPARE_SHARE_DIVISOR;
-        if main_result.is_err() && !may_use_spare {
-            return main_result;
+        if may_use_spare && self.resize_spare_part(lacking_bytes) {
+            Ok(())
+        } else {
+            Err(error)
         }
-
-        // Take the bytes that did not fit into the budget from a small emergency reserve. If
-        // everything fitted, `lacking_bytes` is 0, and this call gives back whatever was taken from
-        // the reserve earlier.
-        let has_room = self.resize_spare_part(lacking_bytes);
-        if has_room { Ok(()) } else { main_result }
     }
 
-    /// Sets how many bytes this reservation takes from the emergency reserve, a small pool for when
-    /// the memory budget is used up. Returns false if the reserve has no room. Shrinking always
-    /// succeeds.
+    /// Sets how many bytes this reservation takes from the spare pool, the reserve on top of the
+    /// budget. Returns false if the pool has no room. Shrinking always succeeds.
     fn resize_spare_part(&mut self, bytes: usize) -> bool {
         let Budget {
             bytes_max,
@@ -147,23 +142,24 @@ impl Reservation {
     }
 
     /// Sets how many bytes this reservation takes from the memory budget. Unlike `resize`, this
-    /// never falls back on the emergency reserve.
+    /// never falls back on the spare pool.
     fn resize_main_part(&mut self, bytes: usize) -> Result<(), OverBudget> {
         let budget = &self.budget;
-        let extra_bytes = bytes.saturating_sub(self.bytes);
+        let growth_bytes = bytes.saturating_sub(self.bytes);
         let limit_tenths = match self.holder {
             Holder::Client => 7,
             Holder::Connection => 8,
             Holder::Proxy => 9,
         };
         let headroom_start = budget.bytes_max / 10 * limit_tenths;
-        if extra_bytes == 0 {
+        if growth_bytes == 0 {
             budget.used_bytes.fetch_sub(self.bytes - bytes, Relaxed);
-        } else if budget.take(extra_bytes, headroom_start) {
+        } else if budget.take(growth_bytes, headroom_start) {
             self.granted_bytes = self.granted_bytes.max(bytes);
         } else {
+            // In the headroom, the new size may be up to twice `granted_bytes`.
             let may_use_headroom = bytes / 2 <= self.granted_bytes;
-            let has_room = may_use_headroom && budget.take(extra_bytes, budget.bytes_max);
+            let has_room = may_use_headroom && budget.take(growth_bytes, budget.bytes_max);
             if !has_room {
                 return Err(OverBudget {
                     mib_max: budget.bytes_max / BYTES_PER_MIB,
@@ -186,6 +182,8 @@ impl Reservation {
             ..
         } = &*self.budget;
         let old_bytes = self.bytes;
+        // Add before subtracting, so that no other thread sees the old bytes as free.
+        // `granted_bytes` stays, because it counts only sizes that fitted below the headroom.
         let used_before = used_bytes.fetch_add(bytes, Relaxed);
         used_bytes.fetch_sub(old_bytes, Relaxed);
         self.bytes = bytes;

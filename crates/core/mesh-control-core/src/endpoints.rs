@@ -86,6 +86,9 @@ impl ServiceBehindProxies {
         if let Some(subset) = subset {
             in_subset.retain(|instance| subset.matches(instance, &budget));
         }
+        // Each sidecar is matched with its own instance, so a partial list is still of use for
+        // sidecars. A gateway is ranked by all instances together, and a hidden one may be the only
+        // healthy one.
         let is_complete = !is_filtered && !budget.is_exceeded();
         Some(ServiceBehindProxies {
             for_sidecars: instances.to_vec(),

@@ -124,7 +124,7 @@ impl FailoverOrder {
         }
         // An xDS client without a sidecar has a separate failover list for each service that it
         // calls. Sort this service's list by priority. If `direct.routes` lead to other services,
-        // each of those has its own `Plan`, and is sorted there.
+        // the client asks for each of those too, and this function runs on that other `Plan`.
         if let Some(direct) = &mut plan.direct {
             direct.own_targets.order_by_key(rank_at);
         }
@@ -132,6 +132,8 @@ impl FailoverOrder {
 }
 
 impl SourceState {
+    /// Returns the rank, or `Unconfirmed` if the list of instances is overdue and that is worse. A
+    /// greater rank is tried later, and the default, `Normal`, is tried first.
     fn effective_rank(&self) -> FailoverRank {
         if self.confirmation == Confirmation::Overdue {
             return self.rank.max(FailoverRank::Unconfirmed);

@@ -60,14 +60,14 @@ impl Planner<'_> {
     pub fn of_proxy(&mut self, proxy: &Registration, permissions: &Permissions) -> Option<Planned> {
         // A terminating gateway gets the certificates of the services behind it, which lets it act
         // as those services. Its token therefore needs `service:write` on each of them.
-        let is_gateway = proxy.kind == ProxyKind::TerminatingGateway;
-        let access = if is_gateway {
+        let is_terminating_gateway = proxy.kind == ProxyKind::TerminatingGateway;
+        let access = if is_terminating_gateway {
             Access::Write
         } else {
             Access::Read
         };
         let may_use = |name: &str| permissions.allows(Resource::Service.need(access, name));
-        self.plan(proxy, &may_use)
+        self.compute(proxy, &may_use)
     }
 
     /// Computes only the inbound part of a proxy's configuration, which carries its intentions.
@@ -85,7 +85,8 @@ impl Planner<'_> {
     }
 
     /// Computes only the intentions for a proxy whose token has been revoked or has lost
-    /// `service:write`. `services` are the services that the proxy acted for until then.
+    /// `service:write`. `services` are the services that the proxy acted for until then, and
+    /// `permissions` are those of the agent's token.
     ///
     /// The data is read with the agent's token, which may see more than the proxy's token ever did.
     /// So the result must reveal nothing about services that are not in `services`.
@@ -95,6 +96,7 @@ impl Planner<'_> {
         services: &[String],
         permissions: &Permissions,
     ) -> Option<Planned> {
+        // An ingress gateway takes no calls from the mesh, so it has no intentions.
         if proxy.kind == ProxyKind::IngressGateway {
             let plan = Plan {
                 is_partial: true,
@@ -112,7 +114,7 @@ impl Planner<'_> {
         let Planned {
             mut plan,
             mut forbidden,
-        } = self.plan(&proxy, &may_use)?;
+        } = self.compute(&proxy, &may_use)?;
         plan.make_partial();
         forbidden.retain(|name| is_own(name));
         Some(Planned { plan, forbidden })
@@ -120,7 +122,7 @@ impl Planner<'_> {
 
     /// Reads the data that a proxy needs, and computes the proxy's configuration from it. The
     /// services that `may_use` rejects are left out, and are reported as forbidden.
-    fn plan(&mut self, proxy: &Registration, may_use: &dyn Fn(&str) -> bool) -> Option<Planned> {
+    fn compute(&mut self, proxy: &Registration, may_use: &dyn Fn(&str) -> bool) -> Option<Planned> {
         // `read` starts a subscription, and returns `None` until its data arrives. Do not apply `?`
         // yet, because returning here would delay the subscriptions below.
         let default_policy = self.read(Topic::DefaultPolicy);
@@ -133,6 +135,8 @@ impl Planner<'_> {
             services.into_iter().partition(|name| may_use(name));
         // The services for which this proxy accepts calls, and whose intentions it therefore needs.
         let destinations = match proxy.kind {
+            // A sidecar always asks for its own service. If `may_use` rejects that service, it is
+            // still reported in `forbidden`.
             ProxyKind::Sidecar => vec![proxy.service.clone()],
             ProxyKind::IngressGateway => Vec::new(),
             ProxyKind::TerminatingGateway => allowed.clone(),
@@ -169,11 +173,13 @@ impl Planner<'_> {
     /// Computes the routes and targets with which an xDS client reaches the service `name`
     /// directly, without a sidecar.
     pub fn of_service(&mut self, name: &str, permissions: &Permissions) -> Option<Plan> {
-        // The called service goes into `allowed` if the token may read it, and into `forbidden`
-        // otherwise.
-        let services = [DirectName::parse(name).service.to_owned()].into_iter();
-        let (allowed, forbidden): (Vec<_>, Vec<_>) =
-            services.partition(|service| permissions.allows(Resource::Service.read(service)));
+        let service = DirectName::parse(name).service.to_owned();
+        let may_read = permissions.allows(Resource::Service.read(&service));
+        let (allowed, forbidden) = if may_read {
+            (vec![service], Vec::new())
+        } else {
+            (Vec::new(), vec![service])
+        };
         let rows = self.entries(EntryQuery::Related {
             chains: allowed,
             destinations: Vec::new(),
@@ -216,6 +222,7 @@ impl Planner<'_> {
             .iter()
             .flat_map(|row| &row.links)
             .filter(|link| *link != WILDCARD);
+        // The gateway's own name is included, because its `service-defaults` entry may restrict it.
         let services = linked.chain([&name]).chain(&wildcard).cloned().collect();
         Some(Scope {
             services,
@@ -232,6 +239,8 @@ impl Planner<'_> {
     }
 
     /// Subscribes to `topic`, and returns its data if that has already arrived.
+    ///
+    /// Each `Topic` has its own variant of `Reading`, so callers never meet another variant.
     pub fn read(&mut self, topic: Topic) -> Option<Reading> {
         self.subscriptions.want(self.reader, topic).reading.clone()
     }

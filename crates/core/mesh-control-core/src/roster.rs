@@ -212,6 +212,8 @@ impl Roster {
         let registration = registration
             .or_else(|| remembered.map(|record| record.registration.clone()))
             .ok_or_else(|| Refusal::Unknown(id.clone()))?;
+        // The record knows the token only if the proxy has had a certificate with it, for the same
+        // service. Only such a token is admitted without its permission.
         let earlier_use = remembered
             .filter(|record| record.registration.service == registration.service)
             .and_then(|record| record.find(&token));
@@ -251,6 +253,7 @@ impl Roster {
         let member = self.members.entry(id.clone()).or_insert_with(|| {
             let record = ProxyRecord {
                 registration: registration.clone(),
+                // `update` records the token, once the proxy has had a certificate for it.
                 tokens: Vec::new(),
             };
             Member::new(record, now_s, now_s)
@@ -287,11 +290,11 @@ impl Roster {
         }
     }
 
-    /// Stores the latest registration and status of the proxy on the connection `id`. Returns what
-    /// kind of change that was.
+    /// Stores the latest registration and status of the proxy on this connection. Returns what kind
+    /// of change that was.
     pub fn update(
         &mut self,
-        id: ConnectionId,
+        connection_id: ConnectionId,
         proxy: &Registration,
         status: &UpdaterStatus,
         now_s: u64,
@@ -304,27 +307,31 @@ impl Roster {
         else {
             return RosterChange::Nothing;
         };
-        let Some(connection) = connections.get_mut(&id) else {
+        let Some(connection) = connections.get_mut(&connection_id) else {
             return RosterChange::Nothing;
         };
         if connection.status == *status && record.registration == *proxy {
             return RosterChange::Nothing;
         }
-        self.index.remove(connection.index_keys(id));
+        // The keys in `index` depend on the version and the deadline, which may change below.
+        self.index.remove(connection.index_keys(connection_id));
         if connection.confirms_plans && status.version != connection.status.version {
             connection.unconfirmed_since_s.get_or_insert(now_s);
         }
         let old_status = std::mem::replace(&mut connection.status, status.clone());
-        self.index.insert(connection.index_keys(id), &proxy.id);
+        self.index
+            .insert(connection.index_keys(connection_id), &proxy.id);
         let mut has_new_record = false;
         if !status.is_revoked {
+            // `renew` stores the registration and the token, and returns true if either is new.
             has_new_record = record.renew(proxy, connection.token, status);
         }
-        let old_status_with_new_version = UpdaterStatus {
-            version: status.version,
-            ..old_status
-        };
-        if old_status_with_new_version == *status && !has_new_record {
+        let is_same_apart_from_version = *status
+            == UpdaterStatus {
+                version: status.version,
+                ..old_status
+            };
+        if is_same_apart_from_version && !has_new_record {
             RosterChange::Plan
         } else {
             RosterChange::Facts
@@ -544,6 +551,8 @@ impl Member {
     }
 
     fn state(&self, now_s: u64, calendar: Calendar) -> ProxyState {
+        // After a restart of the agent, `expected_until_s` keeps the port for a minute. A missing
+        // proxy is reported sooner, so it has its own deadline here.
         let is_overdue = self.was_outdated || self.disconnected_at_s + RETURN_S_MAX <= now_s;
         if self.connections.is_empty() && is_overdue {
             let since = calendar.timestamp(self.disconnected_at_s);
@@ -603,15 +612,11 @@ impl Connection {
 
     /// Explains why the proxy might be running an outdated configuration. In the returned sentence,
     /// "it" is the proxy and "the current one" is the latest configuration.
+    ///
+    /// Only the first of these reasons is given: the agent cannot compute the configuration
+    /// (`problem`), the proxy hangs, the proxy cannot apply a part (`fault`), or its acknowledgment
+    /// is overdue.
     fn outdated_reason(&self, now_s: u64, calendar: Calendar) -> Option<String> {
-        if self.status.problem.is_none()
-            && let Some(since_s) = self.silent_since_s(now_s)
-        {
-            let since = calendar.timestamp(since_s);
-            return Some(format!(
-                "{NOTE_HANGS}, and has given no sign of life since {since}"
-            ));
-        }
         if let Some(problem) = &self.status.problem {
             let whose = if self.status.is_revoked {
                 " with its own token"
@@ -620,6 +625,12 @@ impl Connection {
             };
             return Some(format!(
                 "its agent cannot read the current one{whose}: {problem}"
+            ));
+        }
+        if let Some(since_s) = self.silent_since_s(now_s) {
+            let since = calendar.timestamp(since_s);
+            return Some(format!(
+                "{NOTE_HANGS}, and has given no sign of life since {since}"
             ));
         }
         if let Some(fault) = &self.fault {

@@ -44,6 +44,8 @@ impl FailoverRank {
         behind_gateways: Option<&[CheckServiceNode]>,
         only_passing: bool,
     ) -> FailoverRank {
+        // A gateway is as good as the best instance behind it, which has the lowest rank. Without a
+        // usable instance it is `Failing`, which the proxy cannot see by itself.
         let gateway_rank = behind_gateways.map_or(FailoverRank::Normal, |instances| {
             let ranks = usable(instances, only_passing)
                 .into_iter()
@@ -58,6 +60,8 @@ impl FailoverRank {
                 own_rank
             }
         });
+        // The best endpoint decides. Without one, the rank is `Normal`, because the proxy skips
+        // such a destination by itself.
         ranks.min().unwrap_or_default()
     }
 
@@ -125,6 +129,8 @@ pub fn is_gateway(row: &CheckServiceNode) -> bool {
 
 /// True if load balancers use this endpoint only when no other endpoint is available. Either an
 /// operator has drained it, or it is a sidecar whose service instance is not in the catalog.
+///
+/// Both cases show as a drain check on the endpoint, and give it the rank `Drained`.
 pub fn is_last_resort(row: &CheckServiceNode) -> bool {
     row.checks
         .iter()

@@ -58,6 +58,8 @@ pub struct ProxyUpdater {
     has_announced_revocation: bool,
     has_announced_deregistration: bool,
     status: UpdaterStatus,
+    /// Set from a lack of memory until a complete configuration has been computed again. A revoked
+    /// token is a separate state, in `status.is_revoked`. Either can make `plan` partial.
     shortage: Option<Shortage>,
 }
 
@@ -242,6 +244,7 @@ impl ProxyUpdater {
             self.cut_down_to_intentions(effects, error, now_s);
         }
 
+        // Unlike `resize`, `overdraw` may exceed the budget, so that the intentions get through.
         let has_room = memory.overdraw(self.bytes());
         if !has_room {
             self.deny_all_callers(effects, memory);
@@ -262,6 +265,7 @@ impl ProxyUpdater {
         self.plan = None;
         self.sent_plan = None;
         self.plan_bytes = 0;
+        // Compute the configuration again. With `shortage` set, `step` leaves out the upstreams.
         effects.append(&mut self.step(Input::Wake, now_s));
     }
 
@@ -273,6 +277,8 @@ impl ProxyUpdater {
             if let Effect::Send(Update::Plan(plan)) = effect {
                 plan.deny_for_lack_of_memory();
                 self.plan = Some(Plan::clone(plan));
+                // `sent_plan` has the real intentions, which the proxy does not get. Forget it, so
+                // that they count as a change the next time.
                 self.sent_plan = None;
                 self.plan_bytes = size::of_plan(plan);
                 _ = memory.overdraw(self.bytes());
@@ -372,7 +378,8 @@ impl ProxyUpdater {
         let had_error = slot.error.take().is_some();
         if slot.reading.as_ref() == Some(&reading) {
             // The data is unchanged. But if the previous read failed, the proxy's configuration
-            // must be recomputed, which clears the error from the proxy's status.
+            // must be recomputed, which clears the error from the proxy's status. Certificates and
+            // instances are "forwarded": they go straight to the proxy, and need no recomputation.
             let is_plan_input = !topic.is_forwarded();
             return had_error && is_plan_input;
         }
@@ -395,6 +402,7 @@ impl ProxyUpdater {
                 }
                 updates.push(Update::Instances(instances));
             }
+            // All other data is an input to the configuration.
             _ => return true,
         }
         false
@@ -445,7 +453,7 @@ impl ProxyUpdater {
             }
             Authorization::Revoked => self.status.is_revoked = true,
         }
-        let unreadable = if self.status.is_revoked {
+        let forbidden_to_agent = if self.status.is_revoked {
             self.plan_as_agent(updates)
         } else {
             None
@@ -455,7 +463,7 @@ impl ProxyUpdater {
             self.want_certificates_and_instances();
         }
 
-        let problem = self.current_problem(unreadable.as_deref());
+        let problem = self.current_problem(forbidden_to_agent.as_deref());
         if problem != self.status.problem
             && let Some(reason) = &problem
         {
@@ -466,13 +474,13 @@ impl ProxyUpdater {
         self.status.problem = problem;
     }
 
-    /// Returns the reason why the proxy's configuration may be out of date. `unreadable` lists the
-    /// services whose intentions the agent's own token may not read.
-    fn current_problem(&self, unreadable: Option<&[String]>) -> Option<String> {
+    /// Returns the reason why the proxy's configuration may be out of date. `forbidden_to_agent`
+    /// lists the services whose intentions the agent's own token may not read.
+    fn current_problem(&self, forbidden_to_agent: Option<&[String]>) -> Option<String> {
         if let Some(error) = self.subscriptions.plan_error() {
             return Some(error.text.clone());
         }
-        if let Some([name, ..]) = unreadable {
+        if let Some([name, ..]) = forbidden_to_agent {
             return Some(format!("it lacks service:read on {name:?}"));
         }
         let Shortage { error, .. } = self.shortage.as_ref()?;
@@ -533,7 +541,8 @@ impl ProxyUpdater {
     /// Keeps the intentions of a proxy up to date after its ACL token has been revoked, by reading
     /// them with the agent's own token. The rest of the proxy's configuration is not updated.
     ///
-    /// Returns the services whose intentions the agent's token is not allowed to read.
+    /// Returns the services whose intentions the agent's token is not allowed to read. Returns
+    /// `None` if nothing was computed, because there are no callers or the data has not arrived.
     fn plan_as_agent(&mut self, updates: &mut Vec<Update>) -> Option<Vec<String>> {
         let Subject::Proxy(proxy) = &self.subject else {
             return None;
@@ -560,6 +569,8 @@ impl ProxyUpdater {
             forbidden,
         } = planner.of_callers(proxy, &self.status.services, &permissions)?;
         match &mut self.plan {
+            // Merge if the old configuration has something to keep: its parts other than
+            // intentions, or the intentions that the agent's token may not read.
             Some(plan) if !plan.is_partial || !forbidden.is_empty() => {
                 plan.take_intentions(&new_plan, &forbidden)
             }
@@ -567,6 +578,7 @@ impl ProxyUpdater {
             // is no previous configuration to take them from. Send nothing, because the proxy would
             // deny all callers of any service that is missing from the update.
             None if !forbidden.is_empty() => {}
+            // `new_plan` has all intentions, and the old configuration, if any, has nothing else.
             _ => self.plan = Some(new_plan),
         }
         Some(forbidden)
@@ -599,9 +611,10 @@ impl ProxyUpdater {
     /// configuration refers to.
     fn want_certificates_and_instances(&mut self) {
         let Some(plan) = &self.plan else { return };
-        // If the configuration is partial because the proxy's token was revoked, the proxy gets no
-        // more certificates. If it is partial because memory is short, the proxy still gets them.
-        if plan.is_partial && self.shortage.is_none() {
+        // A configuration is partial after a revocation or a lack of memory. Only in the second
+        // case does the proxy still get certificates.
+        let is_left_from_revocation = plan.is_partial && self.shortage.is_none();
+        if is_left_from_revocation {
             return;
         }
         for service in &plan.identities {

@@ -51,7 +51,8 @@ pub struct Plan {
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_partial: bool,
     /// True while the proxy is deregistered from its agent. It then stops accepting incoming calls,
-    /// but keeps its open connections.
+    /// but keeps its open connections. `set_draining` sets this flag along with those of the
+    /// listeners.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_draining: bool,
     pub listeners: Vec<Listener>,
@@ -290,6 +291,9 @@ impl Plan {
 
     /// Downgrades this configuration for a proxy that understands only format versions up to
     /// `format`, by removing the parts that the proxy would reject.
+    ///
+    /// `is_partial` stays, because an old proxy would take the plan for a complete one without it.
+    /// `Update::adapted_to` sends such a proxy a warning instead of a partial plan.
     pub fn adapt_to(&mut self, format: u32) {
         if format < 3 {
             self.version = 0;
@@ -327,7 +331,8 @@ impl Plan {
     /// The protocol is included because intentions on HTTP requests depend on it.
     ///
     /// If a service is missing from `new`, all its callers are denied. The exception is a service
-    /// listed in `unknown`, which keeps its current intentions.
+    /// listed in `unknown`, whose intentions the agent's token may not read. It keeps its current
+    /// ones.
     pub fn take_intentions(&mut self, new: &Plan, unknown: &[String]) {
         for site in inbound_sites_mut(&mut self.listeners) {
             let new_site =

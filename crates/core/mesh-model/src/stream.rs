@@ -62,6 +62,8 @@ pub enum Update {
 /// `Unregistered`, and configurations that update only the intentions (`Plan::is_partial`).
 const FORMAT_WITH_PARTIAL_PLANS: u32 = 3;
 
+/// Replaces a partial configuration, which has only intentions, for a proxy that is too old to
+/// apply one.
 const TOO_OLD_WARNING: &str = "it gets no new configuration or intentions, because its token is \
     invalid or its agent lacks memory: see its check, and upgrade the proxy";
 
@@ -111,6 +113,9 @@ pub enum Report {
     Listening(String),
     /// The name of a service, and the calls that it has received since the proxy last reported
     /// them. The calls are grouped by the name of the caller.
+    ///
+    /// A proxy sends this instead of `Traffic` if it has only counts, or if its agent has refused
+    /// `Traffic`.
     Calls(String, Vec<(String, Calls)>),
     /// The proxy has applied the configuration with this version number.
     Applied(u64),
@@ -151,7 +156,8 @@ pub struct Instances {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ProxyState {
-    /// The reason why the proxy may not have the current intentions and routes.
+    /// The reason why the proxy may not have the current intentions and routes. The reason may also
+    /// be that the proxy hangs or cannot open a port, which `fails_calls` recognizes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outdated: Option<String>,
     /// True if the proxy's token has expired, was deleted, or has lost its permission.

@@ -65,6 +65,7 @@ fn unlisted<'a, T: Listed>(services: &'a [String], items: &[T]) -> Vec<&'a str> 
 /// services in the mesh. For a terminating gateway, they are the services outside it.
 pub fn wildcard_services(gateway: ProxyKind, catalog: &[Instance]) -> Vec<String> {
     let services = || catalog.iter().map(|instance| &instance.service);
+    // `connect_destination` returns names in lower case.
     let mut in_mesh: Vec<_> = services()
         .filter_map(|row| Some(row.connect_destination()?.to_string()))
         .collect();
@@ -223,6 +224,8 @@ pub fn services<E>(
 
     let mut services = Vec::new();
     if row.kind == kind::INGRESS {
+        // `links` has the service names of all listeners. A service that one listener names counts
+        // as named even where another listener has it only through `*`.
         let named_in_entry = row
             .links
             .iter()

@@ -2,7 +2,8 @@
 //! not support.
 //!
 //! Most checks add the path of a field, such as `MeshGateway.Mode`, to one of the lists in
-//! `Findings`. Those lists are then turned into sentences for the user.
+//! `Findings`. `to_warnings` turns the paths into sentences. The lists `invalid` and `adjusted`
+//! hold sentences already.
 //!
 //! Invariant: no setting is ignored silently. A test in `tribune-xds` tries every field.
 
@@ -34,8 +35,8 @@ pub const ONLY_OWN_PROXY: &str = "Tribune's own proxy obeys these settings, but 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Warning {
     General(String),
-    /// A warning about settings that Envoy supports but the built-in proxy does not. It is
-    /// irrelevant to users of Envoy.
+    /// A warning about settings that only Envoy applies, from `Findings::only_for_envoy`. Users of
+    /// the built-in proxy need it, and users of Envoy do not.
     UnlessEnvoy(String),
 }
 
@@ -52,7 +53,7 @@ impl Warning {
 /// effect, and a missing `SNI` in a terminating gateway.
 pub fn for_writer(entry: &Entry) -> Vec<String> {
     let mut warnings = of_entry(entry);
-    warnings.extend(ignored_by_envoy(entry));
+    warnings.extend(of_own_proxy_settings(entry));
     warnings.extend(ineffective_field(entry).map(str::to_owned));
     if let Entry::TerminatingGateway(entry) = entry {
         warnings.extend(of_missing_sni(&entry.services));
@@ -84,6 +85,8 @@ fn unsupported_parts(entry: &Entry) -> Vec<Warning> {
 
     let mut findings = Findings::default();
     let path_prefix = "";
+    // Collect the fields that are set but declared as `NoEffect` or `OnlyEnvoy`, and those that are
+    // out of range.
     findings.add_marked(entry.as_field(), path_prefix);
     add_unsupported_values(entry, &mut findings);
     let mut unknown_variables = BTreeSet::new();
@@ -151,7 +154,7 @@ pub fn of_service(service: &ServiceDefinition) -> Vec<String> {
 }
 
 /// Returns a warning if the entry has settings that only the built-in proxy applies.
-fn ignored_by_envoy(entry: &Entry) -> Option<String> {
+fn of_own_proxy_settings(entry: &Entry) -> Option<String> {
     let mut paths = match entry {
         Entry::ProxyDefaults(entry) => limit_paths(&entry.raw_config()),
         _ => Vec::new(),

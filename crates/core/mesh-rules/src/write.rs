@@ -53,6 +53,9 @@ pub enum EntryWrite {
 
 impl EntryWrite {
     /// For a check-and-set write, returns the key of the entry and the index that it must have.
+    ///
+    /// The index is mutable so that a secondary datacenter can replace its own index with the
+    /// primary's before it forwards the write.
     pub fn condition(&mut self) -> Option<(EntryKey, &mut u64)> {
         match self {
             EntryWrite::Put {
@@ -132,7 +135,7 @@ impl From<Denial> for WriteError {
 }
 
 /// Returns the command that carries out a write, or `None` if the write's `cas` index does not
-/// match the stored entry.
+/// match the stored entry. The command is empty if the write succeeds without changing anything.
 ///
 /// # Errors
 /// Fails if a permission is missing, or if the write would leave the entries invalid.
@@ -182,6 +185,7 @@ pub fn plan(
     let stored_index = old.map_or(0, |old| old.modify_index.0);
     let cas_matches = cas.is_none_or(|cas| cas == stored_index);
     match (old, new) {
+        // A delete of a missing entry succeeds whatever `cas` is: the entry is gone as requested.
         (None, None) => return Ok(Some(command)),
         _ if !cas_matches => return Ok(None),
         (Some(old), Some(new)) if old.json == new.json => return Ok(Some(command)),
@@ -318,31 +322,33 @@ fn store_addresses(command: &mut EntryCommand, service: &str, addresses: Vec<Str
     }
 }
 
-/// Checks everything that depends on a changed entry, whose kind is `changed`. Returns the services
-/// whose discovery chains are too large to be checked.
+/// Checks everything that depends on a changed entry, whose kind is `changed_kind`. Returns the
+/// services whose discovery chains are too large to be checked.
 ///
 /// # Errors
 /// Fails if a discovery chain, a gateway or an intention is no longer valid.
 pub fn check_graph(
     entries: &EntryTables,
     datacenter: &str,
-    changed: &str,
+    changed_kind: &str,
     name: &str,
 ) -> Result<Vec<String>, WriteError> {
-    if kind::GATEWAYS.contains(&changed)
-        && let Some(other) = kind::GATEWAYS.into_iter().find(|other| *other != changed)
+    if kind::GATEWAYS.contains(&changed_kind)
+        && let Some(other) = kind::GATEWAYS
+            .into_iter()
+            .find(|other| *other != changed_kind)
     {
         let is_name_shared = kind::GATEWAYS
             .iter()
             .all(|kind| entries.get(kind, name).is_some());
         require!(
             !is_name_shared,
-            "cannot create a {changed:?} config entry with name {name:?}, a {other:?} config entry \
-             with that name already exists"
+            "cannot create a {changed_kind:?} config entry with name {name:?}, a {other:?} config \
+             entry with that name already exists"
         );
     }
 
-    let services = affected_services(entries, changed, name);
+    let services = affected_services(entries, changed_kind, name);
     let listeners = listener_protocols(entries, &services);
     let mut too_large = Vec::new();
     for service in &services {
@@ -410,16 +416,16 @@ fn listener_protocols<'a>(
 }
 
 /// Returns the services whose discovery chains a changed entry may affect, starting with the ones
-/// that refer to it most directly. `changed` is the kind of the entry.
-fn affected_services(entries: &EntryTables, changed: &str, name: &str) -> Vec<String> {
-    let mut services = match changed {
+/// that refer to it most directly. `changed_kind` is the kind of the entry.
+fn affected_services(entries: &EntryTables, changed_kind: &str, name: &str) -> Vec<String> {
+    let mut services = match changed_kind {
         kind::PROXY_DEFAULTS => configured_services(entries),
         kind::INGRESS => entries
-            .get(changed, name)
+            .get(changed_kind, name)
             .map(|row| row.links.clone())
             .unwrap_or_default(),
         kind::INTENTIONS => vec![name.to_owned()],
-        _ if kind::OF_CHAIN.contains(&changed) => chain::with_dependants(entries, name),
+        _ if kind::OF_CHAIN.contains(&changed_kind) => chain::with_dependants(entries, name),
         _ => Vec::new(),
     };
     let mut seen = BTreeSet::new();

@@ -93,6 +93,8 @@ fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
     for (variant_index, variant) in (0_u32..).zip(&data.variants) {
         let variant_name = &variant.ident;
         let fields = &variant.fields;
+        // In `quote!`, `#name` inserts a variable of this macro. A bare `content` is the parameter
+        // of the generated `from_variant`.
         let read_variant = match fields {
             Fields::Unit => quote!(content.unit_variant().and(Ok(Self::#variant_name))),
             Fields::Unnamed(_) if fields.len() == 1 => {
@@ -100,6 +102,8 @@ fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
             }
             _ => {
                 let values = read_fields(fields);
+                // Such a variant needs two arms: `from_variant` asks the format for its fields, and
+                // `from_fields` builds it from them.
                 from_fields_arms.push(quote!(#variant_index => Ok(Self::#variant_name #values),));
                 visit_fields_of_variant(variant_index, fields)
             }

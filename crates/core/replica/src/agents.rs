@@ -174,7 +174,7 @@ fn addresses_with_status(
 }
 
 /// True if the datacenter has a live server other than the agent `own_name`. Servers that are known
-/// to belong to another cluster do not count.
+/// to belong to another cluster do not count, because they cannot serve this agent.
 pub fn has_server(members: &Members, datacenter: &str, own_name: &str) -> bool {
     let is_self = |member: &&Member| member.name.eq_ignore_ascii_case(own_name);
     let own_cluster = members.values().find(is_self).and_then(cluster_id_of);
@@ -249,6 +249,7 @@ impl OldAgents {
                 continue;
             }
 
+            // Versions this old never pose as clients, so `ROLE` is reliable for them.
             let is_server = member.tags.get(ROLE) == Some(ROLE_SERVER);
             if is_server && let Some(address) = port_address(member) {
                 old.servers.insert(address);
@@ -286,6 +287,7 @@ impl OldAgents {
 pub fn agents(members: &Members, datacenter: &str) -> PoolMembers {
     let mut by_name = PoolMembers::new();
     for member in members.values() {
+        // Either role will do here, so it does not matter that a server may pose as a client.
         let is_agent = matches!(member.tags.get(ROLE), Some(ROLE_SERVER | ROLE_CLIENT));
         if !is_agent || !is_of(member, datacenter) {
             continue;

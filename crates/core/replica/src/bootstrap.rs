@@ -103,6 +103,8 @@ impl ClusterDiscovery<'_> {
         others(self.pool, self.own)
     }
 
+    /// True while this server waits for its first gossip join, which is for `JOIN_TIME_MAX` at
+    /// most.
     fn is_joining(&self) -> bool {
         self.joins && self.now < JOIN_TIME_MAX
     }
@@ -128,7 +130,8 @@ impl ClusterDiscovery<'_> {
         };
 
         // Each server with data is a reason not to start a new cluster, but only one reason is
-        // returned. Prefer one from the cluster that this server wants to join.
+        // returned. Prefer one from the cluster that this server asks to join. If it asks for none,
+        // no server counts as foreign.
         let wanted = self.wanted_id();
         let most_important = self
             .others()
@@ -157,8 +160,8 @@ impl ClusterDiscovery<'_> {
             return false;
         }
         // If `other` lacks the gossip tag `cluster`, only its `Hello` message can tell whether it
-        // has data. If the tag says that it has none, wait for its `Hello` only during the first
-        // `JOIN_TIME_MAX` of this server's uptime.
+        // has data. If the tag says that it has none, wait for its `Hello` only as long as for a
+        // gossip join.
         other.cluster == ClusterTag::Unknown || self.now < JOIN_TIME_MAX
     }
 
@@ -176,8 +179,8 @@ impl ClusterDiscovery<'_> {
     /// belonged to before. If it remembers none, it normally picks the cluster with the most
     /// agents.
     ///
-    /// Returns `None` if the gossip pool gives no reason to fear that the wrong cluster could add
-    /// this server.
+    /// Returns `None`, which lets any cluster add this server, in two cases: no cluster is known,
+    /// or the gossip pool gives no reason to fear that the wrong one could add it.
     fn wanted_id(&self) -> Option<Uuid> {
         let wanted = match self.remembered {
             Some(remembered) => remembered,
@@ -200,8 +203,8 @@ impl ClusterDiscovery<'_> {
             let Some(cluster) = other.cluster.cluster() else {
                 return false;
             };
-            let is_durable_server = other.is_server && !cluster.is_temporary;
-            cluster.id != wanted || is_durable_server
+            let is_persistent_server = other.is_server && !cluster.is_temporary;
+            cluster.id != wanted || is_persistent_server
         });
         must_announce.then_some(wanted)
     }
@@ -210,11 +213,11 @@ impl ClusterDiscovery<'_> {
 /// True for a server that has not left the pool, and belongs to a cluster that persists its data,
 /// unlike an in-memory dev cluster.
 fn is_server_with_data(member: &PoolMember) -> bool {
-    let is_durable = member
+    let is_persistent = member
         .cluster
         .cluster()
         .is_some_and(|cluster| !cluster.is_temporary);
-    member.is_server && is_durable && member.status != PoolStatus::Left
+    member.is_server && is_persistent && member.status != PoolStatus::Left
 }
 
 /// Returns the reason why `server`, which already has data, keeps this server from starting a new
@@ -236,6 +239,7 @@ fn obstacle_of(
             name,
             is_alive: true,
         },
+        // The server has never sent a `Hello`, so its silence says nothing.
         None if !has_met(&name) => Obstacle::Unknown(name),
         // Either the server's recent `Hello` message says that it has a leader, or it has stopped
         // sending them. A server stops only once it has a leader.
@@ -272,8 +276,8 @@ impl NewCluster<'_> {
                     .push((server, cluster));
             }
         }
-        // Consider only established clusters, which will never be discarded in favour of another.
-        // At least one of their servers has the gossip tag `ClusterTag::Of`.
+        // Consider only established clusters, which will never be discarded. A server of such a
+        // cluster announces `ClusterTag::Of`, and one of a new cluster `ClusterTag::New`.
         servers_by_cluster.retain(|_, servers| {
             servers
                 .iter()

@@ -86,6 +86,7 @@ impl Coordinates {
     /// round-trip time that the distance to `other` does not explain.
     fn update_adjustment(&mut self, other: &Coordinate, measured: f64) {
         self.residuals.rotate_right(1);
+        // Use `distance` and not `predicted`, which includes the adjustment that is computed here.
         self.residuals[0] = measured - distance(&self.own, other);
         // The adjustment is half of the average residual, because a prediction adds the adjustments
         // of both nodes.
@@ -120,6 +121,8 @@ fn apply_force(own: &mut Coordinate, other: &Coordinate, force: f64, seed: u64) 
     let mut direction = difference(own, other);
     let separation = length(&direction);
     if separation > DISTANCE_MIN {
+        // The height takes a share of the force, in proportion to both heights relative to the
+        // separation. It grows when the nodes are pushed apart.
         own.height =
             (own.height + (own.height + other.height) * force / separation).max(HEIGHT_MIN);
     } else {
@@ -166,6 +169,8 @@ fn is_plausible(coordinate: &Coordinate) -> bool {
         adjustment,
         height,
     } = coordinate;
+    // Beyond `GRAVITY_SCALE` seconds, gravity alone would move a node by more than a second per
+    // update. No real network has such distances.
     let is_near = |seconds: &f64| seconds.abs() <= GRAVITY_SCALE;
     vec.iter().chain([adjustment, height]).all(is_near) && (0.0..=ERROR_MAX).contains(error)
 }

@@ -2,8 +2,8 @@
 //! more to reach a large pool, so these messages are also sent directly to every node.
 //!
 //! Consul 1.8.7 adds a member to its servers when the member's tags change, but removes one only
-//! when it fails with the tags of a server. So a server that withdraws is absent for a moment: it
-//! reports its own failure, and then returns with its new tags.
+//! when it fails with the tags of a server. So a server that withdraws feigns a failure, called an
+//! *absence*: it reports its own failure, and then *reappears* with its new tags.
 //!
 //! An *intent* is a message that says that a member is joining or leaving. Its Lamport time decides
 //! which of two intents about the same member is the later one.
@@ -85,6 +85,7 @@ pub(crate) fn replace_tags(state: &mut State, tags: Tags) {
 }
 
 /// Sends this node's alive message, which contains its tags, directly to every node.
+/// `liveness::announce` only queues that message for gossip.
 pub(crate) fn announce(state: &mut State) {
     let is_feigning_failure = state.local.absence.is_some();
     if state.local.stage.is_member() && !is_feigning_failure {
@@ -100,6 +101,7 @@ pub(crate) fn report_stopped(state: &mut State, name: &str) {
     if *name == *own_name {
         return;
     }
+    // Leave intents get odd times and join intents even ones, so that the two never tie.
     let is_leaving = true;
     let time = state.members.clock.advance(is_leaving);
     let intent = LeaveIntent {

@@ -4,6 +4,7 @@
 //! Checksums and compression are read here too.
 //!
 //! Invariant: a message from another pool, or from a sender without the key, is refused entirely.
+//! The exceptions are an error reply over TCP, and a keyring that still accepts plain text.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -279,6 +280,7 @@ fn decompress(plain: Cow<'_, [u8]>, bytes_max: usize) -> Result<Cow<'_, [u8]>, W
     if algorithm != LZW {
         return Err(WireError::Malformed("unknown compression"));
     }
+    // Any message may expand to the size of a packet. Only beyond that does the ratio limit it.
     let bytes_max = bytes_max.min(PACKET_BYTES_MAX + packed.len() * COMPRESSION_RATIO_MAX);
     decode_lzw(packed, bytes_max).map(Cow::Owned)
 }

@@ -184,8 +184,9 @@ pub struct MessageEnd {
     /// The number of MessagePack values that are still expected at `position`, not counting the
     /// values that are nested in them.
     pending_values: usize,
-    /// The number of opaque bytes that end the message, after its MessagePack values.
-    user_bytes: usize,
+    /// The number of opaque bytes that end the message, after its MessagePack values: serf's data,
+    /// or the ciphertext of an encrypted message.
+    tail_bytes: usize,
 }
 
 impl MessageEnd {
@@ -211,12 +212,15 @@ impl MessageEnd {
         let rest = bytes.get(self.position..).unwrap_or_default();
         let mut reader = Reader::new(rest);
         while self.pending_values > 0 {
+            // `skip_head` skips one token, and returns the new number of pending values. The start
+            // of an array or a map adds its elements to that number.
             self.pending_values = reader.skip_head(self.pending_values)?;
             self.position = bytes.len() - reader.rest().len();
         }
-        reader.take(self.user_bytes)?;
-        self.position += self.user_bytes;
-        self.user_bytes = 0;
+        reader.take(self.tail_bytes)?;
+        self.position += self.tail_bytes;
+        // A further call must not count these bytes again.
+        self.tail_bytes = 0;
         Ok(())
     }
 
@@ -244,14 +248,14 @@ impl MessageEnd {
             [tag::ENCRYPTED] => {
                 // The length of the ciphertext follows, as four big-endian bytes.
                 let len_bytes = reader.take(4)?;
-                self.user_bytes = len_bytes
+                self.tail_bytes = len_bytes
                     .iter()
                     .fold(0, |len, byte| len * 256 + usize::from(*byte));
             }
             [tag::PUSH_PULL | tag::USER] => {
                 let header = Header::read(&mut reader)?;
                 self.pending_values = header.node_count;
-                self.user_bytes = header.user_bytes;
+                self.tail_bytes = header.user_bytes;
             }
             [PING | ACK | tag::ERROR | tag::COMPRESSED] => self.pending_values = 1,
             other => return Err(WireError::UnknownType(other.first().copied().unwrap_or(0))),

@@ -72,6 +72,7 @@ pub trait Object {
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
     pub name: &'static str,
+    /// The flags of the field. A field with a flag is said to be marked with it.
     pub marks: &'static [FieldFlag],
 }
 
@@ -99,10 +100,13 @@ impl<T: Object> Field for T {
         encode_object(self, durations)
     }
 
+    /// True if any field has a value other than zero or empty.
     fn is_set(&self) -> bool {
         has_set_field(self)
     }
 
+    /// A nested object is encoded even if none of its fields is set. To be left out, it must be
+    /// declared as an `Option`.
     fn is_shown(&self) -> bool {
         true
     }
@@ -160,7 +164,8 @@ fn check_key(keys: &[Key], name: &str, value: &Value, decoder: &mut Decoder) {
         // A consumer of an exported service is expected to name another partition, so that
         // is allowed.
         let is_consumer = tenancy == "partition" && decoder.is_below("Consumers");
-        if !is_default && !is_consumer {
+        let is_allowed = is_default || is_consumer;
+        if !is_allowed {
             decoder.unknown(name, Some(tenancy));
         }
         return;

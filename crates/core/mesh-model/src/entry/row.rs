@@ -11,7 +11,7 @@ use super::{DecodeError, Entry, EntryKind, ManualAddresses, Mesh, ProxyDefaults}
 use crate::codec::{self, DurationForm, Field};
 use crate::{EntryRow, EntryTables, kind};
 
-/// Reads typed entries from rows.
+/// Reads typed entries from the tables of the replicated state.
 pub trait StoredEntries {
     fn find<T: EntryKind>(&self, name: &str) -> Option<T>;
 
@@ -38,6 +38,7 @@ impl StoredEntries for EntryTables {
 /// Decodes a stored row, which the caller must know to be of kind `T`. Fields that later versions
 /// have added are ignored.
 pub fn read_row<T: EntryKind>(row: &EntryRow) -> T {
+    // The JSON was checked when it was written, so decoding ignores errors.
     codec::decode_checked(&stored_json(row))
 }
 
@@ -58,6 +59,10 @@ impl Entry {
     }
 
     /// Returns the names of the services to which this entry refers.
+    ///
+    /// In routers, splitters and resolvers, an empty name means the entry's own service, and is
+    /// left out. Intentions and ingress gateways need no such filter, because validation refuses an
+    /// empty name.
     fn linked_services(&self) -> Vec<&String> {
         let is_set = |name: &&String| !name.is_empty();
         match self {
@@ -117,6 +122,7 @@ fn new_row(kind: &str, name: &str, entry: &dyn Field) -> EntryRow {
 }
 
 /// A configuration entry with its Raft indexes, as an API response or a snapshot contains it.
+/// This is only an output format: the trait `StoredEntries` does not return it.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct StoredEntry {

@@ -72,6 +72,8 @@ pub(crate) fn compile_within(
         None
     };
     if router.is_some() {
+        // The router's own service is visited first, so that it sets the chain's protocol.
+        // Without a router, `follow_redirects` checks each service that it reaches.
         compiler.visit_service(service)?;
         compiler.count_bytes(router.heap_bytes())?;
     }
@@ -92,6 +94,7 @@ pub(crate) fn compile_within(
             protocol,
         });
     }
+    // The request's override wins over the chain's protocol. An unknown override counts as TCP.
     let caller_protocol = request.overrides.protocol.or(protocol.into());
     Ok(Chain {
         protocol: caller_protocol.known().unwrap_or_default(),
@@ -160,6 +163,9 @@ impl<'a> Compiler<'a> {
     }
 
     /// Adds `bytes` to the chain's memory use, and fails if the total exceeds the limit.
+    ///
+    /// The total is an estimate. A step that copies data of unlimited size, such as a name or
+    /// header rules, must count it here, because nested splitters repeat the copy.
     fn count_bytes(&mut self, bytes: usize) -> Result<(), ChainError> {
         self.bytes += bytes;
         if self.bytes > self.bytes_max {
@@ -193,8 +199,8 @@ impl<'a> Compiler<'a> {
         !given.is_set() || given.known().is_some_and(Protocol::is_http)
     }
 
-    /// Checks that `service` has the same protocol as the rest of the discovery chain. Each call
-    /// also counts towards `STEPS_MAX`, the limit on the chain's size.
+    /// Records a visit of `service`. The first visit sets the protocol of the discovery chain, and
+    /// later ones must match it. Each visit counts towards `STEPS_MAX`.
     fn visit_service(&mut self, service: &str) -> Result<(), ChainError> {
         // The protocol from `proxy-defaults` applies only if the service has no `service-defaults`
         // entry. If that entry exists but sets no protocol, the service counts as TCP.
@@ -264,6 +270,7 @@ impl<'a> Compiler<'a> {
     ) -> Option<Arc<ServiceSplitter>> {
         let is_split_to_itself = outer.last().copied() == Some(target.service.as_str());
         let applies = self.caller_speaks_http() && target.subset.is_empty() && !is_split_to_itself;
+        // The entries are decoded even without a splitter, because the resolver is needed next.
         let entries = self.entries_of(&target.service);
         if applies {
             entries.splitter.clone()
@@ -295,8 +302,8 @@ impl<'a> Compiler<'a> {
         } else if path.len() > DEPTH_MAX {
             return Err(ChainError::TooDeep(self.request.service.to_owned()));
         }
+        // Each visit copies the name of the service, which may be long.
         self.count_bytes(target.service.len())?;
-
         let mut splits = Vec::new();
         for definition in splitter.splits.iter() {
             let next = next_target(&target, &definition.service, &definition.subset);
@@ -355,6 +362,8 @@ impl<'a> Compiler<'a> {
 
     /// Follows the redirects from `target` until they end or lead to a peer cluster. At their end,
     /// the target gets its resolver and, if it has no subset, the resolver's default subset.
+    ///
+    /// A target in a peer cluster keeps the empty resolver: no local entry is followed for it.
     fn follow_redirects(&mut self, mut target: ChainTarget) -> Result<ChainTarget, ChainError> {
         let mut path = Vec::new();
         while target.peer.is_empty() {
@@ -366,8 +375,8 @@ impl<'a> Compiler<'a> {
             } else if path.len() > DEPTH_MAX {
                 return Err(ChainError::TooDeep(self.request.service.to_owned()));
             }
+            // Each visit copies the name of the service, which may be long.
             self.count_bytes(target.service.len())?;
-
             let resolver = self.entries_of(&target.service).resolver.clone();
             let next = resolver.redirect.as_ref().map(|to| redirected(&target, to));
             match next.filter(|next| next.id() != target.id()) {

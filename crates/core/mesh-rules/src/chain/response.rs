@@ -161,8 +161,11 @@ impl Graph<'_> {
         let mut node = ApiNode::default();
         for split in &route.splits {
             let next_node = self.add_resolver(split).unwrap_or_default();
+            // `definitions` lists the nested splits from the outermost to the innermost, which is
+            // the one that the API shows.
             let Some(definition) = split.definitions.last().cloned() else {
-                // No splitter is involved, so the route leads straight to the resolver.
+                // `route.splitter` is `None`, so this is the only split, and the route leads
+                // straight to its resolver.
                 return next_node;
             };
             // A splitter node shows the first hash-based load balancing policy among its resolvers.
@@ -187,6 +190,8 @@ impl Graph<'_> {
         self.add(NodeType::Splitter, name, node)
     }
 
+    /// Adds the resolver node for the first target of `split`. The compiler gives every split a
+    /// target and lists it in the chain, so the result is never `None` for a compiled chain.
     fn add_resolver(&mut self, split: &ChainSplit) -> Option<String> {
         let (id, failover_ids) = split.targets.split_first()?;
         let ChainTarget {

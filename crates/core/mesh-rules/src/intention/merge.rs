@@ -6,6 +6,8 @@
 //!
 //! The *caller* of an intention is the service whose requests it allows or denies. The type
 //! `IntentionSource` is the intention for one caller, and is unrelated to the source datacenter.
+//!
+//! A merge returns `None` if no intention is left, which means that the entry should not exist.
 
 use tribune_mesh_model::EntryRow;
 use tribune_mesh_model::entry::{Action, Entry, IntentionSource, ServiceIntentions, read_row};
@@ -28,8 +30,12 @@ pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
         // If the local entry (`versions.copy`) has no intention for this caller, a wildcard or the
         // default policy may be denying it. Adding the other datacenter's intention could then
         // widen access, so add it only if it is a deny.
-        let copy_reach = merged.get(&caller).map_or(Reach::Partial, Reach::of);
-        if Reach::of(&in_source) < copy_reach {
+        let source_reach = Reach::of(&in_source);
+        let allows_less = match merged.get(&caller) {
+            Some(in_copy) => source_reach < Reach::of(in_copy),
+            None => source_reach == Reach::Nothing,
+        };
+        if allows_less {
             merged.insert(caller, in_source);
         }
     }
@@ -60,9 +66,9 @@ pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Optio
 /// Returns `entry` without the intentions that one datacenter has deleted. An intention with the
 /// action `deny` is never removed.
 ///
-/// `side` is that datacenter's version of the entry. An intention that is missing from `side` may
-/// have been deleted, or may never have arrived. `was_deleted` tells which, given the name and peer
-/// of the intention's caller.
+/// That datacenter may be either of the two, and `side` is its version of the entry. An intention
+/// that is missing from `side` may have been deleted, or may never have arrived. `was_deleted`
+/// tells which, given the name and peer of the intention's caller.
 pub fn without_deleted(
     entry: &EntryRow,
     side: Option<&EntryRow>,
@@ -72,11 +78,12 @@ pub fn without_deleted(
     let on_side = intentions_by_caller(side);
     let count_before = kept.len();
     kept.retain(|caller, intention| {
-        on_side.contains_key(caller)
-            || Reach::of(intention) == Reach::Nothing
-            || !was_deleted(&caller.name, &caller.peer)
+        let is_removable = !on_side.contains_key(caller) && Reach::of(intention) != Reach::Nothing;
+        !(is_removable && was_deleted(&caller.name, &caller.peer))
     });
 
+    // `entry_of` returns `source` itself if that has the same intentions. Offer `side` only after a
+    // removal, so that an untouched `entry` is returned as it is.
     let has_changed = kept.len() < count_before;
     let versions = Versions {
         copy: Some(entry),
@@ -144,14 +151,14 @@ type IntentionsByCaller = SortedMap<CallerKey, IntentionSource>;
 
 fn intentions_by_caller(row: Option<&EntryRow>) -> IntentionsByCaller {
     let entry: ServiceIntentions = row.map(read_row).unwrap_or_default();
-    let key = |source: &IntentionSource| CallerKey {
-        name: source.name.clone(),
-        peer: source.peer.clone(),
+    let key = |intention: &IntentionSource| CallerKey {
+        name: intention.name.clone(),
+        peer: intention.peer.clone(),
     };
     entry
         .sources
         .iter()
-        .map(|source| (key(source), source.clone()))
+        .map(|intention| (key(intention), intention.clone()))
         .collect()
 }
 
@@ -178,11 +185,12 @@ fn entry_of(
         .chain(copy)
         .any(|side| Entry::parse(side.json.expose()).is_err());
     if has_unknown_field {
+        // Without a local entry this is `None`, so none is created.
         return copy.cloned();
     }
-    let sources = merged.into_values().collect::<Vec<_>>().into();
+    let intentions = merged.into_values().collect::<Vec<_>>().into();
     let entry = ServiceIntentions {
-        sources,
+        sources: intentions,
         ..read_row(base)
     };
     Some(Entry::from(entry).with_defaults().to_row())

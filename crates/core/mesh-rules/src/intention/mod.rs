@@ -71,6 +71,7 @@ impl Intention {
     /// Returns the intentions that apply to calls to `destination`, with the highest
     /// precedence first.
     pub fn to(entries: &EntryTables, destination: &str) -> Vec<Intention> {
+        // If `destination` is `*`, both rows are the same. `Intention::all` keeps one row per name.
         let rows = [destination, WILDCARD].map(|name| entries.get(kind::INTENTIONS, name).cloned());
         Intention::all(&rows.into_iter().flatten().collect::<Vec<_>>())
     }
@@ -81,11 +82,15 @@ impl Intention {
         candidates.find(|intention| intention.is_from(call.source))
     }
 
+    /// True if the intention applies to the local caller `service`. Case matters here, as it does
+    /// when a proxy matches a caller.
     pub fn is_from(&self, service: &str) -> bool {
         let matches_name = self.source.name == service || self.source.name == WILDCARD;
         matches_name && self.source.peer.is_empty()
     }
 
+    /// True if the intention applies to calls to `service`. The destination is the name of a
+    /// configuration entry, and those names ignore case.
     pub fn is_to(&self, service: &str) -> bool {
         self.entry.name == WILDCARD || self.entry.name.eq_ignore_ascii_case(service)
     }

@@ -47,6 +47,9 @@ impl Policy {
     }
 
     /// Returns the decision for `caller`. If no rule matches, the result denies everything.
+    ///
+    /// The first match decides, because the agent sends the rules with the highest precedence
+    /// first.
     pub fn of(&self, caller: &str) -> Arc<Decision> {
         let found = self
             .0
@@ -130,6 +133,8 @@ impl Decision {
 
     /// Applies the first permission that matches the request, or the default if none does.
     fn first_match_allows(&self, request: &Request<'_>) -> bool {
+        // `matches` gets `denies` because a rule that denies matches more broadly, for example a
+        // method in any case. A caller then cannot evade it.
         let first_match = self
             .permissions
             .iter()

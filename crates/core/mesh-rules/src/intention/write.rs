@@ -29,6 +29,9 @@ fn contains_intention(row: &EntryRow, id: &str) -> bool {
 }
 
 /// Returns the destination's entry after the write, or `None` if no intention is left in it.
+///
+/// `Put` and `Update` do the same here. The caller has already refused an `Update` with an unknown
+/// id.
 pub(crate) fn changed(
     entries: &EntryTables,
     write: IntentionWrite,
@@ -89,6 +92,9 @@ fn inherit(new: &mut IntentionSource, old: IntentionSource) {
 }
 
 /// Validates an intention that is created or updated.
+///
+/// Most checks here are for writes by id, and give the error messages of that older API. The caller
+/// validates the resulting entry after either kind of write.
 fn validate(sent: &ApiIntention, destination: &str) -> Result<(), InvalidEntry> {
     let is_write_by_name = sent.id.is_empty();
     if is_write_by_name {

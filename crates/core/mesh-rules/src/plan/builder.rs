@@ -100,6 +100,7 @@ impl<'a> Builder<'a> {
         }
         self.add_metrics_listener();
         self.add_access_log();
+        // This replaces all of `plan.envoy`, so it must come before the warnings are added there.
         self.add_envoy_settings();
         if self.routing.is_full() {
             let error = ChainError::PlanTooLarge(self.routing.bytes_max);
@@ -111,6 +112,7 @@ impl<'a> Builder<'a> {
         };
         plan.warnings.extend(forbidden_warnings(self.inputs));
         for warning in warnings::of_registration(&self.proxy, self.findings) {
+            // `plan.warnings` gets every warning. The second list says which to hide from Envoy.
             if let Warning::UnlessEnvoy(text) = &warning {
                 plan.envoy.irrelevant_warnings.push(text.clone());
             }
@@ -229,7 +231,8 @@ impl<'a> Builder<'a> {
         for binding in self.config.gateway_bindings.values() {
             // An ingress gateway ignores the ports in `envoy_gateway_bind_addresses`, because its
             // configuration entry defines its ports.
-            let uses_binding_port = binding.port > 0 && listener.role == Role::Inbound;
+            let is_terminating_gateway = listener.role == Role::Inbound;
+            let uses_binding_port = binding.port > 0 && is_terminating_gateway;
             let port = if uses_binding_port {
                 binding.port
             } else {
@@ -248,7 +251,8 @@ impl<'a> Builder<'a> {
     /// Counts `bytes` against the memory limit of the proxy's configuration, for a listener that is
     /// cloned to listen on one more address.
     fn reserve_listener_copy(&mut self, bytes: usize) -> Result<(), ChainError> {
-        // Count both the fixed overhead of a listener and its contents.
+        // Count both the fixed overhead of a listener and its contents. Once one reservation has
+        // failed, all later ones fail too, so the second needs no condition.
         let site_result = self.reserve_site(&[]);
         let contents_result = self.routing.reserve(bytes);
         site_result.and(contents_result)

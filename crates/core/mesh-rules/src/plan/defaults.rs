@@ -76,8 +76,8 @@ pub fn with_defaults(proxy: &ConnectProxy, entries: &EntryTables) -> ConnectProx
     merged
 }
 
-/// If `field` is empty, fills it from the first of `layers` that is set. `convert` turns the type
-/// of a configuration entry into that of a registration.
+/// If `field` is empty, fills it from the first of `layers` that is set, so the highest priority
+/// comes first. `convert` turns the type of a configuration entry into that of a registration.
 fn inherit<'a, T, L>(field: &mut T, layers: &[&'a L], convert: impl Fn(&'a L) -> T)
 where
     T: Default + PartialEq,
@@ -143,7 +143,10 @@ fn config_of_override(settings: &UpstreamOverride) -> RawConfig {
 }
 
 /// Builds the `Config` map of a proxy or an upstream. Each item of `fields` gives a key, and the
-/// field of a configuration entry that supplies its value. Fields that are not set are skipped.
+/// field of a configuration entry that supplies its value.
+///
+/// A field is skipped if the entry's JSON omits it (`is_shown`). Unlike `is_set`, that keeps an
+/// optional field that is present but empty.
 fn config_of(fields: &[(&str, &dyn Field)]) -> RawConfig {
     let given = fields.iter().filter(|(_, field)| field.is_shown());
     given
@@ -151,8 +154,9 @@ fn config_of(fields: &[(&str, &dyn Field)]) -> RawConfig {
         .collect()
 }
 
-/// Merges several `Config` maps. A key in a later layer replaces the same key in an earlier layer,
-/// even if the two are spelled differently. Returns `None` if the result is empty.
+/// Merges several `Config` maps, given with the lowest priority first. A key in a later layer
+/// replaces the same key in an earlier layer, even if the two are spelled differently. Returns
+/// `None` if the result is empty.
 fn merge_layers(layers: impl IntoIterator<Item = RawConfig>) -> Option<RawConfig> {
     let mut merged = RawConfig::new();
     for layer in layers {

@@ -39,6 +39,8 @@ impl DirectName<'_> {
 /// Each item of `Plan::targets` is a group of instances. Its `server_name` is set to the name that
 /// the client uses to request those instances from the agent.
 pub fn direct(name: &str, inputs: PlanInputs<'_>) -> Plan {
+    // The client calls the instances themselves, so the mesh's TLS settings for proxies do not
+    // apply.
     let needs_tls13 = false;
     let mut routing = Routing::new(inputs.entries, inputs.agent_memory_bytes, needs_tls13);
     let mut plan = Plan::default();
@@ -86,10 +88,12 @@ fn build_routes(
         datacenter,
         ..ChainRequest::default()
     };
+    // A `Site` holds the routes to one service, and that service's protocol.
     let site = routing.site(&request, SourceKind::Catalog, &UpstreamConfig::default())?;
 
-    // Find the service's own instances by compiling the chain again as TCP, which bypasses routers
-    // and splitters and applies only the resolver.
+    // `own_targets` is the failover list of this service itself, which the client uses when a route
+    // leads here. Find it by compiling the chain again as TCP, which bypasses routers and
+    // splitters.
     request.overrides.protocol = Protocol::Tcp.into();
     let resolved = chain::compile(inputs.entries, &request)?;
     let splits = resolved.routes.iter().flat_map(|route| &route.splits);

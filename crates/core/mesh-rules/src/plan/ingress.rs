@@ -49,6 +49,8 @@ pub(super) fn add_listeners(builder: &mut Builder<'_>) {
         add_probe_listener(builder, registered_port);
     }
     for listener in entry.listeners.iter() {
+        // Intentions are enforced by the services that the gateway calls, so its listeners have
+        // none.
         let no_intentions = &[];
         if builder.reserve_site(no_intentions).is_ok() {
             add_listener(builder, &entry, listener);
@@ -123,6 +125,8 @@ fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &In
 }
 
 /// Returns the routes to all services of a listener, with the most specific hosts first.
+///
+/// Stops at the memory limit of the plan. `Builder::finish` then warns that a part is left out.
 fn listener_routes(
     builder: &mut Builder<'_>,
     entry: &IngressGateway,
@@ -274,7 +278,8 @@ fn bytes_for_hosts(builder: &Builder<'_>, routes: &[Route], item: &IngressServic
     let bytes_per_copy = route_sizes.sum::<usize>() + header_bytes;
     let host_name_bytes = routes.len() * item.hosts.heap_bytes();
     // The routes are copied once for each host name. The first copy replaces the original routes,
-    // so it needs extra memory only for the header rules that `item` adds.
+    // which `Routing::site` has counted. So it needs extra memory only for the header rules that
+    // `item` adds.
     let further_hosts = item.hosts.len().saturating_sub(1);
     header_bytes + further_hosts * bytes_per_copy + host_name_bytes
 }

@@ -33,7 +33,8 @@ pub(super) struct Routing<'a> {
     pub targets: Vec<Target>,
     /// The positions in `targets`, by the name of the service or query that they call.
     positions_by_name: SortedMap<String, Vec<usize>>,
-    /// The estimated memory of the configuration so far.
+    /// The estimated memory of the configuration so far. It never falls, so a full plan stays full.
+    /// `add` and `route_to` count without failing, and the next `reserve` notices the excess.
     bytes: usize,
     pub bytes_max: usize,
 }
@@ -93,7 +94,8 @@ impl<'a> Routing<'a> {
         position
     }
 
-    /// Removes the targets that were added after the first `count`.
+    /// Removes the targets that were added after the first `count`. Their bytes stay counted, so
+    /// that `is_full` still reports that something was left out.
     fn keep_first_targets(&mut self, count: usize) {
         for target in self.targets.drain(count..) {
             if let Some(positions) = self.positions_by_name.get_mut(&target.source.name) {
@@ -133,7 +135,7 @@ impl<'a> Routing<'a> {
             SourceKind::PreparedQuery => chain::compile(&EntryTables::default(), request)?,
             _ => self.compile(request)?,
         };
-        let shared = Target {
+        let template = Target {
             source: Source {
                 kind,
                 ..Source::default()
@@ -148,7 +150,7 @@ impl<'a> Routing<'a> {
         let earlier_target_count = self.targets.len();
         let mut routes = Vec::new();
         for route in &chain.routes {
-            match self.route(request, &chain, route, &shared) {
+            match self.route(request, &chain, route, &template) {
                 Ok(route) => routes.push(route),
                 Err(error) => {
                     self.keep_first_targets(earlier_target_count);
@@ -165,14 +167,14 @@ impl<'a> Routing<'a> {
         })
     }
 
-    /// Converts one route of a discovery chain into a route for the proxy. `shared` holds the
+    /// Converts one route of a discovery chain into a route for the proxy. `template` holds the
     /// settings, such as connection limits, that are the same for all targets of the chain.
     fn route(
         &mut self,
         request: &ChainRequest<'_>,
         chain: &Chain,
         route: &ChainRoute,
-        shared: &Target,
+        template: &Target,
     ) -> Result<Route, ChainError> {
         let destination = route.definition.destination.clone().unwrap_or_default();
         let route_headers =
@@ -181,11 +183,11 @@ impl<'a> Routing<'a> {
         for split in &route.splits {
             let mut targets = Vec::new();
             for chain_target in chain.targets_of(split) {
-                let mut target = target(chain_target, chain.protocol, shared.clone());
+                let mut plan_target = target(chain_target, chain.protocol, template.clone());
                 if destination.request_timeout.is_set() {
-                    target.response_timeout = destination.request_timeout;
+                    plan_target.response_timeout = destination.request_timeout;
                 }
-                targets.push(self.add(target));
+                targets.push(self.add(plan_target));
             }
             // Header rules apply from the inside out: the innermost splitter's first, and the
             // route's last.
@@ -223,8 +225,8 @@ impl<'a> Routing<'a> {
 }
 
 /// Converts a target of a discovery chain into a `Target`, which tells a proxy which instances to
-/// call and how. The fields that the chain does not determine are taken from `rest`.
-pub(super) fn target(chain_target: &ChainTarget, protocol: Protocol, rest: Target) -> Target {
+/// call and how. The fields that the chain does not determine are taken from `template`.
+pub(super) fn target(chain_target: &ChainTarget, protocol: Protocol, template: Target) -> Target {
     let subset = chain_target.subset_definition();
     let mut balancing = chain_target
         .resolver
@@ -238,7 +240,7 @@ pub(super) fn target(chain_target: &ChainTarget, protocol: Protocol, rest: Targe
             .retain(|policy| !policy.field.is_set());
     }
     let source = Source {
-        kind: rest.source.kind,
+        kind: template.source.kind,
         name: chain_target.service.clone(),
         datacenter: chain_target.datacenter.clone(),
         filter: subset.filter,
@@ -252,7 +254,7 @@ pub(super) fn target(chain_target: &ChainTarget, protocol: Protocol, rest: Targe
         connect_timeout: chain_target.connect_timeout,
         response_timeout: chain_target.resolver.request_timeout,
         balancing,
-        ..rest
+        ..template
     }
 }
 

@@ -34,6 +34,8 @@ pub enum ClosedUpstream {
     Chain(#[from] ChainError),
 }
 
+/// Adds the listeners. Exposed paths beyond the memory limit are left out, and `Builder::finish`
+/// warns of that. The inbound listener reserves no site, so it is never left out.
 pub(super) fn add_listeners(builder: &mut Builder<'_>) {
     let registration = builder.registration;
     builder.plan.identities.push(registration.service.clone());
@@ -63,6 +65,8 @@ pub(super) fn add_listeners(builder: &mut Builder<'_>) {
 fn add_inbound(builder: &mut Builder<'_>) {
     let service = &builder.registration.service;
     let port = builder.proxy.local_service_port;
+    // The listener and its route are added even so, which keeps the registered port open. Calls to
+    // it fail.
     if port == 0 {
         builder.warn("this service can only make calls: to take any, set local_service_port");
     }

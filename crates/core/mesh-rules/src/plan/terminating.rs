@@ -38,6 +38,7 @@ pub(super) fn add_listener(builder: &mut Builder<'_>) {
 
     let forbidden = inputs.forbidden.iter().map(String::as_str).collect_set();
     let mut sites = Vec::new();
+    // `inputs.wildcard` lists the services that `*` stands for: those outside the mesh.
     for (service, linked) in gateway::expand(&entry.services, inputs.wildcard) {
         if builder.routing.is_full() {
             break;
@@ -89,8 +90,10 @@ fn sites_of(builder: &mut Builder<'_>, service: &str, linked: &LinkedService) ->
         }
         // A call to the service as a whole goes to the instances of its default subset.
         let effective_subset = or(subset, &resolver.default_subset);
+        // `target` below converts this description of the instances into the proxy's `Target`.
         let instances = with_subset(effective_subset);
         let route = builder.routing.route_to(Target {
+            // The name that the gateway asks the instances for.
             server_name: linked.sni.clone(),
             files: files.clone(),
             rewrites_host: !linked.disable_auto_host_rewrite,
@@ -99,6 +102,7 @@ fn sites_of(builder: &mut Builder<'_>, service: &str, linked: &LinkedService) ->
         sites.push(Site {
             service: service.to_owned(),
             datacenter: inputs.datacenter.to_owned(),
+            // The name that callers ask the gateway for.
             server_name: with_subset(subset).server_name().to_lowercase(),
             protocol,
             intentions: intentions.clone(),

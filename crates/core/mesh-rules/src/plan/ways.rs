@@ -55,16 +55,21 @@ impl CallPath {
                 && live.route.service == chosen.route.service
         });
         let splits = sibling_routes.flat_map(|live| live.targets_by_split(plan));
-        let mut choices: Vec<Vec<Target>> = match direct_route {
-            Some(_) => splits
+        let mut choices: Vec<Vec<Target>> = if direct_route.is_some() {
+            splits
                 .map(|failover| failover.into_iter().cloned().collect())
-                .collect(),
-            None => splits
+                .collect()
+        } else {
+            // The failover lists belong to another service, so keep only the targets of `service`,
+            // each as a choice of its own.
+            splits
                 .flatten()
                 .filter(is_wanted_service)
                 .map(|target| vec![target.clone()])
-                .collect(),
+                .collect()
         };
+        // Several routes may lead to the same targets. Sorting lets `dedup_by_key` find the
+        // repeats.
         choices.order_by_cached_key(|failover| server_names(failover));
         choices.dedup_by_key(|failover| server_names(failover));
 

@@ -28,7 +28,7 @@ pub enum BootError {
     /// The content of a snapshot cannot be loaded.
     #[error("the snapshot cannot be loaded: {0}")]
     Restore(#[from] RestoreError),
-    /// The metadata of the snapshot has a newer format.
+    /// The member list in the snapshot's metadata cannot be decoded, so its format is newer.
     #[error("the snapshot has a newer format: run the later version that wrote it")]
     Members,
     /// The server with this Raft id is not a member of the cluster in the log.
@@ -87,6 +87,9 @@ pub fn boot(
 }
 
 /// The Raft id of the server that wrote this log, if it is the only member of its cluster.
+///
+/// Without a snapshot there is no member list to check. The result is then the server that was last
+/// voted for, which is the writer only if it was alone or voted for itself.
 pub fn writer(recovered: &RecoveredLog) -> Option<u64> {
     match &recovered.snapshot {
         Some((meta, _)) => {
@@ -100,7 +103,8 @@ pub fn writer(recovered: &RecoveredLog) -> Option<u64> {
 }
 
 /// Writes a snapshot, and returns an `Input` that reports success or failure to the replica. If the
-/// write failed but can be retried, the second value holds the error.
+/// write failed but can be retried, the second value holds the error. Only a fatal error is
+/// returned as `Err`.
 ///
 /// It is safe to call this while the log is being written, and `disk` need not be the handle that
 /// the log uses.

@@ -25,10 +25,13 @@ const DECIDE_AFTER: Duration = Duration::from_secs(5);
 
 /// Detects servers whose state has diverged. Each server keeps a running hash of the log entries
 /// that it has applied, and heartbeats compare these hashes at a log index that the leader picks.
+///
+/// Nothing is reset when the server changes its role. Each hash names its log index, and the hash
+/// at a committed index is the same under every leader.
 #[derive(Debug, Default)]
 pub(crate) struct ChainCheck {
     /// On a follower, the hash of the leader's state, as sent in its latest heartbeat.
-    leader_hash: Option<StateHash>,
+    received_hash: Option<StateHash>,
     /// On a follower, the hash of its own state at the log index that the leader's heartbeat names.
     follower_hash: Option<StateHash>,
     /// On the leader, the current round of comparing its state hash with those of the followers.
@@ -54,12 +57,14 @@ impl ChainCheck {
     /// Fails if the hashes differ and the leader has declared its own hash correct. The leader does
     /// so once a majority has confirmed its hash, or after a timeout.
     pub fn verify(&mut self, own_hash: StateHash) -> Result<(), Fatal> {
-        let Some(leader) = self.leader_hash else {
+        let Some(leader) = self.received_hash else {
             return Ok(());
         };
         if own_hash.index == leader.index {
             self.follower_hash = Some(own_hash);
         }
+        // `receive` discards `follower_hash` when the leader names another index, so both hashes
+        // are for the same one.
         match self.follower_hash {
             Some(compared) if leader.is_decided && compared.chain != leader.chain => {
                 Err(Fatal::StateDiffers {
@@ -89,7 +94,7 @@ impl ChainCheck {
             // index.
             self.follower_hash
                 .take_if(|hash| hash.index != received.index);
-            self.leader_hash = Some(received);
+            self.received_hash = Some(received);
         } else if let Some(Round { leader_hash, .. }) = self.round
             && leader_hash.index == received.index
         {

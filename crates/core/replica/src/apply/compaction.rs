@@ -21,7 +21,7 @@ pub(crate) struct Compaction {
     /// The index of the last log entry that the last snapshot includes.
     snapshot_index: u64,
     /// The length of the last snapshot, which is about the size of the state.
-    snapshot_bytes: u64,
+    last_snapshot_bytes: u64,
     /// The index up to which the log has been allowed to drop its entries.
     compacted_index: u64,
     /// The bytes of the entries since the last snapshot, or since the one being written.
@@ -71,7 +71,7 @@ impl Compaction {
     pub fn new(snapshot_index: u64, snapshot_bytes: u64) -> Compaction {
         Compaction {
             snapshot_index,
-            snapshot_bytes,
+            last_snapshot_bytes: snapshot_bytes,
             ..Compaction::default()
         }
     }
@@ -92,6 +92,7 @@ impl Compaction {
         self.slow_changes += entries.saturating_sub(events.len()) as u64;
         for event in events {
             self.slow_changes += match event {
+                // `JournalTurned` only wakes subscribers, and is no change to the state.
                 Event::Kv { .. } | Event::JournalTurned => 0,
                 // `Reset` is emitted in place of the individual events if there are more than
                 // `EVENTS_MAX`, or if the whole state was replaced.
@@ -117,14 +118,18 @@ impl Compaction {
             return false;
         }
 
-        let bytes_max = self.log_bytes_max(config);
+        // Two rules are independent, and either is enough. The first limits the size of the log,
+        // however few entries it has.
+        let is_log_too_large = self.log_bytes >= self.log_bytes_max(config);
+        // The second needs `snapshot_entries` new entries, and ignores `LOG_BYTES_MIN` and
+        // restores. The same setting is the lowest limit for changes outside the KV store.
         let slow_changes_max = config
             .snapshot_entries
-            .max(self.snapshot_bytes / SLOW_CHANGE_BYTES);
+            .max(self.last_snapshot_bytes / SLOW_CHANGE_BYTES);
         let speeds_up_start =
-            self.log_bytes >= self.snapshot_bytes / 2 || self.slow_changes >= slow_changes_max;
+            self.log_bytes >= self.last_snapshot_bytes / 2 || self.slow_changes >= slow_changes_max;
         let is_worthwhile = new_entries >= config.snapshot_entries && speeds_up_start;
-        let is_due = is_wanted || disk.is_short() || is_worthwhile || self.log_bytes >= bytes_max;
+        let is_due = is_wanted || disk.is_short() || is_worthwhile || is_log_too_large;
 
         if is_due {
             self.is_writing = true;
@@ -136,15 +141,15 @@ impl Compaction {
 
     /// Returns how much the log may grow before a snapshot is due, however few entries it has.
     fn log_bytes_max(&self, config: &ReplicaConfig) -> u64 {
+        let configured_log_bytes = config.snapshot_bytes;
         if self.is_restoring {
-            config
-                .snapshot_bytes
+            configured_log_bytes
                 .saturating_mul(RESTORE_FACTOR)
-                .max(self.snapshot_bytes)
+                .max(self.last_snapshot_bytes)
         } else {
-            (self.snapshot_bytes / 2)
+            (self.last_snapshot_bytes / 2)
                 .max(LOG_BYTES_MIN)
-                .min(config.snapshot_bytes)
+                .min(configured_log_bytes)
         }
     }
 
@@ -153,7 +158,7 @@ impl Compaction {
     /// in case the new one turns out to be damaged. On a full disk it is the end of the new one.
     pub fn saved(&mut self, now: Duration, index: u64, bytes: u64, disk: DiskSpace) -> Option<u64> {
         self.is_writing = false;
-        self.snapshot_bytes = bytes;
+        self.last_snapshot_bytes = bytes;
         let previous_index = std::mem::replace(&mut self.snapshot_index, index);
         if disk == DiskSpace::Ample {
             return self.allow_drop_through(previous_index);
@@ -170,6 +175,7 @@ impl Compaction {
         self.log_bytes += self.covered_bytes;
         self.slow_changes += self.covered_slow_changes;
         let through = if is_disk_full { self.make_room() } else { None };
+        // If dropping the log frees space, the next attempt may succeed at once.
         if through.is_none() {
             self.not_before = now + RETRY_AFTER;
         }
@@ -203,7 +209,7 @@ mod tests {
         let snapshot_bytes = 256 << 20;
         let config = ReplicaConfig {
             snapshot_entries,
-            snapshot_bytes,
+            last_snapshot_bytes: snapshot_bytes,
             ..ReplicaConfig::default()
         };
         compaction.due(now, applied, &config, disk, false)
@@ -290,7 +296,7 @@ mod tests {
         let snapshot_bytes = 256 << 20;
         let config = ReplicaConfig {
             snapshot_entries,
-            snapshot_bytes,
+            last_snapshot_bytes: snapshot_bytes,
             ..ReplicaConfig::default()
         };
         for (snapshot_mib, changes) in [(0, 16_384), (32, 16_384), (40, 20_480), (400, 204_800)] {

@@ -2,10 +2,11 @@
 //! time to stop: for a while, nobody else may lock the keys that the session held.
 //!
 //! Every server records the lock delays on its own clock when it applies the end of a session. The
-//! leader enforces them, and sends them along when it offers a snapshot. After a restart, a server
-//! finds them in its snapshot and its log, and enforces the time that remained at the last entry.
-//! If the cluster's data format is older than `LEVEL_EXPIRY`, it takes their age from the wall
-//! clock.
+//! leader enforces them, and sends them along when it offers a snapshot.
+//!
+//! After a restart, a server finds the delays in its snapshot and its log. Each runs for the time
+//! that it had left at the last log entry. A data format older than `LEVEL_EXPIRY` does not record
+//! that time, so the server then uses its wall clock.
 
 use std::time::Duration;
 
@@ -34,6 +35,9 @@ pub(crate) struct LockDelays(Deadlines<Key>);
 
 impl LockDelays {
     /// Loads the lock delays that a snapshot contains, with the time that remains at `now_ms`.
+    ///
+    /// `now_ms` is on the clock of the stored deadlines: the cluster's own clock if its data format
+    /// has one, and otherwise the wall clock.
     pub fn saved(view: &View, now_ms: u64) -> LockDelays {
         let mut delays = LockDelays::default();
         let remaining = view.sessions().lock_delays.remaining(now_ms);
@@ -86,6 +90,7 @@ impl LockDelays {
     pub fn for_offer(&self, now: Duration) -> Vec<LockDelay> {
         let mut key_bytes = 0;
         let mut delays = Vec::new();
+        // The delays that expire last come first, so the loop can stop at the first expired one.
         for (end, key) in self.0.latest() {
             key_bytes += key.as_bytes().len();
             if *end <= now || key_bytes > OFFER_BYTES_MAX {

@@ -74,6 +74,7 @@ impl Apply {
         StateHash {
             index: self.store.at().0,
             chain: self.store.chain(),
+            // Only the leader's `ChainCheck` declares a hash correct, when it sends a heartbeat.
             is_decided: false,
         }
     }
@@ -116,8 +117,11 @@ pub(crate) fn replay(store: &mut Store, entry: &LogEntry) -> Result<Vec<Event>, 
     }
 }
 
-/// Decodes a log entry, and adds its bytes to the running hash with which servers detect diverging
-/// states. Returns `None` if the entry contains no command or has already been applied.
+/// Decodes a log entry, and prepares `store` for it. The bytes of a command are added to the
+/// running hash with which servers detect diverging states.
+///
+/// Returns `None` if the entry has already been applied, or has no command. In the second case,
+/// `store` moves past the entry.
 fn decode(store: &mut Store, entry: &LogEntry) -> Result<Option<Entry>, Fatal> {
     let at = LogIndex(entry.index);
     if at <= store.at() {
