@@ -41,7 +41,7 @@ pub enum ServerCall {
     RotateRoot,
     /// Asks the server to sign a permit for the client agent whose certificate has this hash. With
     /// the permit, the agent may share cached service instances with other client agents while no
-    /// server is reachable.
+    /// server is reachable. Such an agent is called a keeper, and its permit a `Note`.
     KeeperNote([u8; 32]),
     /// Backs up the current data before a restore replaces it. The value is the id of the restore.
     /// Repeat the call while it returns `Pending`.
@@ -53,7 +53,8 @@ pub enum ServerCall {
         name: String,
         payload: Vec<u8>,
     },
-    /// Runs a prepared query.
+    /// Runs a prepared query. The answer is `CallOutcome::Executed`. The other `Execute*` calls get
+    /// `CallOutcome::ExecutedForWatch`.
     Execute(Box<Execute>, Consistency),
     /// Asks for the status of replication from the primary datacenter. This call needs no token.
     Replication,
@@ -127,8 +128,11 @@ pub enum CallOutcome {
     Executed(Result<Execution, PreparedError>),
     Replication(ReplicationStatus),
     Report(DatacenterReport),
+    /// The answer to `WhyDatacenter` and `TestLinks`.
     Links(Vec<LinkTest>),
+    /// The answer to `ExecuteForWatch`, `ExecuteForDns` and `ExecuteForProxy`.
     ExecutedForWatch(Result<(Execution, Dependencies), PreparedError>),
+    /// The answer to `Mesh`, `MeshOfPrimary` and `SignAgent`.
     Mesh(MeshOutcome),
     ClusterTrend(ClusterTrend),
     ServiceTrend {
@@ -253,8 +257,8 @@ pub enum MeshOutcome {
     },
     /// The write succeeded, and changed these configuration entries.
     Written(Vec<EntryKey>),
-    /// The call had no effect. Either the check-and-set index of a write did not match, or a
-    /// request for a certificate exceeded the server's rate limit.
+    /// The call had no effect. For `Write` and `DryRun`, the check-and-set index did not match. For
+    /// a request for a certificate, the server's rate limit was exceeded.
     NotNow,
     /// The settings of the CA, already encoded as the API response.
     CaConfig(Secret<String>),

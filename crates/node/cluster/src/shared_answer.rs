@@ -1,9 +1,10 @@
 //! An answer that many requests share. Each encoding of it is made once, by the first request that
 //! needs that encoding.
 //!
-//! There are three caches: numbered encodings ("forms") for the HTTP API, named ones for other
-//! protocols, and one for client agents. A request that misses a cache takes the `encoder` lock and
-//! looks again before it encodes, because another request may have done the work meanwhile.
+//! There are three caches: numbered encodings ("forms") for the HTTP API (`encoded`), named ones
+//! for other protocols (`encode_as`, or `named_encoding` to only look), and one for client agents.
+//! A request that misses a cache takes the `encoder` lock and looks again before it encodes,
+//! because another request may have done the work meanwhile.
 
 use std::convert::Infallible;
 use std::ops::Deref;
@@ -94,7 +95,8 @@ impl SharedAnswer {
         }
     }
 
-    /// Returns the answer with WAN addresses, for callers in another datacenter.
+    /// Returns the answer with WAN addresses, for callers in another datacenter. A translated
+    /// answer always has a `contact`, which is the default if this answer has none.
     pub fn with_wan_addresses(self: Arc<Self>) -> Arc<SharedAnswer> {
         if !matches!(self.answer().body, Body::Catalog(_)) {
             return self;
@@ -185,6 +187,8 @@ impl SharedAnswer {
         Ok(self.cache_named(name, render()?))
     }
 
+    /// Stores an encoding, and evicts the oldest if the cache is full. The answer's counted size
+    /// only grows, so it still includes evicted encodings.
     fn cache_named(&self, name: &str, bytes: Bytes) -> Bytes {
         self.answer.add_bytes(name.len() + bytes.len());
         let mut named = self.named.write().unwrap_or_else(PoisonError::into_inner);

@@ -60,6 +60,7 @@ struct OpenFile {
     file: Arc<File>,
     path: PathBuf,
     /// The minimum length that this file must have. A shorter file was truncated by somebody else.
+    /// Once that is noticed, this becomes `u64::MAX`, until `Disk::truncate` sets a new length.
     len_min: u64,
 }
 
@@ -211,6 +212,7 @@ impl FileDisk {
             .mode(0o600)
             .open(&path);
         let file = created.map_err(|error| match translate("create", name, &error) {
+            // Creating a file fails with `NotFound` only if its directory is gone.
             DiskError::NotFound { .. } => DiskError::Removed,
             other => other,
         })?;
@@ -374,6 +376,7 @@ impl Disk for FileDisk {
 
     fn is_in_place(&self, name: &str) -> bool {
         let is_in_place = self.with_file(name, OpenFile::is_in_place);
+        // Only `NotFound` proves that the file is gone. Other errors of opening it prove nothing.
         is_in_place.unwrap_or_else(|error| !matches!(error, DiskError::NotFound { .. }))
     }
 }

@@ -67,6 +67,7 @@ impl PoolKeys {
             if is_awaited {
                 answers.insert(node, Some(answer));
             }
+            // Nobody else was asked, so the first answer is this agent's own, and the only one.
             if is_local_only {
                 return answers;
             }
@@ -103,6 +104,7 @@ pub async fn carry_out(pools: &[(bool, &PoolKeys)], request: &KeyringRequest) ->
         let encoded_key = STANDARD.encode(key);
         let received_lists = lists.iter_mut().flat_map(Answers::values_mut).flatten();
         for list in received_lists {
+            // Turn each list into the answer that the member would give to the real request.
             list.failure = predict_failure(action, &encoded_key, list);
         }
         let predictions = reports(pools, lists);
@@ -189,6 +191,8 @@ fn report(is_wan: bool, answers: Answers) -> PoolReport {
                 primary_key,
                 ..
             }) => {
+                // A keyring of Tribune has at most `KEYS_MAX` keys. The cap bounds what a member
+                // that lists far more can add to the report.
                 for key in member_keys.into_iter().take(2 * KEYS_MAX) {
                     let is_primary = key == primary_key;
                     let (installed, used) = keys.entry(key).or_default();

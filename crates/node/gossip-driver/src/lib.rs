@@ -122,6 +122,8 @@ impl Gossip {
             .enable_all()
             .build()?;
 
+        // `requests` goes to the driver on the gossip thread. The handle and `keys` both send on
+        // it.
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
         let initial_members = pool
             .members()
@@ -137,6 +139,8 @@ impl Gossip {
             members: members.clone(),
             keyring,
         };
+        // `key_requests` goes the other way: the driver passes on the keyring requests that this
+        // agent receives, and `keys::serve` carries them out.
         let (key_requests, key_inbox) = mpsc::channel(REQUESTS_MAX);
         runtime.spawn(boxed(keys::serve(keys.clone(), key_file, key_inbox)));
         let keyring_changes = keys.keyring.subscribe();
@@ -196,6 +200,7 @@ impl Gossip {
     }
 
     /// Records that there is no other agent to join, so that the member list counts as complete.
+    /// Despite its name, this is a setter.
     pub fn is_alone(&self) {
         self.knows_pool.send_replace(true);
     }

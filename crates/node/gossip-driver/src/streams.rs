@@ -2,7 +2,7 @@
 //! at most one answer.
 //!
 //! Two semaphores bound what other agents can use. `slots` has a permit for each connection, and
-//! `inbox` has a permit for each byte of the buffers into which messages are read.
+//! `budget` has a permit for each byte of the buffers into which messages are read.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
@@ -49,7 +49,7 @@ pub(super) async fn serve(listener: std::net::TcpListener, requests: mpsc::Sende
         }
     };
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let inbox = Arc::new(Semaphore::new(INBOX_BYTES_MAX));
+    let budget = Arc::new(Semaphore::new(INBOX_BYTES_MAX));
     let mut connections = TaskSet::<IpAddr>::default();
     let mut open_by_ip: HashMap<IpAddr, usize> = HashMap::new();
     while let Ok(slot) = slots.clone().acquire_owned().await {
@@ -67,9 +67,9 @@ pub(super) async fn serve(listener: std::net::TcpListener, requests: mpsc::Sende
             Ok((stream, from)) => {
                 *open_by_ip.entry(from.ip()).or_default() += 1;
                 let requests = requests.clone();
-                let inbox = inbox.clone();
+                let budget = budget.clone();
                 connections.spawn(boxed(async move {
-                    let work = receive(stream, from, &requests, &inbox);
+                    let work = receive(stream, from, &requests, &budget);
                     let result = timeout(CONNECTION_TIME_MAX, work).await;
                     if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                         debug!(%from, %error, "closed a gossip connection");
@@ -90,6 +90,7 @@ pub(super) async fn serve(listener: std::net::TcpListener, requests: mpsc::Sende
 /// Subtracts the connections whose tasks have finished from the counts of their IP addresses.
 fn uncount_finished(connections: &mut TaskSet<IpAddr>, open_by_ip: &mut HashMap<IpAddr, usize>) {
     while let Some(finished) = connections.try_join_next() {
+        // A task returns its address even if the connection fails. Only a panic loses the count.
         if let Ok(ip) = finished
             && let Some(count) = open_by_ip.get_mut(&ip)
         {
@@ -110,9 +111,9 @@ async fn receive(
     mut stream: TcpStream,
     from: SocketAddr,
     requests: &mpsc::Sender<StreamRequest>,
-    inbox: &Arc<Semaphore>,
+    budget: &Arc<Semaphore>,
 ) -> io::Result<()> {
-    let (bytes, _permit) = read_message(&mut stream, inbox).await?;
+    let (bytes, _permit) = read_message(&mut stream, budget).await?;
     let (answer_sender, answer_receiver) = oneshot::channel();
     let request = StreamRequest {
         from,
@@ -150,8 +151,9 @@ pub(super) async fn exchange(
     time_max: Duration,
 ) -> Result<Vec<u8>, ExchangeError> {
     // Each outgoing exchange has its own memory limit instead of a shared one, because this agent
-    // already limits how many exchanges it opens.
-    let inbox = Arc::new(Semaphore::new(2 * STREAM_BYTES_MAX));
+    // already limits how many exchanges it opens. A buffer grows by doubling, so it can reach
+    // nearly twice the size of the largest message.
+    let budget = Arc::new(Semaphore::new(2 * STREAM_BYTES_MAX));
     let work = async {
         let socket = match to {
             SocketAddr::V4(_) => TcpSocket::new_v4()?,
@@ -163,7 +165,7 @@ pub(super) async fn exchange(
         }
         let mut stream = socket.connect(to).await?;
         stream.write_all(request).await?;
-        let (reply, _permit) = read_message(&mut stream, &inbox).await?;
+        let (reply, _permit) = read_message(&mut stream, &budget).await?;
         Ok(reply)
     };
     let result: io::Result<Vec<u8>> = timeout(time_max, work)
@@ -175,17 +177,17 @@ pub(super) async fn exchange(
     })
 }
 
-/// Reads one message. Its bytes count against the limit of `inbox` until the permit is dropped.
+/// Reads one message. Its bytes count against the limit of `budget` until the permit is dropped.
 async fn read_message(
     stream: &mut TcpStream,
-    inbox: &Arc<Semaphore>,
+    budget: &Arc<Semaphore>,
 ) -> io::Result<(Vec<u8>, OwnedSemaphorePermit)> {
     let mut bytes = Vec::new();
     let mut message_end = MessageEnd::default();
-    let mut permit = reserve(&mut bytes, inbox).await?;
+    let mut permit = reserve(&mut bytes, budget).await?;
     loop {
         if bytes.len() == bytes.capacity() {
-            permit.merge(reserve(&mut bytes, inbox).await?);
+            permit.merge(reserve(&mut bytes, budget).await?);
         }
         let free = u64::try_from(bytes.capacity() - bytes.len()).unwrap_or(u64::MAX);
         let read_bytes = (&mut *stream)
@@ -214,11 +216,11 @@ async fn read_message(
     }
 }
 
-/// Doubles the capacity of a message buffer, once `inbox` has permits for the additional bytes.
-async fn reserve(bytes: &mut Vec<u8>, inbox: &Arc<Semaphore>) -> io::Result<OwnedSemaphorePermit> {
+/// Doubles the capacity of a message buffer, once `budget` has permits for the additional bytes.
+async fn reserve(bytes: &mut Vec<u8>, budget: &Arc<Semaphore>) -> io::Result<OwnedSemaphorePermit> {
     let more = bytes.len().max(FIRST_BYTES);
     let permits = u32::try_from(more).unwrap_or(u32::MAX);
-    let permit = inbox
+    let permit = budget
         .clone()
         .acquire_many_owned(permits)
         .await

@@ -53,10 +53,12 @@ pub(super) struct Driver {
     /// The number of requests so far, which is also the id of the latest one.
     pub requests: u64,
     /// True if the last write was denied for a reason that is normal in a new installation: ACLs
-    /// are not bootstrapped yet, or this agent has just started without a token.
+    /// are not bootstrapped yet, or this agent has just started without a token. The task that
+    /// `propose` starts sets this before `core` learns the write's result.
     pub awaits_token: Arc<AtomicBool>,
     /// True while ACLs deny the registration of this node, or of one of its services or checks.
-    /// Denials that are normal in a new installation (see `awaits_token`) do not set it.
+    /// `report` sets it when `core` reports a denial, and `step` clears it once nothing is denied.
+    /// A denial while `awaits_token` is true is not reported, and so does not set it.
     pub denied: watch::Sender<bool>,
 }
 
@@ -83,6 +85,8 @@ impl Driver {
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut heartbeat_write = TaskSet::default();
         loop {
+            // The heartbeat is a timestamp on disk, by which the next start judges whether the
+            // saved check results are recent. It pauses while the disk still has outdated results.
             let is_heartbeat_wanted = self.disk.is_some() && self.core.may_write_heartbeat();
             let deadline = self.core.next_deadline().map(|at| self.began + at);
             let far_future = self.began + Duration::from_secs(u64::from(u32::MAX));
@@ -207,6 +211,7 @@ impl Driver {
             }
             Effect::Probe(request) => self.probe(*request),
             Effect::Follow(follow) => {
+                // An alias check reads the other node with the check's own ACL token.
                 let caller = self.core.caller_of_check(&follow.check);
                 self.watches.begin(&self.cluster, *follow, caller);
             }
@@ -282,24 +287,25 @@ impl Driver {
     /// denial or is normal at startup, when there may be no leader or token yet.
     fn propose(&mut self, command: Command) {
         let cluster = self.cluster.clone();
+        // `core` has chosen the ACL token for the items in this write.
         let caller = self.core.caller_of_write();
         let is_starting = self.is_starting();
         let awaits_token = self.awaits_token.clone();
-        let is_repeat = self.core.is_repeating_denied();
+        let was_denied_before = self.core.is_repeating_denied();
         self.running.spawn(boxed(async move {
-            let may_lack_token = is_starting && caller.is_anonymous();
+            let is_starting_without_token = is_starting && caller.is_anonymous();
             let write = Write {
                 caller,
                 ..Source::Agent.into()
             };
             let outcome = cluster.propose(command, write).await;
-            let lacks_first_token = match &outcome {
+            let awaits_token_now = match &outcome {
                 Err(ClusterError::Denied(denial)) => {
-                    may_lack_token || *denial == Denial::NotBootstrapped
+                    is_starting_without_token || *denial == Denial::NotBootstrapped
                 }
                 _ => false,
             };
-            let was_awaiting_token = awaits_token.swap(lacks_first_token, Ordering::Relaxed);
+            let was_awaiting_token = awaits_token.swap(awaits_token_now, Ordering::Relaxed);
             let result = match outcome {
                 Ok(Outcome::Refused(refusal)) => {
                     warn!(%refusal, "the catalog refuses a service or check of this agent");
@@ -307,7 +313,7 @@ impl Driver {
                 }
                 Ok(_) => WriteResult::Written,
                 Err(ClusterError::NoLeader) if is_starting => WriteResult::Failed,
-                Err(ClusterError::Denied(_)) if lacks_first_token => {
+                Err(ClusterError::Denied(_)) if awaits_token_now => {
                     if !was_awaiting_token {
                         info!(
                             "the catalog gets this agent's data once it has a valid token: after \
@@ -316,7 +322,7 @@ impl Driver {
                     }
                     WriteResult::Denied
                 }
-                Err(ClusterError::Denied(_)) if is_repeat => WriteResult::Denied,
+                Err(ClusterError::Denied(_)) if was_denied_before => WriteResult::Denied,
                 Err(ClusterError::Denied(denial)) => {
                     warn!(
                         why = %denial,
@@ -363,8 +369,9 @@ impl Driver {
         self.began.elapsed() < START_TIME
     }
 
-    /// Reads this node's services and checks from the catalog. A stale read is sufficient, because
-    /// `Cluster` guarantees that even stale reads see this agent's own writes.
+    /// Reads this node's services and checks from the catalog, with the node's ACL token. A stale
+    /// read is sufficient, because `Cluster` guarantees that even stale reads see this agent's own
+    /// writes.
     fn read_catalog(&mut self) {
         let cluster = self.cluster.clone();
         let read = Read {

@@ -161,6 +161,7 @@ impl CaSettings {
         let duration_text = |ttl: Duration| GoDuration::from(ttl).to_string();
         let mut values = BTreeMap::new();
         for (name, setting) in KEYS {
+            // `normalized` is for comparing values. `json` below keeps the operator's spelling.
             let normalized = match setting {
                 Setting::LeafTtl => duration_text(self.lifetimes.leaf),
                 Setting::RootTtl => duration_text(self.lifetimes.root),
@@ -190,6 +191,7 @@ impl CaSettings {
             );
         }
 
+        // "Own" means that the active root uses the key or certificate that the operator supplied.
         let own_key = keys::pkcs8(&self.private_key);
         SharedSettings {
             values,
@@ -220,6 +222,7 @@ impl CaSettings {
             return Ok(built_in::root_row(created)?);
         }
 
+        // Unlike `trust_domain_id`, `cluster_of` has no fallback: the URI must contain the UUID.
         let is_single_root_of_cluster =
             built_in::cluster_of(pem) == Some(cluster) && pem.matches("-----BEGIN").count() == 1;
         match key {

@@ -78,12 +78,14 @@ impl Family {
         self.counters.load().get(value).cloned().unwrap_or(fresh)
     }
 
-    /// Prepares each counter for the reporting interval number `next`, so that its count for that
-    /// interval starts at zero. Also removes the counters that have long been idle.
+    /// Prepares each counter for the reporting interval number `next`: folds its oldest count into
+    /// its all-time total, and starts again at zero. Also removes the counters that have long been
+    /// idle.
     pub fn fold(&self, next: usize) {
         let counters = self.counters.load_full();
         let mut idle: Vec<&Arc<str>> = Vec::new();
         for (value, counter) in counters.iter() {
+            // `fold` returns for how many intervals in a row the counter was not incremented.
             let idle_intervals = counter.0.fold(next);
             if idle_intervals >= IDLE_INTERVALS_MAX {
                 idle.push(value);

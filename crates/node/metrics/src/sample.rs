@@ -91,6 +91,7 @@ pub(super) fn numbers(slot: &Slot) -> Vec<(f64, u64)> {
     for (bucket, count) in buckets {
         let count = count.load(Ordering::Relaxed);
         if count > 0 {
+            // `clamp` panics if its bounds are reversed, which a concurrent update could cause.
             let midpoint = middle_of(bucket).clamp(min, min.max(max));
             histogram.push((midpoint, count.into()));
         }

@@ -169,15 +169,17 @@ impl Authority {
 
         // rcgen cannot write every issuer name or sign with every key. So it only makes a draft
         // with a stand-in issuer, and `sign_as_issuer` then puts in the real issuer and signature.
-        // If the CA has no key identifier, the empty default below is unused, because its extension
-        // is off.
         let mut stand_in = CertificateParams::default();
+        // If the CA has no key identifier, its extension is off, and the empty default is unused.
         stand_in.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
         let draft = params.signed_by(key, &Issuer::new(stand_in, KeyPair::generate()?))?;
+        // `sign_as_issuer` gives no reason, so a failure of the key gets this message too.
         let signed = self
             .sign_as_issuer(draft.der())
             .ok_or(AuthorityError::Unusable("the certificate is too large"))?;
 
+        // Check that peers would accept the certificate, even at its last valid moment. An
+        // intermediate is skipped, because `verify` accepts only a certificate of a TLS client.
         if spec.used_by != LeafUse::Intermediate
             && let Err(error) = self.verify(&signed, params.not_after)
         {

@@ -84,7 +84,8 @@ pub fn root_spec(cluster_id: Uuid, valid_for: Duration) -> RootSpec {
     }
 }
 
-/// Converts a root certificate and its key into a row of the replicated state.
+/// Converts a root certificate and its key into a row of the replicated state. The key must be
+/// P-256. `CaSettings::new_root` refuses an operator's key of another kind.
 pub fn root_row(root: super::PemPair) -> Result<CaRoot, AuthorityError> {
     let der = CertificateDer::from_pem_slice(root.certificate.as_bytes())
         .map_err(|_| rcgen::Error::CouldNotParseCertificate)?;
@@ -110,7 +111,8 @@ pub fn root_row(root: super::PemPair) -> Result<CaRoot, AuthorityError> {
 }
 
 /// Reads the cluster id from a root's URI, `spiffe://<id>.consul`. After a restore, that may be the
-/// id of another cluster than the current one.
+/// id of another cluster than the current one. Only the last URI counts, and the result is `None`
+/// unless its id is a UUID. `trust_domain_id` has a fallback for that case.
 pub fn cluster_of(root: &str) -> Option<Uuid> {
     let mut certificate = CertificateInfo::parse_pem(root.as_bytes()).pop()?;
     let uri = certificate.uris.pop()?;

@@ -4,8 +4,8 @@
 //! Certificates have two sources. The configured CAs come from the agent's settings. The built-in
 //! CA is the cluster's own, which signs the certificates of client agents under `auto_encrypt`.
 //!
-//! Invariant: over TLS, only a certificate of the configured CA with the name of a server opens a
-//! connection between servers.
+//! Invariant: if a CA is configured, then over TLS only its certificate with the name of a server
+//! opens a connection between servers.
 //! Source: Consul 2.1 documentation, "TLS parameters".
 
 use std::sync::Arc;
@@ -31,7 +31,8 @@ pub struct PortTlsSettings {
     pub versions: &'static [&'static SupportedProtocolVersion],
     /// The configured CAs. If there are any, this agent tries TLS first when it connects.
     pub roots: Arc<RootCertStore>,
-    /// The certificate that this agent presents, if it has one.
+    /// The certificate that this agent presents, if it has one. It is in a watch channel (`own.0`),
+    /// because it can be replaced while the agent runs.
     pub own: Arc<OwnCertificate>,
     /// The name in the certificates of this datacenter's servers, from [`super::server_name`].
     pub server_name: String,
@@ -39,7 +40,8 @@ pub struct PortTlsSettings {
     pub verifies_incoming: bool,
     /// The setting `verify_outgoing`: this agent refuses servers that do not use TLS.
     pub verifies_outgoing: bool,
-    /// The setting `verify_server_hostname`: a server's certificate must contain `server_name`.
+    /// The setting `verify_server_hostname`: a server's certificate must contain `server_name`. A
+    /// server with this setting also refuses other servers that connect without TLS.
     pub verifies_server_name: bool,
     /// True if `auto_encrypt` is on: a client agent then gets its certificate from the servers, and
     /// a server signs such certificates.
@@ -173,6 +175,7 @@ impl PortTls {
                 Err(TlsFault::NoTls)
             };
         };
+        // An agent that asks for its certificate cannot be expected to present one.
         if purpose == Purpose::Certificate {
             return if *has_auto_encrypt {
                 Ok(PeerRole::Any)
@@ -181,12 +184,12 @@ impl PortTls {
             };
         }
 
-        // If unencrypted connections are allowed, a TLS peer normally needs no valid certificate
-        // either. The exception is a peer that claims to be a server: it needs one whenever a CA is
-        // configured.
-        let is_certificate_optional = purpose == Purpose::Requests || roots.is_empty();
+        // A peer that could have connected without TLS needs no valid certificate. The exception is
+        // a peer that claims to be a server: it needs one whenever a CA is configured.
+        let must_prove_to_be_server = purpose == Purpose::Servers && !roots.is_empty();
+        let is_certificate_optional = allows_plain_text && !must_prove_to_be_server;
         match self.verify_peer(chain, purpose, now, built_in) {
-            Err(_) if allows_plain_text && is_certificate_optional => Ok(PeerRole::Any),
+            Err(_) if is_certificate_optional => Ok(PeerRole::Any),
             role => role,
         }
     }
@@ -203,6 +206,7 @@ impl PortTls {
         let has_auto_encrypt = self.settings.has_auto_encrypt;
         match (verify_chain(chain, &self.settings.roots, now), purpose) {
             (Ok(certificate), Purpose::Servers) => {
+                // `readable` rewrites the certificate into a form that webpki can parse.
                 let has_server_name = ParsedCertificate::try_from(&readable(certificate))
                     .and_then(|parsed| verify_server_name(&parsed, &self.name))
                     .is_ok();

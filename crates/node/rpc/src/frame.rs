@@ -36,11 +36,12 @@ pub fn put_frame(into: &mut impl BufMut, content: &[u8]) -> bool {
     true
 }
 
-/// Builds a frame that contains `head`, the header of an answer, followed by `part`, a chunk of its
-/// body. The size is not checked, because both are far shorter than the limit for a frame.
-pub fn of_parts(head: &[u8], part: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(head.len() + part.len()).unwrap_or(u32::MAX);
-    [&length.to_le_bytes(), head, part].concat()
+/// Builds a frame: the length prefix, `answer_head`, and then `body`, which is an answer's body or
+/// one chunk of a long one. The size is not checked, because both are far shorter than the limit
+/// for a frame.
+pub fn of_parts(answer_head: &[u8], body: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(answer_head.len() + body.len()).unwrap_or(u32::MAX);
+    [&length.to_le_bytes(), answer_head, body].concat()
 }
 
 /// Reads the length of the next frame. Returns `None` if the connection ends between two frames.
@@ -48,13 +49,13 @@ pub fn of_parts(head: &[u8], part: &[u8]) -> Vec<u8> {
 /// # Errors
 /// If the length exceeds the limit, or the connection failed.
 pub async fn read_length(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<usize>> {
-    let mut head = [0; HEAD_BYTES];
+    let mut prefix = [0; HEAD_BYTES];
     // Read the first byte alone, to tell a clean end of the connection from a truncated frame.
-    if from.read(&mut head[..1]).await? == 0 {
+    if from.read(&mut prefix[..1]).await? == 0 {
         return Ok(None);
     }
-    from.read_exact(&mut head[1..]).await?;
-    let length = usize::try_from(u32::from_le_bytes(head)).unwrap_or(usize::MAX);
+    from.read_exact(&mut prefix[1..]).await?;
+    let length = usize::try_from(u32::from_le_bytes(prefix)).unwrap_or(usize::MAX);
     if length > FRAME_BYTES_MAX {
         return Err(too_long(ErrorKind::InvalidData, length));
     }

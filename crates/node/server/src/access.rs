@@ -35,6 +35,7 @@ pub(super) async fn permissions(
     let is_up_to_date = role.caught_up && !role.is_stuck();
     let has_no_leader = role.leader == 0;
     let may_use_local_state = consistency == Consistency::Stale && (has_no_leader || is_up_to_date);
+    // `Permissions::All` does not come from a token, so a newer state could not change it.
     if let Some(permissions) = known_permissions(server, &caller)
         && (may_use_local_state || permissions == Permissions::All)
     {
@@ -47,6 +48,7 @@ pub(super) async fn permissions(
         ..Read::of(&caller)
     };
     let rules = <dyn Cluster>::read(server, query::own_rules(), read).await?;
+    // Compile the token's rules with this server's default policy, not the leader's.
     Ok(server.shared.acl().with_own_default(&caller, rules.clone()))
 }
 
@@ -66,7 +68,8 @@ pub(super) async fn await_level(server: &Server, level: level::Level) -> bool {
 const LEVEL_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Checks that the caller's token allows `signal`, a request for data in the leader's memory.
-/// Returns false if the request is to renew a session that does not exist.
+/// Returns false if the check needs the node of a session that does not exist. A caller that may do
+/// everything needs no such check, and learns of a missing session from the leader.
 pub(super) async fn check_signal(
     server: &Server,
     signal: &Signal,
@@ -75,7 +78,7 @@ pub(super) async fn check_signal(
     let permissions = permissions(server, caller, Consistency::Stale).await?;
 
     // The permission to renew a session depends on the session's node. Other signals, and callers
-    // that may do everything, need no node.
+    // that may do everything, need no node. For them the name stays empty.
     let mut node_of_session = NodeName::default();
     if let (Signal::SessionRenew(id), Permissions::Of(_)) = (signal, &permissions) {
         let mut node = server

@@ -21,7 +21,8 @@ pub(crate) const EXPORTS_MAX: usize = 8;
 /// must include. This is how often it checks.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Starts a backup of this server's state, once that state is as recent as `read` requires.
+/// Starts a backup of this server's state, once that state is as recent as `read` requires. Fails
+/// with `AnswerTooLong` if this server does not catch up in time.
 pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, ClusterError> {
     let shared = &server.shared;
     server
@@ -29,7 +30,7 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
         .await?
         .require(Resource::Acl.write(""))?;
 
-    // Only the log position of the answer matters here, not the roots that it contains.
+    // Any small query would do, because only the log position of the answer matters.
     let required_position = server
         .ask(Query::ConnectRoots, Read { wait: None, ..read })
         .await?
@@ -44,16 +45,14 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
     }
 
     let view = server.view();
-    // Decide whether the backup includes the CA's secrets. With ACLs enabled, it always does. With
-    // ACLs disabled, anybody may save a backup, so both of these must hold:
-    //
-    // - A service mesh is in use, and will need the secrets after a restore.
-    // - The state has no ACL data. Such data would show that ACLs once protected the secrets.
+    // With ACLs enabled, a backup always includes the CA's secrets. Without ACLs anybody may save
+    // one, so it includes them only for a mesh, which needs them after a restore.
     let has_mesh =
         view.mesh_endpoint_count() + view.entries().count() > 0 || view.mesh_ca().config.is_some();
+    // ACL data shows that ACLs once protected the secrets, so they must not become public.
     let has_acl_data = || view.acl().all().next().is_some();
-    let needs_ca = has_mesh && !has_acl_data();
-    let has_secrets = shared.acl().settings.is_enabled || needs_ca;
+    let has_unprotected_mesh = has_mesh && !has_acl_data();
+    let has_secrets = shared.acl().settings.is_enabled || has_unprotected_mesh;
 
     let permit = server.export_permits.clone().try_acquire_owned();
     let permit = permit.map_err(|_| ClusterError::Overloaded)?;

@@ -147,10 +147,10 @@ pub enum DataDirError {
         /// The missing or truncated file, or the data directory itself if all of it is gone.
         path: PathBuf,
     },
-    /// A recovery of the cluster was interrupted, and cannot be completed.
+    /// A run of `tribune recover` was interrupted, and cannot be completed.
     #[error(transparent)]
     Recovery(#[from] RecoverError),
-    /// The identity is missing and cannot be restored from the log.
+    /// The file `identity.json` is missing, and cannot be rebuilt from the log.
     #[error("the server's identity cannot be restored from its log: {0}")]
     Recover(#[from] Box<ServerError>),
 }
@@ -171,11 +171,11 @@ impl DataDir {
             None => check_without_identity(path, options)?,
         };
 
-        let disk = FileDisk::open(&path.join(LOG_DIR))?;
+        let log = FileDisk::open(&path.join(LOG_DIR))?;
         let saved = saved
-            .map(|identity| recovery::finish(identity, &mut root, &disk))
+            .map(|identity| recovery::finish(identity, &mut root, &log))
             .transpose()?;
-        let mut identity = identity_for_start(path, options, &disk, saved, accepted_loss)?;
+        let mut identity = identity_for_start(path, options, &log, saved, accepted_loss)?;
         if let Some(accepted) = accepted_loss {
             tracing::warn!(
                 missing = accepted,
@@ -184,15 +184,19 @@ impl DataDir {
         }
 
         identity.node_id = options.node_id.unwrap_or(identity.node_id);
+        // If a client agent later starts as a server, its missing log must not count as lost.
         identity.had_no_log = options.is_client && !has_log(path);
+        // The log mark is a position that the log is known to have reached, and a shorter log is
+        // refused. So drop the mark if the operator accepts a loss.
         if options.has_accepted(LOG_DIR) {
             log_mark::remove(path);
         }
         identity.log_mark = log_mark::read(path, identity.raft_id());
+        // Count this start, forget the last clean stop, and save the identity.
         identity.begin(&mut root)?;
         Ok(DataDir {
             identity,
-            disk,
+            disk: log,
             root,
             is_client: options.is_client,
             _lock: lock,
@@ -300,10 +304,12 @@ fn identity_for_start(
         if is_identity_lost && has_log(path) {
             return Ok(recover_identity(log, &options.node).map_err(Box::new)?);
         }
-        let random_node_id = None;
-        return Ok(Identity::fresh(random_node_id));
+        let node_id_to_keep = None;
+        return Ok(Identity::fresh(node_id_to_keep));
     };
     let is_log_lost = accepted_loss.is_some();
+    // Keep the identity if `check_files` has passed a complete directory, if the agent needs no
+    // log, or if the log exists.
     if !is_log_lost && (saved.is_complete || options.is_client || has_log(path)) {
         return Ok(saved);
     }
@@ -352,16 +358,15 @@ fn check_without_identity(
     } else {
         "to get a new one"
     };
-    let accepted =
-        options.require_accepted(path, IDENTITY_FILE, "which identifies the agent", instead)?;
+    options.require_accepted(path, IDENTITY_FILE, "which identifies the agent", instead)?;
     if !has_log && !options.is_client {
-        options.require_accepted(path, LOG_DIR, LOG_HOLDS, "to start without any")?;
+        options.require_accepted(path, LOG_DIR, MISSING_LOG_TEXT, "to start without any")?;
     }
-    Ok(accepted)
+    Ok(Some(IDENTITY_FILE))
 }
 
-/// The part of the message of `DataDirError::Missing` that describes a missing log.
-const LOG_HOLDS: &str = "or has no wal- file: it contains all keys, sessions and services";
+/// Continues the message of `DataDirError::Missing` for the log, after "is missing,".
+const MISSING_LOG_TEXT: &str = "or has no wal- file: it contains all keys, sessions and services";
 
 /// Checks that no file is missing from a data directory that has an `identity.json`. If the log is
 /// missing and `-accept-missing` allows that, returns the name of the log directory.
@@ -378,7 +383,8 @@ fn check_files(
         return Ok(None);
     }
     if !has_log(path) {
-        return options.require_accepted(path, LOG_DIR, LOG_HOLDS, "to start without any");
+        options.require_accepted(path, LOG_DIR, MISSING_LOG_TEXT, "to start without any")?;
+        return Ok(Some(LOG_DIR));
     }
     // Check that the newest log segment is still the one from the last clean stop. A log without
     // any segment is not reported here, because opening it fails later anyway.
@@ -430,16 +436,16 @@ impl DataDirOptions {
         self.accepted.iter().any(|accepted| accepted == name)
     }
 
-    /// Returns `name` if `-accept-missing` lists it, and otherwise the error for that missing file.
+    /// Fails with the error for the missing file `name`, unless `-accept-missing` lists it.
     fn require_accepted(
         &self,
         path: &Path,
         name: &'static str,
         holds: &'static str,
         instead: &'static str,
-    ) -> Result<Option<&'static str>, DataDirError> {
+    ) -> Result<(), DataDirError> {
         if self.has_accepted(name) {
-            return Ok(Some(name));
+            return Ok(());
         }
         Err(DataDirError::Missing {
             file: path.join(name),

@@ -88,6 +88,7 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         let until = self.clock.now() + wait;
         while let Some(remaining) = until.checked_sub(self.clock.now()) {
             match self.jobs.recv_timeout(remaining)? {
+                // Unlike `take`, this also clears the request, so that the next write asks again.
                 DiskJob::Turn => self.replica.turns.take_on_disk_thread(),
                 job => return Ok(job),
             }
@@ -101,6 +102,7 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         prefill_thread: &mut Option<JoinHandle<()>>,
     ) -> Result<(), AppendError> {
         loop {
+            // While this thread is marked as busy for too long, new writes wake another thread.
             self.replica.turns.set_disk_busy(false);
             let wait = self.writer.wait_max().unwrap_or(IDLE_INTERVAL);
             let job = self.next_job(wait);
@@ -117,6 +119,7 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
             let mut handle_output = |output| match output {
                 LogOutput::Event(event) => {
                     log_event(event);
+                    // Unlike `send`, `push` wakes no other thread.
                     replica.push(ReplicaJob::Input(Input::Log(event)));
                     // Run the replica on this thread, so that it handles the event at once.
                     replica.turns.take();

@@ -223,15 +223,15 @@ impl Server {
         let needs_current_data = needs_current_data(&query, &read);
         let request = ReadRequest::new(query, read);
         let mut reading = ActiveRead { shared, request };
-        // The channel that wakes a blocking query when its data changes. The step `ReadStep::Park`
-        // below creates it, and `ReadStep::Wait` waits on it.
+        // A blocking query takes two steps. `Park` registers it and stores the channel that wakes
+        // it here, and `Wait` then waits on that channel.
         let mut wakeup = None;
         let mut step = reading.request.begin(shared);
         loop {
             step = match step {
-                // Refuse the read if Consul's servers may be in charge during a migration, because
-                // they may have newer data. A blocking query is already registered at this point,
-                // so it is woken if they take charge after this check.
+                // Refuse the read while Consul's servers may have newer data. The check comes after
+                // `Park`, so that a blocking query cannot miss a later takeover: that wakes all
+                // parked queries.
                 ReadStep::Done(Ok(_)) | ReadStep::Wait(_)
                     if needs_current_data && self.is_superseded() =>
                 {
@@ -334,6 +334,7 @@ impl Server {
         signal: Signal,
         caller: Caller,
     ) -> Result<SignalOutcome, ClusterError> {
+        // False means that the session to renew does not exist. A denial is an error.
         if !access::check_signal(self, &signal, caller.clone()).await? {
             return Ok(SignalOutcome::NotFound);
         }
@@ -406,6 +407,8 @@ impl Server {
         if !self.has_other_servers() {
             return;
         }
+        // Wait until all servers understand the command to leave. After a timeout, the proposal
+        // below is refused, and that is logged.
         access::await_level(self, tribune_state::level::LEVEL_OPERATOR).await;
         let Profile {
             raft_id, process, ..
@@ -519,6 +522,7 @@ impl ClusterStatus for Server {
                 Ok(Err(ClusterError::NoLeader | ClusterError::LeadershipLost)) | Err(_) => {
                     LEADER_SILENT
                 }
+                // The leader answers, so the migration is the real cause.
                 Ok(_) => SUPERSEDED,
             };
             Some(cause.to_owned())

@@ -67,7 +67,9 @@ impl ConsulProtocol {
             SNAPSHOT => Some(ConsulProtocol::Snapshot),
             AUTO_ENCRYPT => Some(ConsulProtocol::AutoEncrypt),
             STREAMING => Some(ConsulProtocol::Streaming),
-            // gRPC directly in TLS begins with `PRI`, the preface of HTTP/2.
+            // gRPC directly in TLS begins with `PRI`, the preface of HTTP/2. Consuming these bytes
+            // does no harm, because the server only notes a streaming connection and never serves
+            // it.
             b'P' if has_tls => {
                 let second_byte = stream.read_u8().await?;
                 (second_byte == b'R').then_some(ConsulProtocol::Streaming)
@@ -110,6 +112,7 @@ pub(super) async fn accept(
     let role = match access.admit(tls, &stream, protocol.purpose()) {
         Ok(role) => role,
         Err(fault) => {
+            // Remember the agent, so that the cluster's diagnosis can name it.
             access.note_uncertified(peer);
             return Err(refuse(
                 &fault.explain("the agent", &tls.settings.server_name),

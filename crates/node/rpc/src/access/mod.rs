@@ -56,12 +56,13 @@ pub const CERTIFICATES: u8 = 6;
 /// Sent instead of `CLIENT_AGENTS` if both ends are to authenticate with the gossip key of the WAN
 /// pool, and not with that of the local pool.
 const WITH_WAN_KEY: u8 = 7;
-/// The second byte of a connection on which both ends prove that they know the gossip key. The next
-/// byte says what the connection is for.
+/// Announces that the connecting end will prove that it knows the gossip key. A connection then
+/// begins with `PROTOCOL`, `PROOFS`, the purpose byte and a challenge. Old versions send the
+/// purpose byte directly after `PROTOCOL`, so no purpose may have this value.
 const PROOFS: u8 = 5;
 /// A server that refuses a peer's TLS setup sends this text, followed by one byte for the
 /// `TlsFault`. Together they replace the random challenge that the peer expects in the handshake.
-const REFUSED: &[u8; NUMBER_BYTES - 1] = b"the server refuses this agent: ";
+const REFUSED_CHALLENGE: &[u8; NUMBER_BYTES - 1] = b"the server refuses this agent: ";
 /// The start of the log message about a peer that is refused.
 const REFUSAL: &str = "refused an agent at the server port";
 /// How long the list of gossip members that run an old version is reused before it is rebuilt. A
@@ -260,6 +261,7 @@ impl PortAccess {
     ) -> io::Result<OpenConnection> {
         let mut tls_changes = self.tls.clone();
         let tls = tls_changes.borrow_and_update().clone();
+        // `WITH_WAN_KEY` needs no wait, because it is used only after a try with `CLIENT_AGENTS`.
         if tls.settings.has_auto_encrypt && purpose == CLIENT_AGENTS {
             // Wait until this agent has received its certificate. The wait cannot fail, because the
             // sender lives as long as the settings.
@@ -306,6 +308,7 @@ impl PortAccess {
                 authenticate(stream).await
             };
             match over_tls.await {
+                // Any error leads to plain text. A wrong gossip key just fails there again.
                 Err(error) if !needs_tls => {
                     tracing::debug!(%address, %error, "connecting to a server without TLS");
                     authenticate(Stream::Plain(connect(address).await?)).await
@@ -353,16 +356,17 @@ impl PortAccess {
             &[&[PROTOCOL, PROOFS, purpose][..], &own_challenge].concat(),
         )
         .await?;
-        // A server that refuses this agent sends `REFUSED` and one byte in place of its challenge.
-        let server_challenge = read_number(stream).await?;
-        if let Some(&[fault]) = server_challenge.strip_prefix(REFUSED) {
+        // A server that refuses this agent sends `REFUSED_CHALLENGE` and one byte in place of its
+        // challenge.
+        let server_challenge = read_challenge_or_proof(stream).await?;
+        if let Some(&[fault]) = server_challenge.strip_prefix(REFUSED_CHALLENGE) {
             self.certificate_refused.notify_one();
             let reason =
                 TlsFault::of_number(fault).explain("this agent", &tls.settings.server_name);
             return Err(self.report(address.ip(), "a server refuses this agent", &reason));
         }
 
-        let server_proof = read_number(stream).await?;
+        let server_proof = read_challenge_or_proof(stream).await?;
         let own_claim = Claim {
             purpose,
             is_dialler: true,
@@ -408,6 +412,7 @@ impl PortAccess {
         }
 
         let (purpose, peer_challenge) = read_purpose(&mut stream).await?;
+        // For the certificate check, the purpose bytes fall into three groups.
         let tls_purpose = match purpose {
             CLIENT_AGENTS | WITH_WAN_KEY => Purpose::Requests,
             CERTIFICATES => Purpose::Certificate,
@@ -418,7 +423,11 @@ impl PortAccess {
             Err(fault) => {
                 let reason = fault.explain("the agent", &tls.settings.server_name);
                 let error = self.report(peer, REFUSAL, &reason);
-                frame::write(&mut stream, &[&REFUSED[..], &[fault as u8]].concat()).await?;
+                frame::write(
+                    &mut stream,
+                    &[&REFUSED_CHALLENGE[..], &[fault as u8]].concat(),
+                )
+                .await?;
                 return Err(error);
             }
         };
@@ -437,7 +446,7 @@ impl PortAccess {
                     &[&own_claim.acceptor[..], own_proof.as_ref()].concat(),
                 )
                 .await?;
-                let peer_proof = read_number(&mut stream).await?;
+                let peer_proof = read_challenge_or_proof(&mut stream).await?;
                 let peer_claim = Claim {
                     is_dialler: true,
                     ..own_claim
@@ -519,8 +528,9 @@ impl PortAccess {
             Err(error) => error,
         };
 
-        let lacks_certificate = tls.settings.own.0.borrow().is_none();
-        let fault = if lacks_certificate {
+        // Without its own certificate, this server fails before it has seen the peer's.
+        let lacks_own_certificate = tls.settings.own.0.borrow().is_none();
+        let fault = if lacks_own_certificate {
             Some(TlsFault::NoCertificate)
         } else {
             fault_of(&error)
@@ -539,7 +549,11 @@ impl PortAccess {
         } else {
             "this server"
         };
-        let reason = fault.ok_or(error)?.explain(who, &tls.settings.server_name);
+        // An error that is not a known TLS fault, such as a closed connection, is not logged here.
+        let Some(fault) = fault else {
+            return Err(error);
+        };
+        let reason = fault.explain(who, &tls.settings.server_name);
         Err(self.report(peer, "cannot use TLS with an agent", &reason))
     }
 
@@ -663,13 +677,18 @@ fn fault_of(error: &io::Error) -> Option<TlsFault> {
 /// gossip key, also reads the random challenge that it sends for that exchange.
 async fn read_purpose(stream: &mut Stream) -> io::Result<(u8, Option<[u8; NUMBER_BYTES]>)> {
     Ok(match stream.read_u8().await? {
-        PROOFS => (stream.read_u8().await?, Some(read_number(stream).await?)),
+        PROOFS => (
+            stream.read_u8().await?,
+            Some(read_challenge_or_proof(stream).await?),
+        ),
         purpose => (purpose, None),
     })
 }
 
-/// Reads a challenge or a proof. Both have the same length.
-async fn read_number(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<[u8; NUMBER_BYTES]> {
+/// Challenges and proofs have the same length, `NUMBER_BYTES`.
+async fn read_challenge_or_proof(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> io::Result<[u8; NUMBER_BYTES]> {
     let mut number = [0; NUMBER_BYTES];
     stream.read_exact(&mut number).await?;
     Ok(number)

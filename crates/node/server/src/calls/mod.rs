@@ -106,6 +106,7 @@ pub(super) async fn call(
         | ServerCall::ExecuteForWatch(..)
         | ServerCall::ExecuteForProxy(_)
         | ServerCall::ExecuteForDns(..) => prepared_query::call(&local, call, &caller).await,
+        // By design, this call needs no token.
         ServerCall::NameConflicts => Ok(CallOutcome::NameConflicts(settings.name_conflicts())),
         ServerCall::Report(prefix) => {
             let permissions = permissions.await.ok();
@@ -121,6 +122,7 @@ pub(super) async fn call(
                 Box::pin(links::test_all(&local, &name, &caller)).await,
             ))
         }
+        // Other servers send this call without a token, to answer `WhyDatacenter`.
         ServerCall::TestLinks(name) => Ok(CallOutcome::Links(links::test_own(&local, &name).await)),
         ServerCall::RemoveDatacenter(name) => {
             permissions.await?.require(Resource::Operator.write(""))?;
@@ -172,10 +174,13 @@ pub(super) async fn call(
             permissions.await?.require(Resource::Operator.write(""))?;
             rotate_root(server).await
         }
+        // A keeper is a client agent that shares cached service instances during an outage. Its
+        // `Note` is the permit to do so.
         ServerCall::KeeperNote(certificate) => {
             let permissions = permissions.await?;
             permissions.require(Resource::Service.read("").and_below())?;
             permissions.require(Resource::Node.read("").and_below())?;
+            // A client agent has `Permissions::All` only if ACLs are disabled.
             let is_checked = permissions != Permissions::All;
             sign_keeper_permit(server, certificate, is_checked).ok_or(ClusterError::NoLeader)
         }
@@ -264,6 +269,7 @@ async fn remove_datacenter(
 
 /// Asks the backup task to save a backup, and answers `Pending` if it is not done in `BACKUP_WAIT`.
 async fn save_backup(server: &Server, id: u64) -> CallOutcome {
+    // A server that keeps its data only in memory has no backup task, and nowhere to save.
     let Some(backups) = &server.profile.calls.backups else {
         return CallOutcome::Done;
     };
@@ -443,6 +449,7 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
     let caller = caller.clone().of_client_agent();
     let resolve_permissions = || server.permissions(caller.clone(), Consistency::Default);
     let permissions = match (resolve_permissions().await, new_node) {
+        // The agent's token is not accepted, so try to create it with the shared token.
         (Err(ClusterError::Denied(_)), Some((shared_token, node_id))) => {
             add_node(
                 server,
@@ -475,6 +482,7 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
 /// Signs a request that `allow_signing` has accepted. Returns the certificate and its chain as PEM.
 async fn issue(server: &Server, request: &CertificateRequest) -> Result<String, AgentRefusal> {
     let view = server.view();
+    // Record that the root must stay trusted for as long as the new certificate is valid.
     mesh::ledger::hold_root(server, &view, LeafKind::Agent).await;
     let root = view
         .connect()
@@ -500,10 +508,10 @@ async fn sign_agent(
         return Err(ClusterError::UnknownRequest);
     }
     let allowed = allow_signing(server, request).await;
-    if allowed.is_ok() && !mesh::ca::may_sign_now(server) {
-        return Ok(CallOutcome::Mesh(MeshOutcome::NotNow));
-    }
     let issued = match allowed {
+        Ok(()) if !mesh::ca::may_sign_now(server) => {
+            return Ok(CallOutcome::Mesh(MeshOutcome::NotNow));
+        }
         Ok(()) => issue(server, request).await,
         Err(error) => Err(error),
     };
@@ -561,7 +569,11 @@ async fn add_node(
     shared_token: &Caller,
     node_id: &str,
 ) -> Result<(), AgentRefusal> {
-    let CertificateRequest { node, caller, .. } = request;
+    let CertificateRequest {
+        node,
+        caller: new_secret,
+        ..
+    } = request;
     let cluster: &dyn Cluster = server;
     let token_rows = cluster
         .read(query::acl(AclQuery::OwnToken), Read::of(shared_token))
@@ -572,7 +584,8 @@ async fn add_node(
     let may_add = token_rows.iter().flat_map(AclRow::grants).any(|grant| {
         matches!(grant, Grant::Link { kind: AclKind::Policy, name, .. } if is_new_node_policy(name))
     });
-    if !may_add || !is_uuid(caller.expose()) {
+    // A secret that is not a UUID gets the same refusal as a missing policy.
+    if !may_add || !is_uuid(new_secret.expose()) {
         return Err(format!("auto_encrypt.token lacks the policy {NEW_NODE_POLICY}").into());
     }
     refuse_server_name(server, node)?;
@@ -603,6 +616,7 @@ async fn add_node(
                 return Ok(());
             }
             Outcome::Refused(refusal) => return Err(refusal.to_string().into()),
+            // The outcome is `Done` if the token already exists, so the name is taken.
             _ => {}
         }
     }

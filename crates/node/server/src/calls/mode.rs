@@ -2,7 +2,8 @@
 //!
 //! The mode matters during a migration from or to Consul. A serving cluster accepts writes. One on
 //! standby accepts none except restores. A withdrawn one also hides its servers from Consul's
-//! agents, by changing their gossip tags.
+//! agents, by changing their gossip tags. The mode belongs to the whole cluster, whereas
+//! `serve_consul_agents` is a setting of one server.
 //!
 //! Invariant: the cluster does not start serving while one of Consul's servers may still run.
 
@@ -64,7 +65,7 @@ enum ModeRefusal {
         "the pool has Consul's client agents, but the server {0:?} would not answer them: set \
          serve_consul_agents = true there, and restart it"
     )]
-    NotServing(String),
+    IgnoresConsulAgents(String),
     #[error("a server runs an earlier version, which has no standby: upgrade it first")]
     EarlierVersion,
     #[error(
@@ -193,6 +194,7 @@ async fn carry_out(
         ..Write::default()
     };
     let outcome = server.propose(command, write).await?;
+    // The state refuses this command only if some server is too old to understand it.
     if let Outcome::Refused(_) = outcome {
         return Ok(Err(ModeRefusal::EarlierVersion));
     }
@@ -200,10 +202,11 @@ async fn carry_out(
     if mode != Mode::Standby
         && let Some(pool) = pool
     {
-        let serves = mode == Mode::Serving;
-        await_tags(pool, serves).await;
+        let is_cluster_serving = mode == Mode::Serving;
+        await_tags(pool, is_cluster_serving).await;
+        // The command's outcome is a flag that says whether the mode was different before.
         let has_mode_changed = outcome == Outcome::Flag(true);
-        if serves && has_mode_changed {
+        if is_cluster_serving && has_mode_changed {
             pool.send_event(NEW_LEADER_EVENT.to_owned(), pool.name().as_bytes().to_vec())
                 .await;
         }
@@ -245,7 +248,10 @@ async fn prepare_pool(
 
 /// Returns the Consul servers that agents must stop using. If `change` makes this cluster take over
 /// (`Mode::Serving`), these are all of them. Otherwise they are those that the operator has listed
-/// as stopped.
+/// as stopped. `probe` then checks that they really have stopped.
+///
+/// A takeover is refused here if a living Consul server is not listed as stopped, or if one of
+/// Tribune's servers would not answer Consul's client agents.
 fn stopped_servers<'a>(
     change: &ModeChange,
     census: &'a PoolCensus,
@@ -263,13 +269,13 @@ fn stopped_servers<'a>(
     {
         return Err(ModeRefusal::NotNamed(name.to_owned()));
     }
-    let not_serving = tribune_servers
+    let ignoring_server = tribune_servers
         .iter()
         .find(|server| server.alive && !server.serves_consul_agents);
-    if let Some(server) = not_serving
+    if let Some(server) = ignoring_server
         && !census.consul_clients.is_empty()
     {
-        return Err(ModeRefusal::NotServing(server.name.clone()));
+        return Err(ModeRefusal::IgnoresConsulAgents(server.name.clone()));
     }
     Ok(consul_servers.collect())
 }
@@ -294,20 +300,20 @@ async fn probe(
             .iter()
             .any(|tribune| tribune.alive && tribune.address == address.to_string())
     };
-    let error = match server.address {
-        None => ErrorKind::AddrNotAvailable,
-        Some(address) if is_taken(address) => return Ok(()),
-        Some(address) => match connect(address).await {
-            Ok(_) => {
-                return Err(ModeRefusal::StillAnswers {
-                    name: server.name.clone(),
-                    address,
-                });
-            }
-            Err(error) => error.kind(),
-        },
+    let Some(address) = server.address else {
+        // A server without a known address counts as unreachable.
+        return require_stopped(&server.name, ErrorKind::AddrNotAvailable, change);
     };
-    require_stopped(&server.name, error, change)
+    if is_taken(address) {
+        return Ok(());
+    }
+    match connect(address).await {
+        Ok(_) => Err(ModeRefusal::StillAnswers {
+            name: server.name.clone(),
+            address,
+        }),
+        Err(error) => require_stopped(&server.name, error.kind(), change),
+    }
 }
 
 async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
@@ -409,9 +415,9 @@ fn census(server: &Server) -> PoolCensus {
 /// Lists Tribune's servers for the response of `operator/mode`. `raft_members` contains the names
 /// of the servers that take part in Raft.
 ///
-/// A failed server is left out if this cluster has removed it, or if it never joined any cluster.
-/// Otherwise `tribune migrate` would mistake it for a server of a second Tribune cluster, as it
-/// does with any listed server that is not a Raft member.
+/// A failed server is listed only if it is a Raft member, or may belong to another cluster. The
+/// reason is that `tribune migrate` takes any listed server that is not a Raft member for a server
+/// of a second Tribune cluster.
 fn reported_servers(members: &Members, own_name: &str, raft_members: &[&str]) -> Vec<ModeServer> {
     let mut reported = servers(members);
     reported.retain(|server| {
@@ -424,8 +430,8 @@ fn reported_servers(members: &Members, own_name: &str, raft_members: &[&str]) ->
     reported
 }
 
-/// False if the gossip tag of the member `name` shows that it has no cluster, or that it is in the
-/// same cluster as the member `own_name`.
+/// True if gossip tags show that the members `name` and `own_name` are in different clusters, or
+/// leave that open. A member whose tag says that it has no cluster is in no other one.
 fn may_be_in_other_cluster(members: &Members, name: &str, own_name: &str) -> bool {
     let tag = cluster_tag(members, name);
     if tag == ClusterTag::Empty {
@@ -457,9 +463,8 @@ fn mode_server(member: &Member) -> Option<ModeServer> {
         address: server_address(member)?.to_string(),
         name: member.name.to_string(),
         alive: member.status != MemberStatus::Failed,
-        // `offered` is true if Consul's agents treat this node as a server. Checking for the
-        // `TRIBUNE_ROLE` tag rules out a pool with a gossip label. Consul's agents cannot join such
-        // a pool, and its members do not set the tag.
+        // `offered` is true if Consul's agents treat this node as a server. Only pools that they
+        // can join use the tag `TRIBUNE_ROLE`, so without it the node is offered to nobody.
         offered: tags.get(ROLE) == Some(ROLE_SERVER) && tags.get(TRIBUNE_ROLE).is_some(),
         serves_consul_agents: tags.get(SERVES_CONSUL).is_some(),
     })
@@ -499,7 +504,7 @@ mod tests {
                 Serving,
                 "a",
                 false,
-                Err(ModeRefusal::NotServing("s".to_owned())),
+                Err(ModeRefusal::IgnoresConsulAgents("s".to_owned())),
             ),
             (Withdrawn, "b", false, Ok(vec!["b"])),
             (Withdrawn, "unknown", false, Ok(vec![])),

@@ -64,9 +64,9 @@ impl Candidate {
         !self.found.instances.is_empty() && self.rank == FailoverRank::Normal
     }
 
-    /// True if this result should be used instead of `earlier`, which comes before it in the
-    /// failover order. An empty `earlier` is always replaced. Otherwise this result must have
-    /// instances, and they must be in a better condition (a lower `FailoverRank`).
+    /// True if this result should be used instead of `earlier`, the best one that has arrived so
+    /// far. An empty `earlier` is always replaced. Otherwise this result must have instances, and
+    /// they must be in a better condition (a lower `FailoverRank`).
     fn replaces(&self, earlier: &Candidate) -> bool {
         if earlier.found.instances.is_empty() {
             return true;
@@ -95,6 +95,7 @@ pub(super) async fn call(
     let result = execute(server, request, caller, consistency, purpose).await?;
     Ok(match call {
         ServerCall::Execute(..) => CallOutcome::Executed(result.map(|(execution, _)| execution)),
+        // DNS lookups and proxies need the `Dependencies` too, which only this variant has.
         _ => CallOutcome::ExecutedForWatch(result),
     })
 }
@@ -121,21 +122,22 @@ async fn execute(
             definition_read,
         )
         .await?;
-    let mut query = match &*rows {
+    let mut definition = match &*rows {
+        // A successful `Resolve` has exactly one row. A missing query is an error.
         Ok(rows) => rows.first().map(PreparedRow::query).unwrap_or_default(),
         Err(error) => return Ok(Err(error.clone())),
     };
     // A query with a peer can only come from a Consul snapshot. Refuse it, because answering with
     // the local service of the same name would return the wrong instances.
-    if !query.service.peer.is_empty() {
+    if !definition.service.peer.is_empty() {
         let message = "Tribune has no cluster peering: remove Peer from the query";
         return Ok(Err(PreparedError::Invalid(message.to_owned())));
     }
-    query.service.connect |= request.connect;
+    definition.service.connect |= request.connect;
 
     // A token that is stored in the query takes precedence over the caller's.
-    let caller = Caller::from(query.token.expose()).or(caller);
-    let service = &query.service;
+    let caller = Caller::from(definition.token.expose()).or(caller);
+    let service_query = &definition.service;
     let read = Read {
         consistency,
         source: Source::Http,
@@ -143,18 +145,26 @@ async fn execute(
     };
     let home_target = QueryTarget {
         datacenter,
-        service: service.service.clone(),
+        service: service_query.service.clone(),
     };
-    let at_home = candidate(home, &home_target, service, read.clone(), purpose).await?;
+    let at_home = candidate(home, &home_target, service_query, read.clone(), purpose).await?;
     let mut dependencies = Dependencies {
         definitions: rows.shared().answer().index,
         targets: vec![(home_target, Some(at_home.index))],
-        connect: service.connect,
+        connect: service_query.connect,
     };
     let mut found = if at_home.ends_failover() {
         at_home.found
     } else {
-        fail_over(server, service, &read, purpose, at_home, &mut dependencies).await
+        fail_over(
+            server,
+            service_query,
+            &read,
+            purpose,
+            at_home,
+            &mut dependencies,
+        )
+        .await
     };
 
     let seed = random_u64();
@@ -162,7 +172,7 @@ async fn execute(
         shuffle(&mut found, seed);
     }
     if found.datacenter == server.datacenter
-        && let Some(node) = near(server, request, service, &read).await?
+        && let Some(node) = near(server, request, service_query, &read).await?
     {
         sort_from(server.view.coordinates(), &node, &mut found.instances);
     }
@@ -179,7 +189,7 @@ async fn execute(
     let last_contact_ms = contact.known_leader.then_some(contact.last_contact_ms);
     Ok(Ok((
         Execution {
-            dns_ttl: query.dns.ttl,
+            dns_ttl: definition.dns.ttl,
             last_contact_ms,
             ..found
         },
@@ -216,6 +226,7 @@ async fn candidate(
         ..service_read.clone()
     });
     let response = cluster.ask(wanted.query.into(), read.clone()).await?;
+    // A query for instances always gets this kind of body, so the error is only a stand-in.
     let Body::Catalog(CatalogBody::Instances(registered)) = &response.answer().body else {
         return Err(ClusterError::AnswerTooLong);
     };
@@ -228,10 +239,10 @@ async fn candidate(
     if purpose == Purpose::Upstream {
         let mut behind_proxies = None;
         if has_proxies(&instances) {
-            let service = cluster.read(query::instances(service_read), read).await?;
-            let is_filtered = service.shared().answer().is_filtered;
+            let service_instances = cluster.read(query::instances(service_read), read).await?;
+            let is_filtered = service_instances.shared().answer().is_filtered;
             let subset = None;
-            behind_proxies = ServiceBehindProxies::new(&service, is_filtered, subset);
+            behind_proxies = ServiceBehindProxies::new(&service_instances, is_filtered, subset);
         }
         rank = Endpoints::new(&instances, behind_proxies, query.only_passing).rank_in_query();
     }
@@ -299,6 +310,7 @@ async fn fail_over(
     let order = failover_order(query, federation.home(), &others);
     let ask = |target: QueryTarget| async move {
         let cluster = federation.cluster(&target.datacenter).await?;
+        // If that datacenter does not know the token, `or_anonymous` asks again without one.
         or_anonymous(&read.caller, |caller| {
             let read = Read {
                 caller,

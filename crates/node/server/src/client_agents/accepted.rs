@@ -91,6 +91,7 @@ struct NewAgent {
 
 impl NewAgent {
     async fn serve(self, mut connection: ClientConnection) -> io::Result<()> {
+        // The server port runs on another tokio runtime. Let this one drive the socket from now on.
         connection.stream.move_here()?;
         let (greeting, hop) = match &connection.first {
             FirstMessage::Greeting(greeting, hop) => (greeting.clone(), *hop),
@@ -118,10 +119,13 @@ impl NewAgent {
         } = connection;
         let serve = async {
             // The agent may ask this server to relay its connection to another datacenter.
-            if let Some(Hop::To(address)) = hop {
+            if let Some(Hop::To(relay_target)) = hop {
                 let settings = &self.server.profile.calls;
                 return Box::pin(datacenter_tunnel::pass_on(
-                    settings, stream, &greeting, address,
+                    settings,
+                    stream,
+                    &greeting,
+                    relay_target,
                 ))
                 .await;
             }
@@ -129,6 +133,7 @@ impl NewAgent {
             frame::write_frame(&mut stream, &welcome).await?;
             serve_agent(self.server, self.memory, stream, process).await
         };
+        // Serve the agent until a change of the TLS settings forbids its connection.
         session.while_allowed(Box::pin(serve)).await
     }
 

@@ -133,7 +133,8 @@ impl Agent {
     }
 
     /// Refuses a request if the agent's unanswered requests already use too much memory. The lower
-    /// the `priority` of the request, the sooner it is refused.
+    /// the `priority` of the request, the sooner it is refused. Only reads and writes are checked
+    /// here. Other requests have only the hard limit of `reserve`.
     fn admit(&self, priority: Priority) -> Result<(), ClusterError> {
         let used = AGENT_BYTES_MAX - self.requests.available_permits();
         if priority.has_room(used, AGENT_BYTES_MAX) {
@@ -245,6 +246,8 @@ impl AgentConnection {
         };
         let bytes = work.len();
         let work = agent_message::decode(&work);
+        // Note the sender now, because every write is converted to `WriteOf` below. On the wire,
+        // only older secondaries send `WriteOf`, and newer ones send `WriteIfOwner`.
         let sender = match work {
             Ok(AgentWork::WriteOf(..)) => WriteSender::EarlierSecondary,
             Ok(AgentWork::WriteIfOwner(..)) => WriteSender::Secondary,
@@ -273,6 +276,8 @@ impl AgentConnection {
                 return;
             }
             Ok(work) => {
+                // `answered` tells the state which of the agent's writes will not be retried: those
+                // whose number is at most this value.
                 let own_origin = Origin {
                     process: self.agent.process,
                     sequence: number,
@@ -282,12 +287,12 @@ impl AgentConnection {
             }
         };
 
-        let Some(memory) = self.agent.reserve(&work, bytes) else {
+        let Some(reservation) = self.agent.reserve(&work, bytes) else {
             return handler.fail(ClusterError::Overloaded).await;
         };
         let remaining = Duration::from_millis(remaining_ms);
         let task = self.tasks.spawn(async move {
-            handler.run(work, sender, remaining, memory).await;
+            handler.run(work, sender, remaining, reservation).await;
             number
         });
         self.running.insert(number, task);
@@ -318,12 +323,15 @@ struct RequestHandler {
 
 impl RequestHandler {
     /// Carries out `work`, and answers it. `remaining` is how much longer the agent will wait.
+    ///
+    /// Every caller goes through `of_client_agent`, which makes one that claims to be a server
+    /// anonymous.
     async fn run(
         self,
         work: AgentWork,
         sender: WriteSender,
         remaining: Duration,
-        memory: RequestMemory,
+        reservation: RequestMemory,
     ) {
         match work {
             // These variants never get here. `AgentConnection::start` handles the first four
@@ -349,12 +357,14 @@ impl RequestHandler {
                 self.finish(timeout(remaining, call).await, Reply::Called)
                     .await;
             }
-            AgentWork::Read(read) => self.read(read, Source::Http, remaining, memory).await,
-            AgentWork::OwnRead(read) => self.read(read, Source::Agent, remaining, memory).await,
+            AgentWork::Read(read) => self.read(read, Source::Http, remaining, reservation).await,
+            AgentWork::OwnRead(read) => {
+                self.read(read, Source::Agent, remaining, reservation).await
+            }
             AgentWork::WriteOf(origin, command, mut write) => {
                 write.caller = write.caller.of_client_agent();
                 write.client = Some(self.agent.address);
-                let writing = self.write(command, write, origin, sender, memory);
+                let writing = self.write(command, write, origin, sender, reservation);
                 self.finish(timeout(remaining, writing).await, Reply::Written)
                     .await;
             }
@@ -370,7 +380,10 @@ impl RequestHandler {
             AgentWork::SignalOf(caller, signal) => {
                 let server = self.agent.server.clone();
                 let caller = caller.of_client_agent();
-                let change = until_done(async move { server.signal(signal, caller).await }, memory);
+                let change = until_done(
+                    async move { server.signal(signal, caller).await },
+                    reservation,
+                );
                 self.finish(timeout(remaining, change).await, Reply::Signalled)
                     .await;
             }
@@ -382,7 +395,7 @@ impl RequestHandler {
         read: AgentRead,
         source: Source,
         remaining: Duration,
-        memory: RequestMemory,
+        reservation: RequestMemory,
     ) {
         let AgentRead {
             query,
@@ -395,6 +408,7 @@ impl RequestHandler {
         };
         let after = Index(after);
         let caller = caller.of_client_agent();
+        // `after` is the index that the agent already has, or 0 for a read that does not block.
         let is_blocking = after.0 > 0;
         let wait = is_blocking.then_some(Wait {
             index: after,
@@ -431,6 +445,7 @@ impl RequestHandler {
             Err(_) => {}
             Ok(Err(error)) => self.fail(error).await,
             Ok(Ok(answer)) => {
+                // An answer's index is at least 1, so only a blocking query can be unchanged.
                 let is_unchanged =
                     answer.answer().index <= after && permissions() == permissions_before;
                 if is_unchanged {
@@ -440,7 +455,7 @@ impl RequestHandler {
                 }
             }
         }
-        drop(memory);
+        drop(reservation);
     }
 
     async fn write(
@@ -449,7 +464,7 @@ impl RequestHandler {
         write: Write,
         origin: Origin,
         sender: WriteSender,
-        memory: RequestMemory,
+        reservation: RequestMemory,
     ) -> Result<Outcome, ClusterError> {
         self.agent
             .admit(Priority::of_write(&command, write.source))?;
@@ -457,7 +472,7 @@ impl RequestHandler {
         let writing = async move {
             crate::request_routing::write(&server, command, write, Some(origin), sender).await
         };
-        until_done(writing, memory).await
+        until_done(writing, reservation).await
     }
 
     /// Runs a query. `seen_at` is the newest log position that the agent has seen.
@@ -500,8 +515,8 @@ impl RequestHandler {
         }
         // Acquiring the permit cannot fail, because the semaphore is never closed.
         let _permit = self.agent.long_answer.acquire().await;
-        let memory = self.agent.memory.answers.clone();
-        let rows = spawn_blocking(move || answer.encoded_for_agents(Some(&memory))).await;
+        let answer_budget = self.agent.memory.answers.clone();
+        let rows = spawn_blocking(move || answer.encoded_for_agents(Some(&answer_budget))).await;
         self.send_encoded(rows.unwrap_or(Err(ClusterError::AnswerTooLong)))
             .await;
     }
@@ -548,11 +563,9 @@ impl RequestHandler {
     }
 
     fn status_frame(&self) -> Vec<u8> {
-        // Build the header before reading the status. Both name the leader, and the agent refreshes
-        // the status only when a later header names a different one.
-        //
-        // In the opposite order, an election between the two steps would pair a new header with an
-        // old status. The agent would then keep that old status.
+        // Build the header before reading the status, so that the status is never the older of the
+        // two. The agent refreshes its status only when a header names a new leader. It would keep
+        // an old status that arrived with the new leader's header.
         let head = self.head(Content::Reply);
         let reply = Reply::Status(Box::new(self.agent.server.status()));
         frame::of_parts(&head, &agent_message::encode(&reply))
@@ -585,8 +598,8 @@ impl RequestHandler {
         self.agent.frames.send(self.frame(content, rest)).await;
     }
 
-    /// Sends encoded changes to a subscribed agent if that is possible without waiting, and returns
-    /// whether it did.
+    /// Frames encoded changes for a subscribed agent, and passes them to `Frames::send_now`.
+    /// Returns false if they cannot be sent without waiting.
     ///
     /// Every `STATUS_INTERVAL_S` seconds, the cluster's status is sent along with the changes. The
     /// agent then need not poll for the status, which would cost two more packets and wake a
@@ -626,15 +639,15 @@ impl RequestHandler {
     }
 }
 
-/// Runs `work` to completion on its own task, and holds `memory` until then. The replica keeps
+/// Runs `work` to completion on its own task, and holds `reservation` until then. The replica keeps
 /// working on a request even if the agent has disconnected, so its memory must stay reserved.
 async fn until_done<T: Send + 'static>(
     work: impl Future<Output = Result<T, ClusterError>> + Send + 'static,
-    memory: RequestMemory,
+    reservation: RequestMemory,
 ) -> Result<T, ClusterError> {
     let done = tokio::spawn(async move {
         let result = work.await;
-        drop(memory);
+        drop(reservation);
         result
     });
     done.await.unwrap_or(Err(ClusterError::Stopping))

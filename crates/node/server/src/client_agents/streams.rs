@@ -54,6 +54,7 @@ async fn follow(
 ) -> Result<(), ClusterError> {
     let agent = &handler.agent;
     let bytes = u32::try_from(query.len() + STREAM_FIXED_BYTES).unwrap_or(u32::MAX);
+    // `agent.streams` is this agent's budget, and `agent.memory.streams` that of all agents.
     let _agent_memory = agent
         .streams
         .try_acquire_many(bytes)
@@ -64,12 +65,14 @@ async fn follow(
         .try_acquire_many(bytes)
         .map_err(|_| ClusterError::Overloaded)?;
 
+    // Rarely used futures are boxed, so that the task of an idle stream stays small.
     let (mut reader, single_service) = Box::pin(begin(handler, query)).await?;
     let service_to_seal = if wants_seals { single_service } else { None };
     let sends_seals = service_to_seal.is_some();
     if !sends_seals {
         // This task has no signed instance list to send after each batch of changes. So let the
-        // changes go straight to the agent's connection, without waking this task.
+        // changes go straight to the agent's connection, without waking this task. `reader.next`
+        // then yields only the batches that could not be sent at once.
         let handler = handler.clone();
         reader.send_directly(Arc::new(move |rows| handler.send_now(rows)));
     }
@@ -121,7 +124,7 @@ async fn begin(
 }
 
 async fn send_seal(handler: &RequestHandler, service: &ServiceName, caller: &Caller) {
-    if let Some((signature, seal)) = signed_seal(&handler.agent.server, service, caller) {
+    if let Some((seal, signature)) = signed_seal(&handler.agent.server, service, caller) {
         handler.reply(&Reply::Seal(seal, signature)).await;
     }
 }
@@ -131,7 +134,7 @@ async fn send_seal(handler: &RequestHandler, service: &ServiceName, caller: &Cal
 ///
 /// Returns `None` if this server's state may be outdated, or if the caller may not read the whole
 /// catalog.
-fn signed_seal(server: &Server, service: &ServiceName, caller: &Caller) -> Option<(Bytes, Seal)> {
+fn signed_seal(server: &Server, service: &ServiceName, caller: &Caller) -> Option<(Seal, Bytes)> {
     let contact = server.contact();
     let role = server.shared.role();
     let view = server.shared.view();
@@ -149,5 +152,5 @@ fn signed_seal(server: &Server, service: &ServiceName, caller: &Caller) -> Optio
         .saturating_sub(contact.last_contact_ms);
     let seal = Seal::of(&view, service, at_ms)?;
     let signature = signatures::sign(view.connect().active()?, &seal)?;
-    Some((signature, seal))
+    Some((seal, signature))
 }

@@ -115,9 +115,9 @@ impl Inbox {
     pub async fn process(&self) {
         loop {
             self.delivered.notified().await;
-            // Process the queued messages on this thread, by running Raft and the state machine. If
-            // another thread is already running them, this does not wait, and the messages are
-            // processed later.
+            // Take a *turn*: run Raft and the state machine on this thread, to process the queued
+            // messages. If another thread is already running them, this does not wait, and the
+            // messages are processed later.
             self.replica.turns.take();
         }
     }

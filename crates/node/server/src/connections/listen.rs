@@ -129,6 +129,7 @@ impl ServerPort {
                 .entry(address.ip())
                 .or_insert_with(|| Arc::new(Semaphore::new(ADDRESS_HANDSHAKES_MAX)));
             let is_port_full = connections.len() >= PORT_CONNECTIONS_MAX;
+            // The map holds one reference, and each open connection of the address holds another.
             let is_address_full = Arc::strong_count(address_handshakes) > ADDRESS_CONNECTIONS_MAX;
             if is_port_full || is_address_full {
                 tracing::debug!(%address, "too many connections to the server port");
@@ -164,12 +165,12 @@ impl ServerPort {
             let _total_permit = limits.total.acquire().await;
             let accepted = self.peers.access.accept(socket).await?;
             self.accepted.incr();
+            // `None` stands for a Consul agent, whose connection is served elsewhere.
             let Some(mut open) = accepted else {
                 return Ok(None);
             };
             self.greet(&mut open).await.map(|work| Some((open, work)))
         };
-        // The handshake yields `None` for a Consul agent, whose connection is served elsewhere.
         let Some((open, work)) = timeout(HANDSHAKE_TIME_MAX, handshake).await?? else {
             return Ok(());
         };
@@ -185,6 +186,7 @@ impl ServerPort {
                 session.while_allowed(Box::pin(receive)).await
             }
             Work::Snapshots => {
+                // `is_proven` says that the peer has proved that it knows the gossip key.
                 let serve = self.snapshots.serve(&mut stream, is_proven);
                 session.while_allowed(Box::pin(serve)).await
             }

@@ -137,6 +137,7 @@ impl Peers {
         let mut old_peers = std::mem::take(&mut *peers);
         for (id, address) in servers {
             let old_peer = old_peers.remove(id);
+            // The flag survives a change of address. `keep_found` checks the new address later.
             let is_found = old_peer.as_ref().is_some_and(|peer| peer.is_found);
             let at_same_address = old_peer.filter(|peer| peer.address == *address);
             let mut peer = at_same_address.unwrap_or_else(|| Peer::dial(self, *id, address));
@@ -153,7 +154,8 @@ impl Peers {
             if peer.is_listed {
                 // The consensus core has forgotten everything about this peer, but the peer is
                 // still in the gossip pool. Open a new connection, so that the peer identifies
-                // itself again and the core learns about it anew.
+                // itself again and the core learns about it anew. The new `Peer` starts as not
+                // listed.
                 peer = Peer::dial(self, id, &peer.address);
                 peer.is_found = true;
             }
@@ -175,7 +177,8 @@ impl Peers {
 
     /// Records that the server with Raft id `id` was reached at `address`, and keeps connections to
     /// it. A different server that was known at that address is removed, unless it was requested
-    /// through `keep_listed`.
+    /// through `keep_listed`. A server that is already known keeps its address, which only
+    /// `keep_listed` changes.
     pub fn add_found(self: &Arc<Self>, id: u64, address: &str) {
         let mut peers = self.by_id();
         for (known_id, peer) in peers.iter_mut() {

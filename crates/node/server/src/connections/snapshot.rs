@@ -128,6 +128,7 @@ impl SnapshotTransfers {
             let index = request.try_get_u64_le()?;
             let term = request.try_get_u64_le()?;
             let offset = request.try_get_u64_le()?;
+            // The length was checked above, so only an old, shorter request ends here.
             let may_copy = match request.try_get_u64_le() {
                 Ok(requester) => self.access.snapshot_readers().contains(&requester),
                 // A request in the first version of the protocol has no Raft id. Allow it if this
@@ -170,8 +171,10 @@ impl SnapshotTransfers {
         // Download one snapshot at a time, because the storage layer supports only one unfinished
         // download.
         let _guard = self.download_lock.lock().await;
+        // The partial file outlives a broken connection, so that a new one resumes at its offset.
         let mut download = None;
         let mut connection = None;
+        // The failure count and the back-off both start again after each received part.
         let mut failures_in_a_row = 0;
         let mut retry = Retry::new(RETRY_DELAY_MAX);
         loop {
@@ -219,6 +222,7 @@ impl SnapshotTransfers {
         offset: u64,
     ) -> Result<SnapshotPart, FetchError> {
         let RemoteSnapshot { index, term, .. } = snapshot;
+        // Only a server of Tribune's first version skips the proof of the gossip key (`is_proven`).
         let OpenConnection {
             stream, is_proven, ..
         } = match connection {

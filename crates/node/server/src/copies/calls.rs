@@ -68,9 +68,11 @@ async fn carry_out(
             keys,
             write,
         } => {
+            // Other datacenters send this call without a token. It returns no rows.
             purge_progress::await_write(server, &source, &keys, write).await?;
             CopyOutcome::Done
         }
+        // Lists the datacenters that a purge of the history of `keys` may not have reached.
         CopyCall::Unreached(keys) => {
             permissions().await?.require(Resource::Key.read(&keys))?;
             CopyOutcome::Unreached(purge_progress::unreached(server, &keys, &caller).await)
@@ -131,13 +133,14 @@ pub async fn replication_tokens(server: &Server, caller: &Caller) -> Vec<u64> {
 /// primary. If the old primary is reachable, it is asked to give up its role.
 ///
 /// A forced promotion takes effect before this function returns. Otherwise, a background task
-/// completes it.
+/// completes it. The result is the report of the checks, whether or not a promotion follows.
 async fn promote(
     server: &Server,
     caller: &Caller,
     permissions: &Permissions,
     options: PromoteOptions,
 ) -> Result<Promotion, CallError> {
+    // A promotion needs the tracking of writes, which begins once all servers support it.
     if !server.view().copies().has_begun() {
         let name = &server.profile.datacenter;
         return Err(format!("{name} has servers before version 0.5: see `tribune members`").into());
@@ -162,10 +165,13 @@ async fn promote(
     if promotion::is_outdated(current.context(), &report) {
         return Err(PRIMARY_CHANGED.into());
     }
+    // There is no claim if this datacenter is already the primary, and the others agree.
     let Some(claim) = promotion::claim(current.context(), &peers) else {
         return Ok(report);
     };
     let old_primary = &report.previous;
+    // The old primary is reachable, so ask it to step down. An unforced promotion returns in this
+    // block. A forced one goes on to take over, whatever the old primary answers.
     if promotion::is_planned(current.context(), &peers) {
         match hand_over(server, old_primary, &claim, caller).await {
             Ok(()) if !options.is_forced => {
@@ -175,7 +181,7 @@ async fn promote(
             Ok(()) => {
                 // The operator may have forced this promotion because the replication token is
                 // broken. If fetching the old primary's last changes fails with that token, try the
-                // operator's token.
+                // operator's token. `current` is outdated by now, but supplies only the token.
                 let has_caught_up =
                     reconcile::catch_up(server, old_primary, &current.context().token()).await;
                 if !has_caught_up {
@@ -299,8 +305,8 @@ async fn hand_over(
 
 /// Records in this datacenter's state that `claim.primary` is the new primary datacenter.
 async fn follow_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
-    // Each iteration first checks whether the new primary is already recorded. After a successful
-    // write, the following iteration therefore returns.
+    // Only the check at the start of an iteration detects success, whoever made the write. So a
+    // write that succeeds in the last iteration is still reported as a failure.
     for _ in 0..ATTEMPTS_MAX {
         let current = CurrentContext::of(server);
         if current.context().claim() == Some(claim) {

@@ -112,11 +112,12 @@ impl ScopeCopy<'_> {
                 }
                 () = until_outdated(POLL_INTERVAL), if is_interruptible => FollowInput::Woken,
             },
-            // The datacenter that we replicate from runs an older version of Tribune, which cannot
+            // "Earlier" means that the source runs an earlier version of Tribune, which cannot
             // report only what has changed. So read all of its rows.
             FollowStep::AskEarlier(waits_for_change) => {
                 let remote: Arc<dyn Cluster> = link(server, source).await.map_err(source_error)?;
                 let index = follower.status().index;
+                // Cutting this wait short is always harmless, because all rows are read afterwards.
                 if waits_for_change {
                     tokio::select! {
                         changed = rolling_upgrade::change(&*remote, scope, &token, index) => {
@@ -152,6 +153,8 @@ impl ScopeCopy<'_> {
                         "cannot revoke the tokens of ended logins"
                     );
                 }
+                // Success and failure need not be told apart. A deletion that worked comes back
+                // through replication, and the others are sent again.
                 FollowInput::RevocationsSent
             }
             FollowStep::Pause(time) => {

@@ -1,7 +1,8 @@
 //! Finds out whether a *purge*, which erases old values from the KV history, has reached the other
 //! datacenters that replicate those keys. Normal replication carries the purge there, so this
 //! module only waits and reports. `unreached` runs in the datacenter that has purged, and asks each
-//! other datacenter to run `await_write`.
+//! other datacenter to run `await_write`. The state records a purge as a write, called an
+//! *erasure*.
 
 use std::time::Duration;
 
@@ -32,6 +33,7 @@ pub(super) async fn unreached(server: &Server, keys: &Key, caller: &Caller) -> V
         )
         .await
         {
+            // The datacenter has none of the purged values.
             Ok(Ok(None)) => return None,
             Ok(Ok(Some(reason))) => reason,
             _ => "it does not answer. If it has a copy, it erases them when it is back".to_owned(),
@@ -56,6 +58,7 @@ async fn why_unreached(
 ) -> Result<Option<String>, ClusterError> {
     let remote = link(server, name).await?;
     let view = server.view();
+    // The tracking of writes begins once all servers of this datacenter support it.
     let tracks_writes = view.copies().has_begun();
     if tracks_writes {
         let source = server.profile.datacenter.clone();
@@ -65,11 +68,13 @@ async fn why_unreached(
             keys,
             write: view.last_erasure(),
         };
+        // `AwaitWrite` needs no token, unlike the key prefixes in the `Report` below.
         match remote
             .call(ServerCall::Copies(Box::new(call)), Caller::Anonymous)
             .await
         {
             Ok(CallOutcome::Failed(reason)) => return Ok(Some(reason)),
+            // The remote server is too old for this call, so use the fallback below.
             Err(ClusterError::UnknownRequest) => {}
             Ok(_) => return Ok(None),
             Err(error) => return Err(error),
@@ -99,6 +104,7 @@ pub(super) async fn await_write(
     write: EpochIndex,
 ) -> Result<(), &'static str> {
     let wanted = CopyScope::Keys(keys.clone());
+    // `wait_briefly_while` returns true if the condition has become false in time.
     let has_arrived =
         wait_briefly_while(|| is_any_copy_behind(server, source, &wanted, write)).await;
     if has_arrived {
@@ -122,11 +128,13 @@ fn is_any_copy_behind(
 ) -> bool {
     let current = CurrentContext::of(server);
     let copies = current.view.copies();
+    // `sources` lists each set of replicated rows, with the datacenter that it is fetched from.
     for (scope, direct_source) in current.context().sources() {
         let Some(CopyScope::Keys(common_prefix)) = scope.shared_with(wanted) else {
             continue;
         };
         let is_behind = if direct_source == source {
+            // `knows` uses the row id only to find the scope, so a prefix works like a key.
             !copies.seen(&scope).knows(&RowId::Key(common_prefix), write)
         } else {
             // This prefix is not replicated directly from the datacenter `source`, so there is no
@@ -134,6 +142,7 @@ fn is_any_copy_behind(
             // through a third datacenter. In that case, assume that `write` has arrived, unless
             // replication is failing or has not started.
             let stream = copies.streams().get(&scope);
+            // `upstream` lists the datacenters from which `direct_source` replicates in turn.
             let comes_from_source =
                 stream.is_some_and(|stream| stream.upstream.iter().any(|name| name == source));
             comes_from_source

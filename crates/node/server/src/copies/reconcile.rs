@@ -5,6 +5,8 @@
 //! (a *survey*), fetching their last changes before a promotion (*catching up*), and writing.
 //!
 //! The loop also runs one *follower* task for each *scope*, a set of rows that is copied together.
+//! A *promotion* makes a datacenter the primary, and its *claim* is the record that announces this.
+//! The state's *ownership* record holds the primary's name and the latest claim.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -59,6 +61,8 @@ pub(super) async fn run(server: Server) {
             has_new_members,
         );
         logger.report(&server, current.context());
+        // `has_begun` is false until all servers support the tracking of writes. Nothing wakes this
+        // loop when they do, so it keeps polling until then.
         let is_quiet = current.view.copies().has_begun() && is_alone(&server, current.context());
         drop(current);
         let has_changed_state = carry_out(&server, step).await;
@@ -66,9 +70,7 @@ pub(super) async fn run(server: Server) {
             continue;
         }
 
-        // If there are no other datacenters (`is_quiet`), sleep for longer, but wake up when the
-        // WAN gossip pool changes. If there are others, poll often, and do not wait for changes of
-        // the pool.
+        // A datacenter that is alone sleeps for longer, but wakes when the WAN gossip pool changes.
         let pause = if is_quiet {
             ALONE_INTERVAL
         } else {
@@ -83,6 +85,7 @@ pub(super) async fn run(server: Server) {
         tokio::select! {
             () = sleep(pause) => {}
             () = state(&server).changed.notified() => {}
+            // A result of false disables this branch, and the other two keep waiting.
             true = has_pool_changed => {}
         }
     }
@@ -133,6 +136,7 @@ async fn carry_out(server: &Server, mut step: ReconcileStep) -> bool {
 /// Fetches and stores the ACL data and configuration entries that the datacenter `peer` has and
 /// this one lacks. This runs before this datacenter becomes the primary. Returns false if it fails.
 pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> bool {
+    // `owned_scopes` are the data that the primary owns: ACLs and configuration entries.
     let scopes = CurrentContext::of(server).context().owned_scopes();
     let results = join_all(scopes.map(|scope| catch_up_scope(server, peer, scope, token))).await;
     for error in results.iter().filter_map(|result| result.as_ref().err()) {
@@ -149,6 +153,7 @@ pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> boo
     let current = CurrentContext::of(server);
     let context = current.context();
     let has_primary_roots = context.view.mesh_ca().primary.is_some();
+    // A former primary already has roots of the trust domain: its own.
     let has_roots = !context.settings.has_mesh || context.was_primary() || has_primary_roots;
     has_roots && results.iter().all(Result::is_ok)
 }
@@ -216,6 +221,8 @@ pub(super) async fn federation_status(
     };
     match timeout(DIAL_LONGEST, ask).await {
         Ok(Ok(CallOutcome::Copies(CopyOutcome::FederationStatus(Some(status))))) => Ok(*status),
+        // The status is `None` while any server there is too old to track writes. An older server
+        // does not know the call at all.
         Ok(Ok(_) | Err(ClusterError::UnknownRequest)) => Err(NoStatus::EarlierVersion),
         _ => Err(NoStatus::Unanswered),
     }
@@ -282,6 +289,8 @@ fn announce(server: &Server, context: ServerContext<'_>) {
     let mut errors = statuses.values().filter_map(|status| status.error.as_ref());
     let has_bad_token = errors.any(CopyError::is_about_token);
     drop(statuses);
+    // Configuration entries count as shared once the state has recorded which datacenter is the
+    // primary (`ownership`). A datacenter that has always been alone has no such record.
     let shares_entries = context.settings.has_mesh && context.view.copies().ownership().is_some();
     let has_shared_rows = context.settings.has_acl || shares_entries;
     let announcement = Announcement {
@@ -378,6 +387,8 @@ impl ChangeLogger {
         let obstacle = lock(&state(server).reconciler)
             .obstacle()
             .map(str::to_owned);
+        // `ignored_setting` warns if `primary_datacenter` names this datacenter, but a later
+        // promotion has overridden it.
         let obstacle = obstacle.or_else(|| context.ignored_setting());
         if let Some(reason) = &obstacle
             && obstacle != self.obstacle

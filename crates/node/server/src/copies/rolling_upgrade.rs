@@ -48,13 +48,15 @@ pub(super) async fn change(
     Ok(())
 }
 
-/// Reads all rows that `scope` selects from `source`, the datacenter that is being replicated.
+/// Reads all rows that `scope` selects from `source`, the datacenter that is being replicated. The
+/// result is named `EarlierRows` after the earlier versions of Tribune whose queries it uses.
 pub(super) async fn rows(
     source: &dyn Cluster,
     scope: &CopyScope,
     token: &Caller,
 ) -> Result<EarlierRows, CopyError> {
     match scope {
+        // Tokens are always read. `tribune_federation` drops those that are not to be replicated.
         CopyScope::Access | CopyScope::Policies => {
             read_acl_rows(source, token).await.map_err(source_error)
         }
@@ -105,6 +107,7 @@ async fn read_config_entries(
     let rows = source
         .read(query::entries(EntryQuery::Copies), Read::of(token))
         .await?;
+    // The ids of the CA roots identify the source, because a new cluster generates new roots.
     let trust = source.read(query::trust(), Read::of(token)).await?;
     Ok(EarlierRows {
         rows: rows.iter().cloned().map(CopiedRow::Entry).collect(),
@@ -129,7 +132,10 @@ async fn read_keys(
     let origin = source
         .read(query::keys_origin(prefix.clone()), Read::of(token))
         .await;
+    // `of` compares the first key of both reads. If they differ, the cluster may have been replaced
+    // in between, and `origin.cluster` is empty.
     let origin = origin.map_err(source_error)?.of(&rows);
+    // The token may have had fewer permissions during the first read than during the second.
     if rows.shared().answer().is_filtered {
         return Err(CopyError::Denied(
             "it cannot read all keys of the prefix".to_owned(),
@@ -143,6 +149,7 @@ async fn read_keys(
     Ok(EarlierRows {
         rows: rows.iter().cloned().map(CopiedRow::Key).collect(),
         origins: vec![origin.cluster],
+        // `start_index` is the index of the last restore or recovery, or 1 if there was none.
         is_restored: origin.start_index > 1,
         index: rows.shared().answer().index,
     })

@@ -6,7 +6,7 @@
 //! reports about its log: its position, and the writes that it has seen.
 //!
 //! Keeping the copy's rows overwrites those of the source. So that is refused unless the heads show
-//! that no newer write would be undone.
+//! that no newer write would be undone. An operator who names the rows overrides this check.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -35,7 +35,8 @@ struct ScopeHeads {
     source_head: SourceHead,
     /// The name and report of every other datacenter, apart from the one that we replicate from. An
     /// error in fetching the reports is ignored, unless a row of this data is about to be
-    /// overwritten.
+    /// overwritten. The list is empty if the operator has named the rows, because it is not checked
+    /// then.
     peer_heads: Result<Vec<(String, SourceHead)>, SettleError>,
 }
 
@@ -65,7 +66,8 @@ pub(super) async fn settle(
     let (mut current, mut chosen) = choose(server, permissions, settlement)?;
     if settlement.keep == Side::Copy {
         let mut heads = Vec::new();
-        let is_for_all_rows = settlement.names.is_empty();
+        // By naming rows, the operator confirms that they may overwrite newer versions.
+        let checks_heads = settlement.names.is_empty();
         for (scope, stream) in current.view.copies().streams() {
             // `chosen` has the conflicting rows that the operator wants to resolve. Skip replicated
             // data that contains none of them. But if `chosen` is empty, skip nothing: replication
@@ -74,7 +76,7 @@ pub(super) async fn settle(
                 continue;
             }
             let source = stream.settings.source.clone();
-            let peer_heads = if is_for_all_rows {
+            let peer_heads = if checks_heads {
                 heads_of_other_copies(server, scope, &source, caller).await
             } else {
                 Ok(Vec::new())
@@ -92,13 +94,16 @@ pub(super) async fn settle(
         // ceased to. So look up again which rows to resolve.
         (current, chosen) = choose(server, permissions, settlement)?;
         for scope_heads in heads {
-            if is_for_all_rows && has_chosen_row(&scope_heads.scope, &chosen) {
+            if checks_heads && has_chosen_row(&scope_heads.scope, &chosen) {
                 check_heads(&current, &chosen, scope_heads)?;
             }
         }
+        // The source must also get the policies and roles that the chosen rows link to, and its
+        // configuration entries must remain valid.
         settle::check_links(current.context(), &chosen)?;
         settle::check_entries(current.context(), &chosen)?;
     } else {
+        // The local rows are replaced. That must not delete a policy or role that is still linked.
         settle::check_users(current.context(), &chosen)?;
     }
 
@@ -207,10 +212,13 @@ async fn await_changes(
     };
     let answer = answer
         .map_err(|error| outdated_copy(source, &format!("{}{advice}", source_error(error))))?;
+    // There is no answer if the source does not track writes, as in an older version.
     let answer = answer.ok_or_else(|| outdated_copy(source, &CopyError::NoLineage))?;
 
     let wanted = answer.head.position;
+    // Log positions are comparable only within one epoch of the source's log.
     let has_arrived = || cursor().is_some_and(|at| at.epoch == wanted.epoch && at >= wanted);
+    // `has_news` is false if nothing in `scope` has changed since the cursor.
     let has_caught_up = wait_briefly_while(|| answer.has_news && !has_arrived()).await;
     if has_caught_up {
         Ok(answer.head)
@@ -248,6 +256,7 @@ async fn heads_of_other_copies(
         let wait_index = None;
         let request = follow::changes(server, &name, query, caller, wait_index);
         match timeout(DIAL_LONGEST, request).await {
+            // `answer` is `None` if the datacenter is too old to answer.
             Ok(Ok(answer)) => Ok(answer.map(|answer| (name, answer.head))),
             Ok(Err(ClusterError::Denied(Denial::Disabled))) => Ok(None),
             Ok(Err(ClusterError::Denied(denial))) => Err(SettleError::Token(name, denial)),
@@ -255,6 +264,7 @@ async fn heads_of_other_copies(
         }
     };
     let answers = join_all(names.into_iter().map(ask)).await;
+    // Drop the datacenters that gave `Ok(None)`, and fail at the first error.
     answers.into_iter().filter_map(Result::transpose).collect()
 }
 

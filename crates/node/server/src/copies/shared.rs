@@ -50,6 +50,8 @@ pub struct Announcement {
 
 impl CopiesState {
     pub fn new(settings: Settings) -> CopiesState {
+        // Whether configuration entries are shared depends on the state, which is not known yet.
+        // The replication loop updates the announcement once it runs.
         let primary = settings.has_acl.then(|| settings.primary.clone());
         CopiesState {
             settings: ArcSwap::from_pointee(settings),
@@ -83,6 +85,8 @@ impl CopiesState {
         if view.copies().is_only_here(id) {
             return true;
         }
+        // Replication with an older version records no conflicts in the state. It lists such rows
+        // in its error instead.
         lock(&self.statuses)
             .values()
             .any(|status| match &status.error {

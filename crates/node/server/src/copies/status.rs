@@ -1,9 +1,12 @@
 //! Computes the status of replication between datacenters, for the datacenter reports, the
-//! diagnosis, `/v1/acl/replication` and the metrics. All four build on `condition`, so they agree.
+//! diagnosis, `/v1/acl/replication` and the metrics. All four get the lag and the main failure from
+//! `condition`, and add what their format has room for.
 //!
 //! A *copy* is a set of rows that this datacenter replicates from another one, its *source*. The
 //! copy's *scope* says which rows: access control, the mesh's configuration entries, or the keys
-//! with one prefix. Only keys can have a source other than the primary datacenter.
+//! with one prefix. Only keys can have a source other than the primary datacenter. A row that
+//! differs from the source's is a *conflict* or *difference*. Either an operator must settle it, or
+//! it is a *revocation*: a token that was revoked here, and that the primary has yet to delete.
 
 use std::time::Duration;
 
@@ -54,6 +57,7 @@ fn condition(
     let follows_primary = !matches!(scope, CopyScope::Keys(_));
     let copy_error = status.and_then(|status| status.error).map(|error| {
         let text = error.text(permissions);
+        // There is advice if a promotion has overridden the setting `primary_datacenter`.
         match current.context().ignored_setting() {
             Some(advice) if follows_primary => format!("{text}; {advice}"),
             _ => text,
@@ -81,7 +85,8 @@ fn condition(
 }
 
 /// Summarises the replicated rows in `scope` that differ from those in the original datacenter.
-/// Names the rows only if the caller may read them.
+/// Names the rows only if the caller may read them. The summary covers both the rows to settle and
+/// the pending revocations.
 fn differences_summary(
     current: &CurrentContext,
     scope: &CopyScope,
@@ -93,7 +98,8 @@ fn differences_summary(
 }
 
 /// Returns the value of the `Prefix` field that identifies this set of rows in a datacenter's
-/// replication status.
+/// replication status. Only keys have a real prefix. ACL data, with tokens (`Access`) or without
+/// (`Policies`), has an empty one, and configuration entries have a reserved name.
 fn prefix(scope: &CopyScope) -> String {
     match scope {
         CopyScope::Access | CopyScope::Policies => String::new(),
@@ -192,6 +198,8 @@ pub(crate) fn states(server: &Server) -> Vec<CopyState> {
     let mut states = Vec::new();
     for (scope, source) in current.context().sources() {
         let Condition { lag, failure } = condition(server, &current, &scope, &source, None);
+        // A diagnosis lists as differences only the rows that an operator must settle. Revocations
+        // need no such action, so they are reported as a failure.
         let revocations = differences::summary_of_revocations(&current.view, &scope);
         states.push(CopyState {
             subject: subject(&scope),
@@ -239,6 +247,7 @@ fn should_report_primary(server: &Server, current: &CurrentContext) -> bool {
     if !current.settings.has_mesh {
         return false;
     }
+    // A claim is the record that some datacenter was promoted to primary.
     let has_moved = current.context().was_primary() || current.context().claim().is_some();
     has_moved || is_disputed(server, current) == Some(true)
 }
@@ -300,6 +309,8 @@ pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> Replicat
     response.role_index = status.index.0;
     response.token_index = if has_all_tokens { status.index.0 } else { 0 };
     response.last_success_ms = status.last_success_ms;
+    // The last error stays visible after replication has recovered. `set_error` below replaces its
+    // text only if there is a current failure or difference.
     if let Some((at_ms, reason)) = status.last_error {
         response.last_error_ms = at_ms;
         response.error = reason.text(permissions);

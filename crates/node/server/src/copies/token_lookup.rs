@@ -1,5 +1,6 @@
 //! Looks up a token in the primary datacenter when a request in a secondary uses a token that has
-//! not been copied yet.
+//! not been copied yet. To *copy* is to replicate from the primary, and `CopyScope::Access` stands
+//! for the replicated ACL data.
 
 use std::sync::Arc;
 
@@ -42,8 +43,11 @@ pub async fn prepare(
     let caller = &read.caller;
     let context = current.context();
     // A read that another datacenter has forwarded is marked as `Source::Agent`. Do not forward it
-    // again, because it could travel in a loop.
+    // again, because it could travel in a loop. `Caller::Server` is not forwarded either, because
+    // the primary would treat it as anonymous.
     let may_forward = read.source != Source::Agent && *caller != Caller::Server;
+    // Forward a read of a token that is missing here, if token replication is off (`lacks_tokens`)
+    // although this datacenter has copied the primary's other ACL data (`has_acl_copies`).
     if let Query::Acl(AclQuery::Get(AclKind::Token, id)) = query
         && may_forward
         && !context.is_primary()
@@ -85,6 +89,7 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
         detail: CopyDetail::OwnToken,
     };
     loop {
+        // The tracking of writes begins once all servers here support it. Each `?` below gives up.
         let tracks_writes = server.view().copies().has_begun();
         let answer = if tracks_writes {
             let no_wait = None;
@@ -112,6 +117,7 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
             let current = CurrentContext::of(server);
             let step = match &answer {
                 Some(answer) => token_lookup::step(current.context(), answer),
+                // `earlier_step` handles the token from an earlier version of Tribune.
                 None => token_lookup::earlier_step(current.context(), legacy_token.as_ref()?),
             };
             match step {
@@ -123,6 +129,7 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
                     if is_stored {
                         return Some(());
                     }
+                    // A concurrent write has changed the state, so the answer may be outdated.
                     break;
                 }
             }

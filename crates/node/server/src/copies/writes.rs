@@ -39,6 +39,7 @@ pub fn needs_route(server: &Server, command: &Command, caller: &Caller) -> bool 
     if matches!(command, Command::Acl(_)) {
         return true;
     }
+    // Only commands that may write keys are refused for touching a replicated prefix.
     let may_write_keys = !matches!(command, Command::Session(_) | Command::Catalog(_));
     let has_replicated_keys = || !state(server).settings.load().key_sources.is_empty();
     if may_write_keys && has_replicated_keys() {
@@ -49,7 +50,11 @@ pub fn needs_route(server: &Server, command: &Command, caller: &Caller) -> bool 
 
 /// Applies a write in this datacenter, or forwards it to the primary datacenter if it changes rows
 /// that are replicated from there. While the role of primary passes to another datacenter, a
-/// client's write is retried for up to `MOVE_WAIT_MAX`.
+/// client's write is retried for up to `MOVE_WAIT_MAX`. The argument `write` holds the options,
+/// such as the caller.
+///
+/// Only this function waits and retries. `attempt` chooses where the write goes, and `pass_on`
+/// follows redirects.
 pub async fn write(
     server: &Server,
     mut command: Command,
@@ -77,6 +82,7 @@ pub async fn write(
             return Ok(outcome);
         };
         match sender {
+            // The secondary that forwarded the write tries the named owner itself.
             WriteSender::Secondary => return Ok(outcome),
             // The write was refused because it did not reach the primary datacenter. Other commands
             // are retried below, but a change to configuration entries was computed from the
@@ -84,7 +90,8 @@ pub async fn write(
             // computes the change again.
             _ if matches!(command, Command::Entries(_)) => return Ok(outcome),
             WriteSender::Client if Instant::now() < until => sleep(POLL_INTERVAL).await,
-            _ => {
+            // The client has waited long enough, or the sender cannot decode `NotOwner`.
+            WriteSender::Client | WriteSender::EarlierSecondary => {
                 return Ok(refused(format!(
                     "the datacenters disagree about which is the primary, and {primary:?} was \
                      named last: see `tribune operator datacenters`"
@@ -105,7 +112,8 @@ fn deleted_auth_method<'a>(command: &'a Command, outcome: &Outcome) -> Option<&'
 }
 
 /// Decides whether a write must be applied in this datacenter, in the primary or in both, and makes
-/// one attempt to apply it.
+/// one attempt to apply it. `command` is mutable because routing makes a token local if a
+/// secondary's server creates it. That change persists across retries.
 async fn attempt(
     server: &Server,
     command: &mut Command,
@@ -115,6 +123,7 @@ async fn attempt(
 ) -> Result<Outcome, ClusterError> {
     let (route, primary) = {
         let current = CurrentContext::of(server);
+        // A row is this datacenter's own if it exists here, but never existed in the source.
         let is_own = |id: &_| state(server).is_own(&current.view, id);
         (
             route(current.context(), command, &write.caller, &is_own),
@@ -142,6 +151,7 @@ async fn attempt(
         // A write that another datacenter has forwarded is never forwarded again.
         _ if sender != WriteSender::Client => Ok(Outcome::Refused(Refusal::NotOwner(primary))),
         Route::Primary => pass_on(server, primary, command, write, origin).await,
+        // The write deletes a row that the primary never had. Other secondaries may have it too.
         Route::PrimaryAndHere => {
             let outcome = write_here().await?;
             // Send the write to the primary too, but ignore an error or a timeout there. The client

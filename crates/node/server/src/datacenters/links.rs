@@ -36,7 +36,10 @@ const ASK_TIME_MAX: Duration = DIAL_TIME_MAX
     .saturating_add(Duration::from_secs(1));
 /// Replication between datacenters is reported as broken if it lags by more than this many seconds.
 const LAG_S_MAX: u64 = 15;
-/// The stages of opening a connection to a server, in the order in which they happen.
+/// The key prefix with which `ServerCall::Report` covers everything that is replicated.
+const ALL_PREFIXES: &str = "";
+/// The stages of opening a connection to a server, in the order in which they happen. `test_peer`
+/// relies on `Link` being ordered in the same way.
 const STAGES: [Link; 3] = [Link::Port, Link::Tls, Link::Key];
 
 /// The direction in which a link between two datacenters is tested.
@@ -271,7 +274,9 @@ async fn within_dial_time<T>(dial: impl Future<Output = io::Result<T>>) -> io::R
     dialled.unwrap_or_else(|_| Err(io::Error::other("it does not answer")))
 }
 
-/// The stage of opening a connection at which `error` occurred.
+/// The stage of opening a connection at which `error` occurred. The handshake fails with
+/// `PermissionDenied` for a wrong gossip key or a refused TLS setup, and only the first is an
+/// `OtherKey`.
 fn broken_stage(error: &io::Error) -> Link {
     if OtherKey::is_cause_of(error) {
         Link::Key
@@ -290,7 +295,7 @@ fn own_node_name(server: &LocalServer<'_>) -> String {
 }
 
 /// Asks the server at `address` to test its connections to the datacenter `direction.to`, and
-/// returns its results.
+/// returns its results. That server is in `direction.from`, and this one is in `home`.
 async fn ask_server(
     access: &PortAccess,
     direction: Direction<'_>,
@@ -303,6 +308,7 @@ async fn ask_server(
         node: format!("a server of {home}"),
         datacenter: direction.from.to_owned(),
     };
+    // Only a connection that crosses datacenters announces a `Hop`.
     let hop = (direction.from != home).then_some(Hop::FromServer);
     if let Some(refusal) = greet(&mut stream, &greeting, hop).await? {
         return Err(io::Error::other(refusal));
@@ -330,7 +336,7 @@ async fn test_data(
         let federation = server.federation.as_ref().ok_or(ClusterError::Stopping)?;
         let remote = federation.cluster(outbound.to).await?;
         let permissions = remote.permissions(caller.clone(), Consistency::Stale);
-        let report = remote.call(ServerCall::Report(String::new()), caller.clone());
+        let report = remote.call(ServerCall::Report(ALL_PREFIXES.to_owned()), caller.clone());
         match tokio::join!(report, permissions) {
             (Ok(CallOutcome::Report(report)), permissions) => Ok((report, permissions.err())),
             (outcome, _) => Err(outcome.err().unwrap_or(ClusterError::UnknownRequest)),
@@ -340,7 +346,7 @@ async fn test_data(
     // because this call requires `operator:read` here.
     let local_report = match server
         .cluster
-        .call(ServerCall::Report(String::new()), Caller::Server)
+        .call(ServerCall::Report(ALL_PREFIXES.to_owned()), Caller::Server)
         .await
     {
         Ok(CallOutcome::Report(report)) => report,
@@ -372,11 +378,12 @@ async fn test_data(
         .wan
         .map(|(pool, _)| pool.members_in(outbound.to))
         .unwrap_or_default();
+    // `LocalServer::primary` is set exactly if ACLs are enabled.
     let has_acl_here = server.primary.is_some();
     let has_acl_there = members.iter().any(has_acl);
-    // Check that both datacenters name the same primary. A datacenter with ACLs disabled normally
-    // counts as having no primary (""). The exception is when both have ACLs disabled and both
-    // report a primary, as they may for the mesh.
+    // Check that both datacenters name the same primary. One without ACLs counts as having none
+    // (""), so that different values of `acl.enabled` show up as a disagreement. If neither has
+    // ACLs, they are compared only if both report a primary, as they may for the mesh.
     let are_both_set = !local_report.primary.is_empty() && !remote_report.primary.is_empty();
     let compares_without_acl = are_both_set && !has_acl_here && !has_acl_there;
     let primary_here = if has_acl_here || compares_without_acl {

@@ -22,7 +22,8 @@ const LINK_TESTS_MAX: usize = 32;
 pub(super) struct LocalServer<'a> {
     pub cluster: &'a dyn Cluster,
     pub datacenter: &'a str,
-    /// The name of the primary datacenter, or `None` if access control is disabled.
+    /// The name of the primary datacenter, or `None` if access control is disabled. It is `None`
+    /// then even if the mesh has a primary.
     pub primary: Option<String>,
     pub raft_id: u64,
     pub view: View,
@@ -92,6 +93,8 @@ pub(super) async fn remove(server: &LocalServer<'_>, name: &str) -> Result<(), R
     }
     let (pool, _) = server.wan.ok_or(RemovalError::Unknown)?;
     let members = pool.members_in(name);
+    // The CA may still keep old roots for a datacenter that has left the pool. Accept such a name,
+    // because the caller then removes it from the CA with `ledger::forget`.
     let ca_ledger = server.view.connect().ledger();
     let is_known_to_mesh_ca = ca_ledger.datacenters.contains_key(name);
     if members.is_empty() && !is_known_to_mesh_ca {

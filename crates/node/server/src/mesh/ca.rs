@@ -3,7 +3,8 @@
 //! The primary datacenter signs the certificates of services (*leaves*) with its root. A secondary
 //! signs them with a key of its own, for which the primary has issued an intermediate certificate.
 //! When a root is replaced (*rotated*), the old root *cross-signs* the new one, so that proxies
-//! which know only the old root accept the new leaves.
+//! which know only the old root accept the new leaves. A secondary stores the primary's roots and
+//! that certificate in `MeshCa::primary`, which is `None` in an established primary.
 
 use std::fmt::Display;
 use std::sync::PoisonError;
@@ -147,6 +148,8 @@ pub(super) async fn configure(
 
     let is_key_or_root_changed =
         new.private_key != old.private_key || new.root_cert != old.root_cert;
+    // Without a private key, the active root stays. `check` has refused a `RootCert` that lacks its
+    // key.
     let root = if is_key_or_root_changed && !new.private_key.is_empty() {
         let active_root = rotation::active_root(&view)?;
         Some(new.new_root(active_root).map_err(|error| failed(&error))?)
@@ -320,11 +323,11 @@ pub(super) async fn store(
 /// storing that root, and until then it keeps signing as a secondary.
 pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshError> {
     let view = newest_view(server).await?;
-    let can_inherit =
-        server.context().context().is_primary() && view.system().level >= LEVEL_COPIES;
+    let can_inherit = super::is_primary(server) && view.system().level >= LEVEL_COPIES;
     if !can_inherit {
         return Ok(view);
     }
+    // A new primary that still holds its predecessor's roots has no root of its own yet.
     let Some(trust) = &view.mesh_ca().primary else {
         return Ok(view);
     };
@@ -340,7 +343,8 @@ pub(super) fn rotation_spread(server: &dyn MeshHost) -> Duration {
 }
 
 /// The interval between two signatures at the configured rate. A rate of 0 means no limit: its
-/// reciprocal is infinite, so the conversion fails and the interval is zero.
+/// reciprocal is infinite, so the conversion fails and the interval is zero. The cap of ten seconds
+/// matches the lowest rate that an operator may set, 0.1 per second.
 fn signing_interval(settings: &CaSettings) -> Duration {
     Duration::try_from_secs_f64(settings.leaves_per_s.recip())
         .unwrap_or_default()
@@ -388,16 +392,18 @@ pub(super) async fn sign_leaf(
     let trust = view.trust();
     check_host_names(&view, service, host_names)?;
 
-    // A secondary signs with the intermediate certificate that the primary has issued for its key.
+    // The key is always that of `local_root`. A secondary pairs it with the intermediate
+    // certificate from the primary. A former primary that has none yet still uses its own root,
+    // which belongs to the trust domain.
     let current = server.context();
     let signing_certificate = match &view.mesh_ca().primary {
-        Some(trust) => trust.chain.first(),
+        Some(from_primary) => from_primary.chain.first(),
         None if current.context().is_primary() || current.context().was_primary() => {
             Some(&local_root.root_cert)
         }
         None => None,
     };
-    let Some((signing_certificate, root)) = signing_certificate.zip(trust.active()) else {
+    let Some((signing_certificate, trusted_root)) = signing_certificate.zip(trust.active()) else {
         let last_error = server.mesh().last_root_error();
         let reason = last_error
             .as_ref()
@@ -407,7 +413,7 @@ pub(super) async fn sign_leaf(
         );
     };
 
-    let spec = leaf_spec(server, &view, &root.root_cert, request);
+    let spec = leaf_spec(server, &view, &trusted_root.root_cert, request);
 
     // Record that the root must be kept for as long as this certificate is valid.
     ledger::hold_root(server, &view, LeafKind::Service).await;
@@ -487,6 +493,7 @@ pub(super) async fn sign_intermediate(
     request: &[u8],
 ) -> Result<MeshOutcome, MeshError> {
     let view = signing_view(server).await?;
+    // This datacenter still depends on an earlier primary's roots.
     if view.mesh_ca().primary.is_some() {
         return Err("the new primary has no root yet: all its servers need this version".into());
     }

@@ -1,5 +1,6 @@
 //! Writes the CA's ledger, which records how long each root is still needed, and asks other
-//! datacenters which roots they have and need. See ADR 8.
+//! datacenters which roots they have and need. See ADR 8. `ca::context` bundles the CA's state and
+//! settings, whereas `server.context()` tells which datacenter is the primary.
 
 use std::time::Duration;
 
@@ -57,6 +58,7 @@ pub(super) async fn survey(
         .into_iter()
         .flatten()
         .collect_map();
+    // In the primary, these commands record which datacenters have received the active root.
     let commands = datacenters::writes_to_confirm(ca::context(server, &server.state()), &reports);
     write(server, commands).await?;
     Ok(reports)
@@ -106,6 +108,7 @@ pub(super) async fn copy_from_primary(
         secondary,
         report: &report,
     };
+    // These commands copy the primary's record of which datacenter has received which root.
     let commands = datacenters::writes_to_copy(
         ca::context(server, &server.state()),
         &server.wan_datacenters(),
@@ -131,6 +134,7 @@ pub(crate) async fn forget(
     }
     let call = MeshCall::ForgetDatacenter(name.to_owned());
     match ask_datacenter(server, current.context().primary(), call, caller).await {
+        // A primary that is too old to know this call has no list of datacenters to update.
         Ok(_) | Err(MeshError::Cluster(ClusterError::UnknownRequest)) => {}
         Err(error) => tracing::warn!(
             datacenter = name,

@@ -57,7 +57,8 @@ pub(super) trait MeshHost: Cluster {
     /// Waits briefly until all servers support the mesh. Returns false if one still runs an earlier
     /// version.
     fn await_upgrade(&self) -> BoxFuture<'_, bool>;
-    /// This server's settings, state and role at this moment.
+    /// This server's settings, state and role at this moment. The result owns that data, and its
+    /// own `context` method lends it out as a `ServerContext`.
     fn context(&self) -> CurrentContext;
     /// The names of this datacenter and of all others that this server knows of.
     fn datacenter_names(&self) -> BTreeSet<String>;
@@ -139,9 +140,12 @@ pub(super) fn call(
     Box::pin(async move {
         let until = Instant::now() + MOVE_WAIT_MAX;
         loop {
+            // Forwarded calls and writes depend on which datacenter is the primary (the owner), so
+            // wait while that is unclear. Other calls are answered locally.
             if is_passed_on || matches!(call, MeshCall::Write(_)) {
                 server.await_owner(until).await;
             }
+            // The secondary that forwarded the call gets this error, and retries in its own loop.
             if is_passed_on && !is_primary(server) {
                 return not_primary_error(server).into_outcome();
             }
@@ -274,7 +278,8 @@ async fn store_as_primary(
 }
 
 /// Validates a write against the current configuration entries, and proposes it. Starts again if a
-/// concurrent write has changed the entries between those two steps.
+/// concurrent write has changed the entries between those two steps. Returns `NotNow` if the
+/// write's `cas` index does not match. `Written` lists the changed entries, and may be empty.
 fn store<'a>(
     server: &'a dyn MeshHost,
     permissions: &'a tribune_state::Permissions,
@@ -317,7 +322,8 @@ fn store<'a>(
 }
 
 /// Validates a write without storing it. Validation is expensive, so dry runs take the same lock as
-/// real writes. They then run one at a time, and cannot occupy all cores.
+/// real writes. They then run one at a time, and cannot occupy all cores. `Written` lists the
+/// entries that would change.
 async fn dry_run(
     server: &dyn MeshHost,
     permissions: &tribune_state::Permissions,
@@ -349,6 +355,8 @@ async fn check(
     };
     let domain = &server.mesh().settings.domain;
     let datacenters = server.datacenter_names();
+    // `entries` has moved into the blocking task. The current state serves here only to exempt the
+    // hosts that a gateway already has.
     for row in command.iter().flat_map(|command| &command.put) {
         gateway::check_hosts(server.state().entries(), row, domain, &datacenters)
             .map_err(|error| error.to_string())?;
@@ -365,7 +373,9 @@ fn changed_keys(command: &EntryCommand) -> Vec<EntryKey> {
         .collect()
 }
 
-/// Forwards a call to the datacenter `primary`, which refuses it if it is not the primary.
+/// Forwards a call to the datacenter `primary`, which refuses it if it is not the primary. Unlike
+/// `ask_datacenter`, this sets no time limit of its own: a forwarded write may have to wait for the
+/// primary's lock.
 async fn ask_primary(
     server: &dyn MeshHost,
     primary: &str,

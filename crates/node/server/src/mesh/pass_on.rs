@@ -39,9 +39,7 @@ pub(super) async fn write(
         // Return `NotPrimary` only because that error makes the caller retry. The retry then stores
         // the write locally.
         EntryRoute::Here => {
-            return Err(MeshError::NotPrimary(
-                server.mesh().settings.datacenter.clone(),
-            ));
+            return Err(super::not_primary_error(server));
         }
         EntryRoute::Primary => return write_at_primary.await,
         // The write deletes a configuration entry that the primary never had. Tell the primary
@@ -53,8 +51,9 @@ pub(super) async fn write(
         // The write deletes an entry that has different content here and in the primary. Delete it
         // in the primary first, and keep the local entry if the primary cannot be asked.
         EntryRoute::PrimaryThenHere => match write_at_primary.await {
-            // The primary refuses to delete an intention that it does not have. Ignore that,
-            // because the intention may exist in this datacenter, and must then be deleted below.
+            // The primary refuses to delete an intention (a part of a `service-intentions` entry)
+            // that it does not have. The intention may exist here, so go on. A refusal is only a
+            // message, so other refusals are ignored too.
             Ok(_) | Err(MeshError::Refused(_)) => {}
             Err(error) => return Err(error),
         },
@@ -79,7 +78,7 @@ async fn send_to_primary(
     let state_before = server.state();
     let primary = server.context().context().primary().to_owned();
     let ask = async {
-        let write = with_index_of(server, &primary, write.clone(), &caller).await?;
+        let write = with_primary_index(server, &primary, write.clone(), &caller).await?;
         ask_primary(server, &primary, MeshCall::Write(write), caller.clone()).await
     };
     let outcome = match ask.await {
@@ -103,13 +102,15 @@ async fn send_to_primary(
 
 /// Translates the `cas` index of a write, because each datacenter has its own indexes. If `cas`
 /// matches the local entry, it is replaced by the primary's index of that entry, or by an index
-/// that cannot match if the primary's entry differs.
-async fn with_index_of(
+/// that cannot match if the primary's entry differs. A `cas` that does not match locally is
+/// forwarded unchanged, and the primary compares it with its own index.
+async fn with_primary_index(
     server: &dyn MeshHost,
     primary: &str,
     mut write: EntryWrite,
     caller: &Caller,
 ) -> Result<EntryWrite, MeshError> {
+    // `cas` is a mutable reference into `write`.
     let Some((EntryKey { kind, name }, cas)) = write.condition() else {
         return Ok(write);
     };

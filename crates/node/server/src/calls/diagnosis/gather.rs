@@ -70,12 +70,13 @@ async fn current_leader_facts(server: &Server) -> LeaderFacts {
 
 async fn ask_leader(server: &Server) -> LeaderFacts {
     let asked_at_s = now_s();
-    let (members, failures, calls) = tokio::join!(
+    let (members, failures, failing_calls) = tokio::join!(
         ask(server, Signal::Members { is_stale: false }),
         ask(server, Signal::Failures),
         ask(server, Signal::Calls(PairSelection::Failing)),
     );
-    if let Ok(SignalOutcome::Calls(list)) = &calls {
+    // The reply about failing calls between services also carries the leader's time.
+    if let Ok(SignalOutcome::Calls(list)) = &failing_calls {
         let request_span_s = asked_at_s..=now_s();
         update_clock_offset(server, &request_span_s, list.now_s.cast_signed());
     }
@@ -86,11 +87,12 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
             SignalOutcome::Members(members) => Ok(health_of(&members)),
             _ => Err(UncheckedReason::OldServers),
         }),
+        // The leader's failures are the reports of nodes that cannot apply their keys.
         refusals: failures.and_then(|outcome| match outcome {
             SignalOutcome::Reports(reports, _) => Ok(reports),
             _ => Err(UncheckedReason::OldServers),
         }),
-        calls: calls.and_then(|outcome| match outcome {
+        calls: failing_calls.and_then(|outcome| match outcome {
             SignalOutcome::Calls(list) => Ok(calls::troubled(&server.view(), &list.pairs)),
             _ => Err(UncheckedReason::OldServers),
         }),
@@ -246,6 +248,8 @@ fn consul(server: &Server) -> ConsulFacts {
     ConsulFacts {
         living_servers: census.living_servers().map(str::to_owned).collect_set(),
         could_elect: census.consul_quorum == ConsulQuorum::Electable,
+        // `were_met` says that one of our servers has seen another cluster's servers in the pool.
+        // They count even if this server does not see them.
         has_failed_servers: others.were_met
             || census.consul_servers.iter().any(|server| !server.is_alive),
         preferred_servers: others.preferred,

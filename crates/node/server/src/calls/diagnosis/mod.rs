@@ -83,6 +83,7 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     let began = Instant::now();
     let basis = current_basis(server);
     let term_before = server.shared.role().term;
+    // If the last round found no leader either, this one does not wait for an election.
     let mut leader_facts = gather::leader_facts(server, memory.was_leaderless).await;
     let terms = Terms {
         before: term_before,
@@ -97,6 +98,7 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     let was_leaderless = leader_facts.absence.is_some();
 
     let server = server.clone();
+    // `checks` caches the health checks that matter for a diagnosis, until the catalog changes.
     let mut checks = memory.checks.clone();
     let mut history = memory.history.clone();
     let work = move || {
@@ -167,6 +169,7 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
         value: count_as_f64(count),
     };
     let mut gauges = vec![gauge("unchecked", "unknown", diagnosis.unchecked.len())];
+    // Only an agent that reaches no server reports `NoServers`, so a server never has it.
     for kind in ProblemKind::ALL
         .iter()
         .filter(|kind| **kind != ProblemKind::NoServers)
@@ -187,6 +190,8 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
 fn is_fresh(round: &Round, server: &Server) -> bool {
     let age = round.made_at.elapsed();
     let basis = current_basis(server);
+    // The mode says whether the cluster accepts writes. Only its change ends a round at once. Other
+    // changes can be frequent, so they end it only after the minimum age below.
     if age >= ROUND_AGE_MAX || round.basis.mode != basis.mode {
         return false;
     }
