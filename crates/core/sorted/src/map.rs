@@ -101,6 +101,7 @@ impl<K, V> SortedMap<K, V> {
         // `compare` never returns `Equal`, so the search ends just after the last key for which
         // `is_low` is true.
         let (Ok(at) | Err(at)) = self.search_by(compare);
+        // A search never ends at the start of a later chunk, so offset 0 means that no key is low.
         let offset = at.offset.checked_sub(1)?;
         Some(self.entry_at(Position { offset, ..at }))
     }
@@ -300,8 +301,10 @@ impl<K, V> SortedMap<K, V> {
         let chunk = self.chunk_mut(*at);
         let entry = chunk.remove(at.offset);
         if chunk.is_empty() {
+            // The entry was alone, so `at.offset` is 0. `at` now names the start of the next chunk.
             self.chunks.remove(at.chunk);
         } else if at.chunk > 0 && self.should_merge_with_next(at.chunk - 1) {
+            // This chunk is appended to the previous one, so its entries move behind that one's.
             at.chunk -= 1;
             at.offset += self.chunk_mut(*at).len();
             self.merge_with_next(at.chunk);

@@ -92,8 +92,8 @@ impl Replica {
             ..hello
         });
         let writes = Writes::new(Admission::new(entropy, config.wall_ms, config.acl.clone()));
-        let mut leader = Leader::new(writes);
-        leader.pool.may_have_stale_catalog = config.was_down_long;
+        let mut leader_tasks = Leader::new(writes);
+        leader_tasks.pool.may_have_stale_catalog = config.was_down_long;
         let state = ReplicaState {
             log,
             membership: Membership::new(hello),
@@ -102,7 +102,7 @@ impl Replica {
                 reads,
                 early,
             },
-            leadership: Leadership::new(leader, Lease::new(clock.election_timeout())),
+            leadership: Leadership::new(leader_tasks, Lease::new(clock.election_timeout())),
             clock,
             clock_skew: ClockSkew::default(),
             role: Role::default(),
@@ -183,6 +183,10 @@ impl Replica {
     }
 
     /// Sets the monotonic clock and the wall clock, and reacts if either of them has jumped.
+    ///
+    /// The monotonic clock has two readings. `clock.driver_now()` is the `now` that was passed to
+    /// `step`; it times the read lease. `clock.now()` leaves out suspensions of the process; it
+    /// times the timeouts, and is the `now` of all functions below.
     fn advance_clocks(&mut self, now: Duration, wall_ms: u64, effects: &mut Vec<Effect>) {
         let has_time_gap = self.state.clock.advance(now);
         if has_time_gap {
@@ -397,14 +401,18 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         // (stop accepting writes). That is possible only once the cluster has upgraded its data
         // format far enough. So check on every tick, and not just when the pool changes.
         cluster::stand_by_if_new(replica);
-        let (leader, context) = replica.leader_context();
-        leader.tick(context);
+        let (leader_tasks, context) = replica.leader_context();
+        leader_tasks.tick(context);
+        // The space is unchanged, but the decision to queue or fail writes also depends on time.
         transfer::set_disk_space(replica, replica.disk_space());
         transfer::tick(replica, now, effects);
     }
 }
 
 /// Runs consensus and applies entries until both have nothing left to do.
+///
+/// Proposing, applying and a change of leadership can each queue answers to writes, so
+/// `answer_writes` follows each of them. It only empties that queue.
 fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
     let now = replica.clock.now();
     snapshots::install(&mut replica.log, effects)?;
@@ -420,6 +428,7 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
     loop {
         confirm_reads(replica, now);
         let mut output = replica.log.poll(now);
+        // If this leader is handing over, its message to the successor carries the reason.
         replica.leadership.succession.explain(&mut output.messages);
         if let Some(batch) = output.append {
             effects.push(Effect::Append(batch));
@@ -458,7 +467,9 @@ fn handle_confirmation(replica: &mut ReplicaState, now: Duration, number: u64, c
     if is_lease_renewed {
         replica.role.heard_at = replica.clock.driver_now();
     } else {
+        // Reads must also see the entries with which a new leader adds itself to the catalog.
         let must_apply_through = committed.max(role::registered_through(replica));
+        // A stuck server is a follower whose disk stores no new entries.
         let is_stuck = replica.role.is_stuck();
         replica
             .requests
@@ -472,7 +483,8 @@ fn handle_confirmation(replica: &mut ReplicaState, now: Duration, number: u64, c
 /// read cannot miss the write that was just answered.
 fn finish_step(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
     let space = replica.disk_space();
-    if let Some(write_snapshot) = snapshots::order(&mut replica.log, now, &replica.config, space) {
+    let due_snapshot = snapshots::order(&mut replica.log, now, &replica.config, space);
+    if let Some(write_snapshot) = due_snapshot {
         effects.push(write_snapshot);
     }
     // A follower normally applies a forwarded write before it passes the leader's answer on to the
@@ -489,27 +501,19 @@ fn finish_step(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effe
 }
 
 /// Moves the leader's queued writes to the log, up to the limit on entries that are not yet
-/// durable.
+/// durable. `leads()` also asks Raft, so it sees a lost leadership before `role.is_leader` does.
 fn propose_queued(replica: &mut ReplicaState) {
     if replica.leadership.tasks.writes.has_queued() && replica.leads() {
-        let (leader, context) = replica.leader_context();
-        leader.propose_queued(context);
+        let (leader_tasks, context) = replica.leader_context();
+        leader_tasks.propose_queued(context);
     }
 }
 
 /// Asks Raft to confirm the waiting reads and to renew the leader's read lease. The lease is timed
-/// with `driver_now`, which keeps running while the process is suspended, so that a suspension
-/// cannot prolong the lease.
+/// with `driver_now`, so that a suspension of the process cannot prolong it.
 fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
     let driver_now = replica.clock.driver_now();
-    let leader_and_term = (replica.log.consensus.leader(), replica.log.consensus.term());
-    if (replica.role.leader, replica.role.term) != leader_and_term {
-        replica.requests.reads.restart();
-    }
-    replica
-        .requests
-        .forwarding
-        .set_leader(now, leader_and_term, replica.config.leader_wait);
+    follow_leader(replica, now);
 
     // Do not renew the leader's read lease once a transfer of leadership has begun in this term.
     // The successor may take over at any time, without waiting for the lease to expire.
@@ -536,6 +540,19 @@ fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
     if can_confirm && let Some(number) = replica.requests.reads.begin(now) {
         replica.log.consensus.confirm_read(number);
     }
+}
+
+/// Points the unconfirmed reads and the forwarded requests at the leader that Raft knows now.
+/// `replica.role` may still name an earlier leader, because it is recomputed at the end of a step.
+fn follow_leader(replica: &mut ReplicaState, now: Duration) {
+    let leader_and_term = (replica.log.consensus.leader(), replica.log.consensus.term());
+    if (replica.role.leader, replica.role.term) != leader_and_term {
+        replica.requests.reads.restart();
+    }
+    replica
+        .requests
+        .forwarding
+        .set_leader(now, leader_and_term, replica.config.leader_wait);
 }
 
 /// Applies entries, publishes the new state, and then answers their writes.

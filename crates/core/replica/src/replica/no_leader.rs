@@ -35,6 +35,7 @@ pub(super) fn publish(
     } else {
         None
     };
+    // Clients learn each new cause at once. The operator is notified only of one that has lasted.
     let (is_changed, is_notice_due) = replica
         .membership
         .published
@@ -150,11 +151,14 @@ fn missing_voters(replica: &ReplicaState, members: &Members) -> Option<MissingVo
             Some(row) if has_returned_empty(replica, members, row) => {
                 empty.push(row.name.to_string())
             }
+            // A voter that runs can be missing only because of its disk.
             Some(row) if autopilot::is_running(replica, *id, now) => {
                 unwritable.push(row.name.to_string());
             }
             Some(row) => {
                 silent.push((row.name.to_string(), row.address.clone()));
+                // The server still answers gossip, so it is up, but its Raft messages do not
+                // arrive.
                 if replica.leadership.tasks.pool.is_alive_with_data(view, row) {
                     gossiping.push(row.name.to_string());
                 }

@@ -4,7 +4,8 @@
 //! that they need as a `Role`: who leads, and how far this server's state can be trusted.
 //!
 //! A server is *elected* once it has won a Raft election. It *leads* only after it has also started
-//! the leader's tasks.
+//! the leader's tasks, which sets `replica.role.is_leader`. That flag stays set after a lost
+//! election until `update_leadership` runs. `replica.leads()` has no such lag: it also asks Raft.
 
 use std::time::Duration;
 
@@ -21,12 +22,17 @@ use crate::leader::disk_space::DiskSpace;
 
 /// Recomputes this server's `Role` (who leads, and how current the state is). If it has changed,
 /// passes it on to the threads that serve requests.
+///
+/// Call `update_leadership` first. It detects a new term by comparing Raft's term with
+/// `replica.role.term`, which this function overwrites.
 pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let consensus = &replica.log.consensus;
     let previous = &replica.role;
     let leadership = &replica.leadership;
     let last_index = consensus.last_index();
-    let has_own_catalog_entry = replica.log.apply.at() >= registered_through(replica);
+    // A lease lets the leader answer reads at once. A new leader withholds it until it has added
+    // itself to the catalog, where reads expect to find it. A follower has nothing to wait for.
+    let may_show_lease = replica.log.apply.at() >= registered_through(replica);
     let caught_up = previous.caught_up || is_state_current(replica);
     // After winning an election, this server still has to start the work that only a leader does.
     // Until then, tell the threads that serve requests that there is no leader.
@@ -43,7 +49,7 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         is_member: consensus.members().contains(replica.config.id),
         caught_up,
         term: consensus.term(),
-        lease_until: if has_own_catalog_entry {
+        lease_until: if may_show_lease {
             leadership.lease.until()
         } else {
             Duration::ZERO
@@ -96,6 +102,7 @@ pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
 pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
     let consensus = &replica.log.consensus;
     if replica.leads() {
+        // The leader's first entries end with those that add it to the catalog.
         return consensus.committed() < registered_through(replica);
     }
     // If the cluster has no id yet, it is new. Reads must then wait for the first log entries,
@@ -105,10 +112,9 @@ pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
 
 /// Starts or stops the work that only a leader does, and returns true if it did either.
 ///
-/// An elected server starts that work once it has applied an entry of its own term and `is_idle` is
-/// true. `is_idle` means that all committed entries have been applied and reported to Raft. Before
-/// that, Raft assumes that a membership change is pending, and the leader cannot upgrade the
-/// cluster's data format during a membership change.
+/// `is_idle` means that all committed entries have been applied and reported to Raft. An elected
+/// server waits for that, because until then Raft assumes a pending membership change. Such a
+/// change would keep the new leader from upgrading the cluster's data format.
 pub(super) fn update_leadership(
     replica: &mut ReplicaState,
     is_idle: bool,

@@ -26,7 +26,8 @@ use crate::message::SnapshotOffer;
 pub(super) struct Snapshots {
     /// Decides when a snapshot is due, and how much of the log may then be dropped.
     pub compaction: Compaction,
-    /// The snapshot that is being written.
+    /// The snapshot that is being written. After a failed write it stays until the next `order`
+    /// replaces it.
     ordered: Option<SnapshotSource>,
     /// The Raft id of the leader whose snapshot is being fetched, and the Raft message in which the
     /// leader announced the snapshot.
@@ -159,6 +160,7 @@ pub(super) fn install(log: &mut ReplicatedLog, effects: &mut Vec<Effect>) -> Res
     let (Some(restored), Some((from, message))) = (fetched, offer) else {
         return Ok(());
     };
+    // The fetched snapshot is not needed if the log has reached its last entry in the meantime.
     if !log.consensus.has_snapshot(&message) {
         let RestoredState {
             store,
@@ -182,6 +184,7 @@ pub(super) fn install(log: &mut ReplicatedLog, effects: &mut Vec<Effect>) -> Res
         let events = vec![Event::Reset];
         effects.push(Effect::Publish(StateUpdate { view, events }));
     }
+    // Raft now has the offered entries, and acknowledges the offer so that the leader continues.
     log.consensus.receive(from, message);
     Ok(())
 }

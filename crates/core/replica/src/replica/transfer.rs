@@ -79,11 +79,11 @@ pub(super) fn time_max(replica: &ReplicaState) -> Duration {
     replica.clock.election_timeout() * ELECTION_TIMEOUTS_MAX
 }
 
-/// Returns the responsive voter that can take over with the least delay. If `to` is set, only that
-/// server is considered.
+/// Picks a successor for a leader that must go, however slow the other disks are. This is the
+/// responsive voter with the longest log. If `to` is set, only that server is considered.
 fn successor(replica: &ReplicaState, to: Option<u64>) -> Option<u64> {
     let now = replica.clock.now();
-    best_of(replica, |id| {
+    voter_with_longest_log(replica, |id| {
         to.is_none_or(|to| to == id) && is_responsive(replica, id, now)
     })
 }
@@ -102,8 +102,8 @@ fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u6
         HandOver::FullDisk if !replica.disk_space().is_blocked() => {
             quick_successor(replica, DELAY_TICKS_MAX, has_space)
         }
-        // The leader cannot write to its log at all. The successor needs free space, and must store
-        // entries several times as fast as the leader.
+        // The leader's disk is unwritable, or too full for any entry. The successor needs free
+        // space, and must store entries several times as fast as the leader.
         _ => quick_successor(replica, better_ticks, has_space),
     }
 }
@@ -126,12 +126,12 @@ fn quick_successor(
     if !has_majority(&members.voters) || !has_majority(&members.old_voters) {
         return None;
     }
-    best_of(replica, |id| is_quick(id) && is_allowed(id))
+    voter_with_longest_log(replica, |id| is_quick(id) && is_allowed(id))
 }
 
 /// Returns the voter with the longest log among those that `is_allowed` accepts. Voters with a
 /// healthy disk are preferred.
-fn best_of(replica: &ReplicaState, is_allowed: impl Fn(u64) -> bool) -> Option<u64> {
+fn voter_with_longest_log(replica: &ReplicaState, is_allowed: impl Fn(u64) -> bool) -> Option<u64> {
     let is_preferred = |id| is_allowed(id) && has_good_disk(replica, id);
     replica
         .log
@@ -144,14 +144,18 @@ fn best_of(replica: &ReplicaState, is_allowed: impl Fn(u64) -> bool) -> Option<u
 /// is about to take over the leadership, they are queued for a short time instead.
 pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
     let now = replica.clock.now();
+    // The test is optimistic: `tick` also demands a better disk of the successor. If there is none,
+    // writes wait in vain for `TAKEOVER_MAX`, once per term.
     let expects_takeover = replica.role.is_leader
         && space != DiskSpace::Ample
         && hand_over_reason(replica, now, space).is_some()
         && successor(replica, ANY_SERVER).is_some();
+    // A deadline of zero has already passed, so no write is queued.
     let mut queue_until = Duration::ZERO;
     if expects_takeover {
         let transfer = &mut replica.leadership.transfer;
-        if transfer.takeover_term != replica.role.term {
+        let is_first_wait_of_term = transfer.takeover_term != replica.role.term;
+        if is_first_wait_of_term {
             transfer.takeover_term = replica.role.term;
             transfer.takeover_until = now + TAKEOVER_MAX;
         }
@@ -170,6 +174,7 @@ pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
     let has_waited_in_vain =
         space == DiskSpace::Unwritable || replica.log.consensus.has_stalled_disk();
     if space.is_blocked() && has_waited_in_vain && !replica.log.consensus.has_peers() {
+        // The clients get `ClusterError::Unsaved`. Their entries stay in the log.
         replica.leadership.tasks.writes.release_logged();
     }
 }
@@ -186,14 +191,17 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
     }
     transfer.delays.tick(&replica.log.consensus);
     let space = replica.disk_space();
+    // A log that accepts nothing is probed without a pause. An almost full one is probed rarely, in
+    // `refresh_delays`, because each probe uses up space.
     if space.is_blocked() {
         probe_disks(replica);
     }
 
     let reason = hand_over_reason(replica, now, space);
+    // `transfer.term` is the last term in which this server began to hand over.
     let has_begun = replica.leadership.transfer.term == replica.role.term;
     let to = match reason {
-        Some(HandOver::Requested) => successor(replica, requested_successor(replica)),
+        Some(HandOver::Requested) => successor(replica, requested_target(replica)),
         Some(HandOver::Leaves) => successor(replica, ANY_SERVER),
         Some(disk_problem) => successor_for_bad_disk(replica, disk_problem),
         // A leadership transfer began in this term, but its cause (such as a full disk) has gone
@@ -250,7 +258,7 @@ fn refresh_delays(replica: &mut ReplicaState, now: Duration) {
 }
 
 /// Returns the server to which an operator has asked to transfer the leadership, if one was named.
-fn requested_successor(replica: &ReplicaState) -> Option<u64> {
+fn requested_target(replica: &ReplicaState) -> Option<u64> {
     let (to, _expires_at) = replica.leadership.transfer.requested?;
     to
 }

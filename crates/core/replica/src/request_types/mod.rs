@@ -41,14 +41,16 @@ pub enum LeaderWork {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "SentWrite", into = "SentWrite")]
 pub struct Write {
-    /// The target datacenter. `None` means the datacenter of this server.
+    /// The target datacenter. `None` means the datacenter of this server. Like `client`, it is
+    /// not forwarded to other servers.
     pub datacenter: Option<String>,
-    /// The interface that received the command.
+    /// The interface that received the command. Permissions depend only on `caller`.
     pub source: Source,
     /// The caller, whose permissions the leader checks. The log entry stores only the accessor id
     /// of the caller's token.
     pub caller: Caller,
-    /// The client's IP address, used for rate limiting. It is not forwarded to other servers.
+    /// The client's IP address, used for rate limiting. It is not forwarded to other servers. The
+    /// address for the history of keys travels in `note`.
     pub client: Option<IpAddr>,
     /// The writer's address and reason, to be recorded in the history of the written keys. Servers
     /// that run older versions of Tribune cannot decode a write in which this is set.
@@ -66,6 +68,7 @@ impl Write {
     /// Rebuilds the options of a write from the metadata in its log entry (`stamp`), so that the
     /// write can be proposed again.
     pub(crate) fn of_stamp(stamp: Stamp, caller: Caller) -> Write {
+        // Only log entries contain `Source::Client`. The leader builds it from the note's address.
         let (source, address) = match stamp.source {
             Source::Client(address) => (Source::Http, Some(address)),
             source => (source, None),

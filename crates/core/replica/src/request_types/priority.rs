@@ -21,7 +21,8 @@ pub enum Priority {
     Write,
     /// A request that keeps services and locks correct: renewing or destroying a session, an
     /// agent's anti-entropy reads and writes, or a deregistration. No queue refuses these requests.
-    /// Each client waits for its answer, so the connection limits bound their number.
+    /// Each client waits for its answer, so the connection limits bound their number. A small stale
+    /// read gets this priority too, because it normally enters no queue.
     Essential,
 }
 
@@ -59,7 +60,9 @@ impl Priority {
         }
     }
 
-    /// Returns the priority of a request that the leader handles in memory, without a log entry.
+    /// Returns the priority of a request that the leader handles in memory, without a log entry. A
+    /// signal ranks like the read or write that it resembles. Statistics rank lowest, even when
+    /// they are being reported.
     pub fn of_signal(signal: &Signal) -> Priority {
         match signal {
             Signal::SessionRenew(_) | Signal::TransferLeadership { .. } => Priority::Essential,

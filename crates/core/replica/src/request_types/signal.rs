@@ -1,5 +1,11 @@
 //! *Signals*, and their outcomes. A signal is a request about data that only the leader holds in
 //! memory, such as the timers of sessions or the reports of agents. It needs no entry in the log.
+//!
+//! Agents store four kinds of report, which other signals read:
+//! - synced keys: `Report`, read by `Reports` and `Failures`;
+//! - tokens in use: `ReportTokens`, read by `Tokens` and `TokenReports`;
+//! - used permissions: `ReportUsage`, read by `Usage`;
+//! - calls in the mesh: `ReportTraffic` and `ReportCalls`, read by `Traffic` and `Calls`.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -95,6 +101,7 @@ impl Signal {
             Signal::Report(_) | Signal::Reports { .. } => LEVEL_HISTORY,
             Signal::Failures | Signal::ReportTokens(..) | Signal::Tokens => LEVEL_SAFETY,
             Signal::ReportTraffic(..) | Signal::Traffic => LEVEL_MESH,
+            // These have nothing to do with locks, but were introduced with the same level.
             Signal::AskForTokens | Signal::TokenReports => LEVEL_LOCKS,
             Signal::ReportCalls(_) | Signal::Calls(_) => LEVEL_CALLS,
         }
@@ -132,7 +139,7 @@ impl Signal {
 pub enum SignalOutcome {
     /// The request has succeeded, and has no data to return.
     Done,
-    /// The meaning depends on the request:
+    /// The negative counterpart of `Done`. Its meaning depends on the request:
     ///
     /// - `SessionRenew`: the session does not exist.
     /// - `TransferLeadership`: no server can take over the leadership.

@@ -210,6 +210,8 @@ pub(super) fn answer<S: ServerAccess>(
     let key = (query.clone(), permissions.id());
     let (found, cache_size) =
         server.with_answers(|cache| (cache.find(&key, index), cache.size.clone()));
+    // A list of keys is reused only if it also holds the very rows that were just found. For other
+    // queries `computed` is `None`, and the equal index decides.
     let matches_computed = |cached: &Arc<S::Shared>| {
         let counted: &CountedAnswer = cached.as_ref().as_ref();
         computed
@@ -304,13 +306,16 @@ fn catalog_row_count(body: &CatalogBody) -> usize {
         }
         CatalogBody::NodeInfos(found) => found
             .iter()
-            .map(|info| 2 + info.services.len() + info.checks.len())
+            .map(|info| NODE_INFO_ROWS + info.services.len() + info.checks.len())
             .sum(),
     }
 }
 
 /// The estimated size of a row in an answer: a pointer, its slot in a list, and spare capacity.
 const ROW_BYTES: usize = 32;
+
+/// The estimated size of a `NodeInfo` without its services and checks, in rows of `ROW_BYTES`.
+const NODE_INFO_ROWS: usize = 2;
 
 /// The estimated size of a service name or key prefix in a map, including the map's overhead.
 const NAME_BYTES: usize = 96;

@@ -116,6 +116,8 @@ pub fn answer_query<S: ServerAccess>(server: &S, forwarded: RemoteQuery) -> Serv
         from,
         request,
     } = forwarded;
+    // The response echoes these fields. `process` identifies the run of the server that asks, and
+    // `at` is the oldest log position that it accepts for the answer.
     let QueryRequest {
         process,
         number,
@@ -213,6 +215,8 @@ pub fn announce<S: ServerAccess>(
     }
 
     for group in server.with_waiters(|waiters| waiters.affected(&events)) {
+        // Only catalog queries have an index that is known without the answer. Any other query must
+        // be computed here to find out whether it is due.
         let (index, answer) = match view.indexes(&group.query) {
             Some(indexes) if group.query.has_filter() => (indexes.change, None),
             _ => {

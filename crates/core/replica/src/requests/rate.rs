@@ -1,5 +1,5 @@
-//! Limits on the rate of requests. Clients send in bursts, so each limit is a token bucket: it
-//! refills at a steady rate up to a maximum, and each request takes one token.
+//! Limits on the rate of requests. Clients send in bursts, so each limit is a bucket of requests:
+//! it refills at a steady rate up to a maximum, and each request takes one out.
 //!
 //! One client must not be able to use up a limit for everyone. So each ACL token and each address
 //! gets an equal share, and a request within both of its shares may borrow from an empty bucket.
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tribune_sorted::SortedMap;
 
-/// Pass this as `debt_max` to keep a token bucket from going below zero. The request is then
+/// Pass this as `debt_max` to keep a bucket from going below zero. The request is then
 /// refused if the bucket is empty.
 const NO_DEBT: f64 = 0.0;
 
@@ -37,7 +37,7 @@ pub enum RateVerdict {
     Refused,
 }
 
-/// A token bucket that allows `per_s` requests per second. After a quiet period, up to `burst`
+/// A bucket that allows `per_s` requests per second. After a quiet period, up to `burst`
 /// requests may arrive at once.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RateLimit {
@@ -111,7 +111,7 @@ struct Shares<K> {
 }
 
 impl<K: Ord> Shares<K> {
-    /// Returns the token bucket of `holder` (an ACL token or an address), refilled up to `now`. Its
+    /// Returns the bucket of `holder` (an ACL token or an address), refilled up to `now`. Its
     /// rate is the rate of `whole` divided by the number of active holders. Returns `None` if too
     /// many holders are active.
     fn of(&mut self, holder: K, whole: &RateLimit, now: Duration) -> Option<&mut RateLimit> {
@@ -149,10 +149,10 @@ type AccessorOrAddress = (Option<String>, Option<IpAddr>);
 struct FairLimit {
     /// The limit on all senders together.
     whole: RateLimit,
-    /// One token bucket for each active ACL token. The request rate of `whole` is divided equally
+    /// One bucket for each active ACL token. The request rate of `whole` is divided equally
     /// among these buckets. A request without a known ACL token is counted under its address
     /// instead.
-    tokens: Shares<AccessorOrAddress>,
+    by_token_or_address: Shares<AccessorOrAddress>,
     addresses: Shares<Option<IpAddr>>,
 }
 
@@ -161,7 +161,7 @@ impl FairLimit {
     fn new(per_s: f64) -> Option<FairLimit> {
         Some(FairLimit {
             whole: RateLimit::new(per_s, per_s)?,
-            tokens: Shares::default(),
+            by_token_or_address: Shares::default(),
             addresses: Shares::default(),
         })
     }
@@ -170,16 +170,18 @@ impl FairLimit {
         let RequestSender { accessor, address } = sender;
         let FairLimit {
             whole,
-            tokens,
+            by_token_or_address,
             addresses,
         } = self;
         let token_key = match accessor {
             Some(accessor) => (Some(accessor), None),
             None => (None, address),
         };
-        let token_share = tokens.of(token_key, whole, now);
+        let token_share = by_token_or_address.of(token_key, whole, now);
         let address_share = addresses.of(address, whole, now);
 
+        // The debt is capped, so that all senders together exceed the limit by at most half a
+        // burst.
         let debt_max = match (&token_share, &address_share) {
             (Some(token), Some(address)) if may_borrow(whole, token, address) => whole.burst / 2.0,
             _ => NO_DEBT,
@@ -207,6 +209,8 @@ impl FairLimit {
 /// This keeps busy clients from locking out the others. The client qualifies if its ACL token and
 /// its address have each used less than an equal share of the limit.
 fn may_borrow(whole: &RateLimit, token_share: &RateLimit, address_share: &RateLimit) -> bool {
+    // A share's rate is the whole rate divided by the number of holders. So a lower rate means that
+    // there are other holders.
     let shares_with_other_tokens = token_share.per_s < whole.per_s;
     let shares_with_other_addresses = address_share.per_s < whole.per_s;
     if shares_with_other_tokens && token_share.available < 1.0 {

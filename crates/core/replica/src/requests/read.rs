@@ -40,9 +40,8 @@ pub struct ReadRequest {
     read: Read,
     /// The caller's permissions, in the last state that was checked.
     permissions: Permissions,
-    /// A follower that does not know a read's ACL token normally checks with the leader before it
-    /// denies the read. True to skip that check. It is skipped if the leader has already been
-    /// asked, or might run a version of Tribune that cannot decode the query.
+    /// False while an unknown ACL token may still be checked with the leader before the read is
+    /// denied. True once the leader has been asked, or if it might be unable to decode the query.
     skips_token_recheck: bool,
     /// The log position of the newest state in which this read has looked for its answer.
     seen_at: LogIndex,
@@ -102,6 +101,9 @@ impl ReadRequest {
 
         match self.read.consistency {
             Consistency::Default if is_current => self.try_answer(server, &view),
+            // `caught_up` only says that this server has recovered from its start. It can fall
+            // behind again, if its disk is stuck or it lacks a write that it has confirmed to a
+            // client.
             Consistency::Stale if role.caught_up && role.leader_has_newer(&view) => {
                 self.ask_leader(server, &view)
             }
@@ -122,6 +124,7 @@ impl ReadRequest {
     fn ask_leader<S: ServerAccess>(&mut self, server: &S, view: &View) -> ReadStep<S::Shared> {
         self.skips_token_recheck = true;
         let level = view.system().level.max(server.role().leader_level);
+        // `for_peer` may leave out the token if the leader's version cannot decode one.
         let caller = server.acl().for_peer(level, &self.read.caller);
         ReadStep::Confirm(encode_query(&self.query, &caller))
     }
@@ -139,12 +142,14 @@ impl ReadRequest {
         result: Result<ConfirmedRead, ClusterError>,
     ) -> ReadStep<S::Shared> {
         let is_stale = self.read.consistency == Consistency::Stale;
+        // `None` means that the leader gave no usable answer, so this server must find its own.
         let leader_answer = match result {
             // By the time the replica confirms a read, `server.view()` already includes every entry
             // that the read must see.
             Ok(ConfirmedRead::State(_)) => return self.try_answer(server, &server.view()),
             Ok(ConfirmedRead::Answer(bytes)) => decode_answer(&bytes).ok(),
             Ok(ConfirmedRead::NoAnswer) => None,
+            // A stale read does not need a leader.
             Err(ClusterError::NoLeader) if is_stale => None,
             Err(error) => return ReadStep::Done(Err(error)),
         };
@@ -159,6 +164,8 @@ impl ReadRequest {
             {
                 match authorize(server, &server.view(), &self.read.caller, &self.query) {
                     Ok(permissions) => self.permissions = permissions,
+                    // The leader has authorized the read, but this server's older state does not.
+                    // The query cannot wait here without permissions, so it ends early.
                     Err(_) => {
                         return ReadStep::Done(Ok(Arc::new(CountedAnswer::from(answer).into())));
                     }
@@ -167,6 +174,8 @@ impl ReadRequest {
             }
             Some(answer) => ReadStep::Done(Ok(Arc::new(CountedAnswer::from(answer).into()))),
             None if is_stale => self.try_answer(server, &server.view()),
+            // A stuck server cannot catch up, so the read fails. The leader sends no answer if it
+            // denies the read, or if the answer is too long. Find out which it was.
             None if server.role().is_stuck() => {
                 let denial =
                     authorize(server, &server.view(), &self.read.caller, &self.query).err();
@@ -175,7 +184,10 @@ impl ReadRequest {
             // The leader was asked to answer the query, but sent no result, so this server has to
             // answer it. Request another confirmation of the read, this time without the query.
             // That confirmation arrives only once this server's own state is new enough.
-            None => ReadStep::Confirm(Bytes::new()),
+            None => {
+                let no_query = Bytes::new();
+                ReadStep::Confirm(no_query)
+            }
         }
     }
 
@@ -291,7 +303,8 @@ impl ReadRequest {
     }
 
     /// Continues a blocking query after [`ReadStep::Wait`]. `wakeup` is `None` if the wait has
-    /// timed out. In that case, the query is run again as a non-blocking read.
+    /// timed out. A query waits only once: unless `wakeup` brings the answer, the query is run
+    /// again as a non-blocking read, and its client can then send the next one.
     pub fn woken<S: ServerAccess>(
         &mut self,
         server: &S,
@@ -332,7 +345,8 @@ pub fn current_view<S: ServerAccess>(server: &S) -> Option<Arc<View>> {
 }
 
 /// True if the query reads data in a format that the cluster has not enabled yet. A format is
-/// enabled only once every server supports it.
+/// enabled only once every server supports it. For the mesh's queries this is false while the CA
+/// has no active root, as in a cluster that has only just formed.
 fn needs_higher_level(query: &Query, view: &View) -> bool {
     match query {
         Query::Prepared(_) => view.system().level < LEVEL_QUERIES,

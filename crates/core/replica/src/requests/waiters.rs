@@ -142,7 +142,7 @@ impl<W> Waiters<W> {
         view: &View,
         key: (Query, Permissions),
         index: Index,
-        waiter: W,
+        waker: W,
     ) -> Option<Ticket> {
         if self.waiting_count >= WAITING_MAX {
             return None;
@@ -157,7 +157,7 @@ impl<W> Waiters<W> {
             number,
             Waiter {
                 after_index: index,
-                waker: waiter,
+                waker,
             },
         );
         self.waiting_count += 1;
@@ -244,6 +244,8 @@ impl<W> Waiters<W> {
 
     /// True if no query waits for these events, so that no thread needs to wake for them.
     fn ignores(&self, events: &[Event]) -> bool {
+        // An ACL change may alter the permissions of any query. `announce` checks those separately,
+        // so `affected_numbers` need not select every query for it.
         let concerns_all = |event: &Event| matches!(event, Event::Reset | Event::Acl { .. });
         // Earlier changes that are still being processed can alter which data a waiting query
         // depends on. Until they are done, there is no telling whether `events` affect a query.

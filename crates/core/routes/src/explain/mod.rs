@@ -224,6 +224,8 @@ impl Walk<'_> {
     /// Handles a request that needs a client certificate but has arrived without TLS. The request
     /// is refused unless the route redirects it to HTTPS.
     fn without_certificate(&mut self, route: &Route) -> End {
+        // A request without TLS is still secure if it reached a trusted proxy over HTTPS. A
+        // redirect to HTTPS would then not help.
         if !self.request.is_secure() {
             for redirect in route.redirects_to_https(self.request.client) {
                 if let Some(end) = self.redirect(redirect) {
@@ -237,8 +239,8 @@ impl Walk<'_> {
 
     /// Applies one step of the route. Returns `None` if the request continues after that step.
     fn step(&mut self, route: &Route, step: &Step) -> Option<End> {
-        // The caller has removed trusted proxies from `X-Forwarded-For`, so every address that
-        // remains in that header is checked like the address of a client.
+        // Whoever builds the `Question` removes trusted proxies from `X-Forwarded-For`, so every
+        // address that remains in that header is checked like the address of a client.
         let refuses_hop =
             |value: &[u8]| forwarded_addresses(value).any(|hop| step.refuses_client(hop));
         if route.tests_every_hop() && self.request.headers.any("x-forwarded-for", &refuses_hop) {
@@ -249,6 +251,7 @@ impl Walk<'_> {
         let effect = match step {
             Step::Redirect(redirect) => return self.redirect(redirect),
             Step::Rewrite(rewrite) => return self.rewrite(rewrite),
+            // This comes before the test of the client, whose address is only a placeholder here.
             Step::Allow(_) | Step::Deny(_) if !self.knows_client => {
                 "depends on the client's address"
             }
@@ -390,7 +393,8 @@ fn mentions_host(warning: &Warning, request: &Request<'_>) -> bool {
 /// True if `warning` is about a service of `entry`, the route that matched the request.
 ///
 /// If no route matched, this is true for warnings about routes and instances that were left out of
-/// the routing table. These may explain why the request found no route.
+/// the routing table. These may explain why the request found no route. `NotAllowed` is left to
+/// `mentions_host`, since it matters only if it names the request's host.
 fn concerns_route(warning: &Warning, entry: Option<&Entry>) -> bool {
     let Some(Entry { route, .. }) = entry else {
         return matches!(warning.effect, Effect::Dropped | Effect::InstanceLeftOut)

@@ -1,6 +1,10 @@
 //! Part of the explanation of how a load balancer routes a request. The route that gets the request
 //! is the winner. This file lists the other routes for the same host (the losers), each with the
 //! reason why it does not get the request.
+//!
+//! An entry's *rank* is its place in the normal order of routes. The rank compares `Priority`
+//! first, and then breaks ties. Its *precedence* holds the exceptions by which it loses despite its
+//! rank.
 
 use std::cmp::Reverse;
 
@@ -12,6 +16,9 @@ use super::{ROWS_MAX, RouteRow};
 use crate::model::{Condition, Priority, Request, Route, Transport};
 use crate::settings::Listener;
 use crate::table::{Entry, Table};
+
+/// Explains both a tie of priorities, and a `tls` router that overtakes one of higher priority.
+const TLS_COMES_FIRST: &str = "over HTTPS, a router with tls comes first";
 
 /// A route for the request's host that does not get the request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -102,13 +109,15 @@ fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
     if loser.precedence.is_unplaced {
         return "it is for an unknown listener, and another route names this one".to_owned();
     }
-    let reason = "over HTTPS, a router with tls comes first";
+    // The remaining exception gives an HTTPS request to a router with `tls`, unless a route that
+    // answers 503 or restricts access claims it first. A router with `tls` accepts no plain text,
+    // so a winner that does is such a route.
     let is_tls = false;
     let winner_accepts_plain_text = winner.route.transport.accepts(is_tls);
     if winner_accepts_plain_text {
-        return format!("{reason}, and a closed or protected route before that");
+        return format!("{TLS_COMES_FIRST}, and a closed or protected route before that");
     }
-    reason.to_owned()
+    TLS_COMES_FIRST.to_owned()
 }
 
 /// True if `loser` comes before `winner` in the normal order of routes, and both are of the same
@@ -137,7 +146,9 @@ fn failed_test<'a>(condition: &'a Condition, request: &Request<'_>) -> Option<&'
     }
 }
 
-/// Explains why `loser` ranks after `winner`, when both routes match the request.
+/// Explains why `loser` ranks after `winner`, when both routes match the request. This puts
+/// `Entry::rank` into words. The priorities, best first, are `Settings`, `FabioHost`, `Traefik`,
+/// `FabioPattern` and `Fallback`.
 fn reason_for_lower_rank(loser: &Route, winner: Option<&Route>) -> String {
     use Priority::{FabioHost, FabioPattern, Fallback, Settings, Traefik};
 
@@ -156,7 +167,7 @@ fn reason_for_lower_rank(loser: &Route, winner: Option<&Route>) -> String {
                 && winner.transport == Transport::Https
                 && loser.transport == Transport::HttpOrHttps =>
         {
-            "over HTTPS, a router with tls comes first"
+            TLS_COMES_FIRST
         }
         (winning, losing) if winning == losing => "it has the same priority, and sorts later",
         (Traefik(Reverse(winning)), Traefik(Reverse(losing))) if winning > losing => {
@@ -167,6 +178,8 @@ fn reason_for_lower_rank(loser: &Route, winner: Option<&Route>) -> String {
         }
         (FabioHost { .. }, Traefik(_)) => "a Fabio tag with a whole host name comes first",
         (Traefik(_), FabioPattern { .. }) => "a Traefik router comes first",
+        // Two Fabio tags whose hosts differ in length or in having a wildcard. Or the loser is a
+        // TCP route for every connection, which comes after those that test the server name.
         _ => "its host is less specific",
     };
     reason.to_owned()

@@ -30,6 +30,7 @@ pub enum QuestionError {
     Scheme,
     #[error("the URL must have a valid host, without a user name")]
     Host,
+    /// Holds the end of the message: the URL's scheme, or a phrase with the requested listener.
     #[error("the balancer has no listener for {0}")]
     NoListener(String),
 }
@@ -51,7 +52,9 @@ impl Question {
         }
         let (listener, transport) = self.choose_listener(settings, url.scheme, url.host)?;
 
-        let accepts_plain_text = transport.accepts(false);
+        // A TCP listener need not demand TLS, yet a request for a TLS transport uses it there too.
+        let is_tls = false;
+        let accepts_plain_text = transport.accepts(is_tls);
         let request = Request {
             listener: &listener.name,
             is_tls: listener.has_tls || !accepts_plain_text,

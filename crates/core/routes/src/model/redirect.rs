@@ -42,7 +42,8 @@ pub enum RedirectStatus {
     Fixed(u16),
 }
 
-/// The response that redirects one request.
+/// The response of a redirect to one request. Two values without a location, `TOO_LONG` and
+/// `NO_HOST`, refuse the request instead. `refusal` recognises them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Redirection {
     pub status: u16,
@@ -104,6 +105,8 @@ impl Redirect {
                 Err(TooLong) => return Some(Redirection::TOO_LONG),
             },
             RedirectTarget::Template(template) => {
+                // `$path` is replaced only once, but each `$host` is, so only the host can
+                // multiply.
                 let host_bytes = template.matches("$host").count() * request.host.len();
                 if host_bytes > REPLACED_BYTES_MAX {
                     return Some(Redirection::TOO_LONG);
@@ -115,6 +118,7 @@ impl Redirect {
             }
         };
 
+        // The other targets copy the host from the request's URL, so an empty host shows only now.
         let has_scheme = location.starts_with("http://") || location.starts_with("https://");
         if request.host.is_empty() && has_scheme && !Url::split(&location).has_valid_host() {
             return Some(Redirection::NO_HOST);

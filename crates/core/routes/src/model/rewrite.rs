@@ -77,7 +77,7 @@ impl Rewrite {
         let Some(Rewritten { path, header }) = unchecked else {
             return Ok(None);
         };
-        let path = escaped(with_leading_slash(path));
+        let path = escape_path(with_leading_slash(path));
         if climbs(&path) {
             Err(UnsafePath::Climbs)
         } else {
@@ -96,7 +96,7 @@ impl Rewrite {
         Ok(match self {
             Rewrite::StripPrefix(prefixes) => prefixes
                 .iter()
-                .map(|prefix| comparable(prefix))
+                .map(|prefix| canonical_prefix(prefix))
                 .find(|prefix| old.starts_with(&**prefix))
                 .and_then(|prefix| strip_prefix_bytes(old, prefix.len())),
             Rewrite::StripRegex(patterns) => patterns
@@ -144,7 +144,7 @@ impl fmt::Display for Rewrite {
 
 /// Replaces `prefix` at the start of a path. Returns `None` unless it matches whole segments.
 fn replace_prefix(path: &str, prefix: &str, replacement: &str) -> Option<String> {
-    let rest = path.strip_prefix(comparable(prefix).trim_end_matches('/'))?;
+    let rest = path.strip_prefix(canonical_prefix(prefix).trim_end_matches('/'))?;
     if rest.is_empty() {
         Some(replacement.to_owned())
     } else if rest.starts_with('/') {
@@ -171,7 +171,9 @@ fn strip_prefix_bytes(path: &str, prefix_bytes: usize) -> Option<Rewritten> {
     })
 }
 
-/// Returns the canonical form of a path. A path that needs no normalization is not copied.
+/// Returns the canonical form of a path: normalized (needless escapes decoded, `.` and `..`
+/// resolved), with the remaining escapes in upper case. `normalized` borrows only a path without
+/// escapes, which is therefore canonical already and is not copied.
 fn canonical(sent: &str) -> Cow<'_, str> {
     match path::normalized(sent) {
         Cow::Borrowed(plain) => plain.into(),
@@ -179,9 +181,9 @@ fn canonical(sent: &str) -> Cow<'_, str> {
     }
 }
 
-/// Normalizes a path prefix as request paths are normalized (escapes, `.` and `..`), so that the
-/// two can be compared byte by byte.
-fn comparable(prefix: &str) -> Cow<'_, str> {
+/// Like `canonical`, but for a prefix, so that the two can be compared byte by byte. The last
+/// segment of a prefix may be incomplete, so it is not resolved: `/.` has to match `/.git`.
+fn canonical_prefix(prefix: &str) -> Cow<'_, str> {
     match path::normalized(prefix) {
         Cow::Borrowed(plain) => plain.into(),
         Cow::Owned(_) => path::canonical_prefix(prefix).into(),
@@ -189,7 +191,7 @@ fn comparable(prefix: &str) -> Cow<'_, str> {
 }
 
 /// Percent-encodes the bytes that would terminate the path or the request line.
-fn escaped(path: String) -> String {
+fn escape_path(path: String) -> String {
     escape(path, |byte| {
         byte.is_ascii_graphic() && !b"?#<>`".contains(&byte)
     })

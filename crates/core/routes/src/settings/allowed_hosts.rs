@@ -46,12 +46,14 @@ impl AllowedHosts {
         if any_covers(service_patterns, pattern) {
             return Claim::Whole;
         }
+        // All hosts of the pattern are shared, and none of them is reserved.
         if any_covers(&self.shared, pattern) && !any_overlaps(&self.reserved, pattern) {
             return Claim::Whole;
         }
         if any_overlaps(service_patterns, pattern) {
             return Claim::Part;
         }
+        // Some hosts of the pattern are shared, and no reservation takes the whole pattern.
         if any_overlaps(&self.shared, pattern) && !any_covers(&self.reserved, pattern) {
             return Claim::Part;
         }
@@ -132,7 +134,8 @@ impl AllowedHosts {
 fn read_patterns(
     top: &mut Block<'_>,
 ) -> Result<Option<SortedMap<String, Vec<String>>>, SettingsError> {
-    // A plain list is either a single string, or an array that starts with a string.
+    // A plain list is either a single string, or an array that starts with a string. `get(0)` is
+    // `None` for a string. An empty array counts as an absent setting.
     let is_list = top
         .value(KEY)
         .is_some_and(|value| value.get(0).unwrap_or(value).is_string());

@@ -62,6 +62,8 @@ impl<'a> Block<'a> {
         }
     }
 
+    /// True if `key` has a value other than null, false, an empty string or an empty list. Unlike
+    /// the methods that read a value, this does not mark `key` as valid.
     pub fn has(&self, key: &str) -> bool {
         self.members.get(key).is_some_and(|value| is_set(value))
     }
@@ -85,6 +87,7 @@ impl<'a> Block<'a> {
             .transpose()
     }
 
+    /// Reads a value that must be present. An empty string is treated as missing.
     pub fn required<T: Setting>(&mut self, key: &'a str) -> Result<T, SettingsError> {
         let value = self.value(key).filter(|value| *value != "");
         let Some(value) = value else {
@@ -263,6 +266,8 @@ impl Setting for bool {
     }
 }
 
+/// The type also selects the range: read a setting as `u64` to refuse zero, or as `u32` to allow
+/// it.
 impl Setting for u64 {
     const EXPECTED: &'static str = "a whole number greater than 0";
 

@@ -91,12 +91,14 @@ fn covers(wide: &Condition, narrow: &Condition) -> bool {
     use Condition::{All, Any, Host, Path};
 
     match (wide, narrow) {
+        // The first two arms split without loss, so they come first. The next two need one part to
+        // suffice on its own, which can miss a case.
         (All(parts), _) => parts.iter().all(|part| covers(part, narrow)),
         (_, Any(parts)) => parts.iter().all(|part| covers(wide, part)),
         (_, All(parts)) => parts.iter().any(|part| covers(wide, part)),
         (Any(parts), _) => parts.iter().any(|part| covers(part, narrow)),
-        // Test the host `name` against `pattern`. That does not work if `name` has a wildcard or
-        // `pattern` has a port, so those cases fall through to a test for equality.
+        // `host::matches` needs a single host and a pattern without a port. Other pairs of hosts
+        // are only tested for equality, in the last arm.
         (Host(pattern), Host(name)) if !name.contains('*') && !pattern.contains(':') => {
             host::matches(pattern, name)
         }

@@ -23,7 +23,7 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// The name of the listener that the setting `listen` defines.
+    /// The name of the listener that the setting `listen` defines, even if it serves TLS or TCP.
     pub const HTTP: &str = "http";
     /// The name of the listener that the setting `listen_https` defines.
     pub const HTTPS: &str = "https";
@@ -147,7 +147,8 @@ fn check_unique(
 /// never does. Otherwise it does in two cases:
 ///
 /// - `cert_file` is set.
-/// - Certificate files are configured in another way, and no other listener can terminate TLS.
+/// - Certificate files are configured in another way, and no other listener can terminate TLS. ACME
+///   alone does not count: `has_certificates` includes it, but `has_files` does not.
 fn listen_has_tls(top: &Block<'_>, tls: &TlsSettings, other_listeners: &[Listener]) -> bool {
     if top.has("listen_https") {
         return false;

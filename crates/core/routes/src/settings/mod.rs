@@ -2,7 +2,8 @@
 //! certificates and logs. A load balancer that uses any of them is called a front door. These
 //! settings are split off from the block, and the basic load balancer reads the rest.
 //!
-//! Invariant: a block that uses none of these settings reaches the balancer as it was written.
+//! Invariant: a block that uses none of these settings reaches the balancer as it was written,
+//! except that their keys are removed if they are present but empty.
 
 mod allowed_hosts;
 mod block;
@@ -104,6 +105,7 @@ impl Settings {
     pub fn is_used_by(block: &Value) -> bool {
         let has_front_door_routes = match block.get("routes") {
             Some(Value::Array(routes)) => routes.iter().any(needs_front_door),
+            // Only this crate accepts a single block in place of a list.
             other => other.is_some_and(Value::is_object),
         };
         has_front_door_routes

@@ -38,6 +38,8 @@ pub(super) fn read(
         subset: subset(top)?,
         ..BackendKey::default()
     };
+    // Top-level `tags` and `filter` narrow down `service`, so without it they select nothing. They
+    // are tolerated only next to `routes`, and without routes from tags.
     let has_unused_subset = fallback.service.is_empty() && fallback.subset != Subset::All;
     if has_unused_subset && settings.routes_from_tags {
         let reason = "and filter do not select the services with routing tags; use allowed_hosts";
@@ -304,12 +306,14 @@ impl RouteReader<'_> {
         if own != Subset::All {
             return own;
         }
+        // A split inherits from a route that names the same service, or none.
         let may_inherit = service == inherited.service || inherited.service.is_empty();
         if may_inherit && inherited.subset != Subset::All {
             return inherited.subset.clone();
         }
         // The load balancer can set a default `service`, and narrow down its instances with `tags`
-        // and `filter`. A route that forwards to the same service uses the same instances.
+        // and `filter`. A route that forwards to the same service uses the same instances. The
+        // default `*` stands for every service. An empty `service` leaves the choice to the splits.
         let matches_fallback = self.fallback.service == service || self.fallback.service == "*";
         if !service.is_empty() && matches_fallback {
             return self.fallback.subset.clone();

@@ -2,8 +2,8 @@
 //!
 //! After the prefix comes the *source* (the host, port and path to match), and then the options. An
 //! invalid option normally causes only a warning. But if it may have been meant to protect the
-//! route, the route is *closed*: it answers 503. An invalid source drops the route. `subject` is
-//! the tag without its options, by which warnings name the route.
+//! route, the route is *closed*: it answers 503. An invalid source or `redirect` drops the route.
+//! `subject` is the tag without its options, by which warnings name the route.
 //!
 //! Source: Fabio 1.6, "Quickstart", "Config Language" and the pages of its features.
 
@@ -32,7 +32,8 @@ struct Source<'a> {
 /// The options of a Fabio tag, which are the words after the first one, such as `strip=/api`.
 #[derive(Default)]
 struct RouteOptions {
-    is_tcp: bool,
+    /// True for `proto=tcp` or `proto=tcp+sni`.
+    has_tcp_proto: bool,
     backend: BackendKey,
     /// The route's IP allow and deny lists, and any invalid options that make it answer 503. A
     /// request passes through these before the authentication in `auth`.
@@ -41,6 +42,7 @@ struct RouteOptions {
     strip: Option<String>,
     prepend: Option<String>,
     weight_millionths: Option<u32>,
+    /// An invalid redirect is kept as an error, which drops the route when it is built.
     redirect: Option<Result<Redirect, Problem>>,
     /// The names of the options that only an HTTP route can have.
     http_only: Vec<String>,
@@ -79,14 +81,15 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String]) -> Vec<DeclaredRoute> {
 
 fn read_tag(reader: &Reader<'_>, tag: &str) -> Option<DeclaredRoute> {
     let mut words = without_prefix(tag, reader.settings)?.split_whitespace();
-    let source = words.next().unwrap_or_default();
-    let subject = shortened(&format!("{}{source}", reader.settings.fabio_prefix));
-    if source.contains(&format!(",{}", reader.settings.fabio_prefix)) {
+    let raw_source = words.next().unwrap_or_default();
+    let subject = shortened(&format!("{}{raw_source}", reader.settings.fabio_prefix));
+    if raw_source.contains(&format!(",{}", reader.settings.fabio_prefix)) {
         let reason = "a comma does not start another route, so give each route its own tag";
         reader.warn(&subject, invalid(&subject, reason), Effect::Served);
     }
     let mut options = RouteOptions::default();
     if tag.len() > ROUTING_TAG_BYTES_MAX {
+        // The options are not read, and one of them may protect the route.
         options.parts.push(Part::Closed(too_long()));
     } else {
         for word in words {
@@ -97,7 +100,7 @@ fn read_tag(reader: &Reader<'_>, tag: &str) -> Option<DeclaredRoute> {
             }
         }
     }
-    match build_route(reader, &subject, source, options) {
+    match build_route(reader, &subject, raw_source, options) {
         Ok(route) => Some(route),
         Err(problem) => {
             reader.warn(&subject, problem, Effect::Dropped);
@@ -109,21 +112,22 @@ fn read_tag(reader: &Reader<'_>, tag: &str) -> Option<DeclaredRoute> {
 fn build_route(
     reader: &Reader<'_>,
     subject: &str,
-    source: &str,
+    raw_source: &str,
     mut options: RouteOptions,
 ) -> Result<DeclaredRoute, Problem> {
-    if source.len() > ROUTING_TAG_BYTES_MAX {
+    if raw_source.len() > ROUTING_TAG_BYTES_MAX {
+        // Without its source, the route has no requests that it could answer with 503.
         return Err(too_long());
     }
     let expanded_source = match reader.settings.datacenter.as_str() {
-        "" => source.to_owned(),
-        datacenter => source
+        "" => raw_source.to_owned(),
+        datacenter => raw_source
             .replace("${DC}", datacenter)
             .replace("$DC", datacenter),
     };
     let source = Source::parse(&expanded_source).map_err(|reason| invalid(subject, reason))?;
     let is_only_port = source.host.is_empty() && source.path.is_empty();
-    let is_tcp = options.is_tcp || is_only_port;
+    let is_tcp = options.has_tcp_proto || is_only_port;
     let (transport, listeners) = source
         .transport_and_listeners(is_tcp)
         .map_err(|reason| invalid(subject, reason))?;
@@ -240,6 +244,7 @@ impl RouteOptions {
                 let weight =
                     millionths(value).ok_or_else(|| expected(name, "a share, such as 0.05"))?;
                 self.weight_millionths = if weight > 0 { Some(weight) } else { None };
+                // The weight is used all the same. This error only causes a warning.
                 if weight > Share::WHOLE {
                     return Err(invalid(name, "1 is all requests, so write 0.1 for a tenth"));
                 }
@@ -250,7 +255,7 @@ impl RouteOptions {
             }
             "host" => return Err(expected(name, "a host name, or dst")),
             "proto" => match value {
-                "tcp" | "tcp+sni" => self.is_tcp = true,
+                "tcp" | "tcp+sni" => self.has_tcp_proto = true,
                 "http" => self.backend.protocol = InstanceProtocol::Http,
                 "grpc" => self.backend.protocol = InstanceProtocol::H2c,
                 "https" | "grpcs" => self.backend.protocol = InstanceProtocol::Https,
@@ -287,7 +292,8 @@ impl RouteOptions {
         }
     }
 
-    /// Converts the options into the steps that a request passes, and the route's final action.
+    /// Converts the options into the steps that a request passes, and the route's final action. A
+    /// TCP route loses its HTTP options here. `check_against_transport` has already reported them.
     fn into_parts_and_action(
         self,
         service: &str,

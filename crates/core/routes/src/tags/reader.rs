@@ -72,6 +72,8 @@ impl<'a> Reader<'a> {
             });
         }
         self.pattern_count.set(self.pattern_count.get() + 1);
+        // The size of an expression is known only once it is compiled. So this catches an earlier
+        // one that broke the budget, and `finish` catches the last.
         self.check_budget()?;
 
         let mut patterns = self.patterns.borrow_mut();

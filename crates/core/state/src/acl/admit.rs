@@ -41,9 +41,11 @@ pub fn admit(
     command: &Command,
 ) -> Result<Option<Outcome>, Denial> {
     match command {
+        // This also validates the prepared query, so it must run even for `Permissions::All`.
         Command::Prepared(command) => {
             return prepared_query::admit(view.tables(), permissions, command);
         }
+        // Access control is off, or a server is writing. Every arm below checks a token.
         _ if *permissions == Permissions::All => {}
         Command::Kv(command) => kv(permissions, command)?,
         Command::Copies(command) => copies::admit(permissions, command)?,
@@ -97,6 +99,7 @@ pub fn admit(
         ) => {
             return Err(Denial::ServersOnly);
         }
+        // Bootstrapping needs no permission, and is refused only if it has already happened.
         Command::Acl(AclCommand::Bootstrap { .. }) => return Ok(refuse_bootstrap(view.acl())),
         Command::Acl(AclCommand::Delete(AclKind::Token, id))
             if id.eq_ignore_ascii_case(permissions.accessor()) =>
@@ -219,7 +222,7 @@ impl CatalogWrite<'_> {
                     // A refusal here means that the command refers to a service or check that does
                     // not exist. For a registration, that fails the whole batch. For a
                     // deregistration it is ignored, because agents often deregister something that
-                    // is already gone.
+                    // is already gone. No permission is checked for that missing row.
                     if refusal.is_some() && matches!(command, CatalogCommand::Register(_)) {
                         return Ok(refusal);
                     }
@@ -241,6 +244,7 @@ impl CatalogWrite<'_> {
         }
 
         let has_service = |id: &ServiceId| self.tables.service(node, id).is_some();
+        // Refuse a check that belongs to another node, or to an unknown instance.
         if let Err(refusal) = refuse_strange_checks(has_service, register) {
             return Ok(Some(refusal));
         }
@@ -276,8 +280,10 @@ impl CatalogWrite<'_> {
         let node = self.registered_name(&deregister.node);
         let service_id = deregister.service_id.as_ref().filter(|id| !id.is_empty());
         let check_id = deregister.check_id.as_ref().filter(|id| !id.is_empty());
-        // The id of the service instance that is removed, or whose check is removed.
-        let owner = match (service_id, check_id) {
+        // The id of the service instance that is removed, or whose check is removed. The id is
+        // empty for a check of the node itself. `Err` holds the message for a row that does not
+        // exist.
+        let owner_or_unknown = match (service_id, check_id) {
             (Some(id), _) => match self.tables.service(node, id) {
                 Some(_) => Ok(id),
                 None => Err(format!("Unknown service ID '{id}'")),
@@ -292,7 +298,7 @@ impl CatalogWrite<'_> {
             }
         };
 
-        let owner_id = match owner {
+        let owner_id = match owner_or_unknown {
             Ok(id) => id,
             // A caller that may write the node may also remove a row that does not exist.
             Err(_) if self.permissions.allows(Node.write(node)) => return Ok(None),

@@ -105,6 +105,8 @@ pub fn may_ask(
         | Query::Prepared(_)
         | Query::TxnBytes(_)
         | Query::Session(SessionQuery::Info(_) | SessionQuery::None) => &[],
+        // Agents ask for `OwnRules` to learn a caller's permissions. That must work without ACLs
+        // too, where the answer says that no rules apply.
         Query::ConnectRoots | Query::System | Query::Acl(AclQuery::OwnRules) => &[],
         Query::Acl(_) if !settings.is_enabled => return Err(Denial::Disabled),
         Query::Acl(AclQuery::OwnToken) => &[],
@@ -150,8 +152,8 @@ fn may_ask_history(
     }
 }
 
-/// Checks that the caller may list the keys under `prefix`, and returns the permission that is
-/// needed to see all of them.
+/// Checks that the caller may list the keys under `prefix`. Returns the permission to read all of
+/// them. That one is not enforced, but only counted in the token's usage statistics.
 fn check_key_listing<'a>(
     settings: &AclSettings,
     permissions: &Permissions,

@@ -133,6 +133,8 @@ impl Authorizer {
             covering_uses.extend(uses);
             covering_rules.retain(|rule| covers(rule, scope));
 
+            // Take the strongest used access that the policies still grant here. `Deny` sorts
+            // highest, but is never granted, so it cannot win the `max`.
             let access = covering_uses
                 .iter()
                 .map(|rule| rule.access)
@@ -142,6 +144,7 @@ impl Authorizer {
             let inherited = covering_rules
                 .last()
                 .map_or(Access::Deny, |rule| rule.access);
+            // A rule is needed only where the nearest enclosing rule would give another access.
             if access != inherited {
                 let rule = Rule {
                     access,
@@ -282,6 +285,7 @@ fn add_implied_rules(merged: &mut MergedRules<'_>) {
 }
 
 /// Returns the key that sorts rules by resource and name, with a prefix before the same exact name.
+/// `false` sorts first, so the flag is the opposite of the one in `MergedRules`.
 fn scope_key(rule: &Rule) -> (Resource, &String, bool) {
     let is_exact = !rule.is_prefix;
     (rule.resource, &rule.name, is_exact)

@@ -117,7 +117,8 @@ impl Permissions {
     }
 
     /// Returns a 64-bit hash that is equal for equal permissions. It is 0 only for
-    /// `Permissions::All`.
+    /// `Permissions::All`. It is a short form of `id`, for use in messages. Unlike ids,
+    /// fingerprints can collide.
     pub fn fingerprint(&self) -> u64 {
         const ANONYMOUS_BIT: u64 = 0b01;
         const NEVER_ZERO_BIT: u64 = 0b10;
@@ -161,7 +162,8 @@ pub struct TokenRules {
     pub allows_by_default: bool,
 }
 
-/// The placeholder accessor id of a token that no server could look up.
+/// The placeholder accessor id of a token that no server could look up. Its only effect is to
+/// select the message of a denial.
 const UNCHECKED: &str = "unchecked";
 
 impl TokenRules {
@@ -199,8 +201,9 @@ pub struct TokenPermissions {
 }
 
 impl TokenPermissions {
-    /// The key by which permissions are compared. It includes whether the caller is anonymous,
-    /// because only a caller with a token is told that rows were filtered out of an answer.
+    /// The key by which permissions are compared, and a borrowed form of `Permissions::id`. It
+    /// includes whether the caller is anonymous, because only a caller with a token is told that
+    /// rows were filtered out of an answer.
     fn key(&self) -> (&[u8; 32], bool) {
         (&self.digest, self.caller.is_anonymous())
     }

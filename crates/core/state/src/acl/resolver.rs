@@ -109,7 +109,8 @@ impl Resolver {
     /// or configured yet, the error says that ACLs have not been bootstrapped.
     fn unknown_token_denial(&self, tables: &AclTables) -> Denial {
         let is_bootstrapped = tables.indexes.bootstrap != Index(0);
-        let needs_bootstrap = !is_bootstrapped && self.settings.initial_management.is_anonymous();
+        let has_configured_token = !self.settings.initial_management.is_anonymous();
+        let needs_bootstrap = !is_bootstrapped && !has_configured_token;
         if needs_bootstrap {
             Denial::NotBootstrapped
         } else {
@@ -128,7 +129,8 @@ impl Resolver {
 
     /// Compiles a token's rules that a server has sent, but with this agent's default ACL policy
     /// instead of the server's. The agent checks the result for requests that it handles itself,
-    /// such as those for its own services and checks.
+    /// such as those for its own services and checks. `rules` is `None` if the server has no access
+    /// control, or has it turned off.
     pub fn with_own_default(&self, caller: &Caller, rules: Option<TokenRules>) -> Permissions {
         let allows_by_default = !self.settings.denies_by_default;
         let rules = rules.unwrap_or(TokenRules::none(allows_by_default));
@@ -215,6 +217,7 @@ impl Resolver {
         match token {
             Some(token) => Ok(tables.rules_of(token, datacenter, allows_by_default)),
             None if caller.is_anonymous() => Ok(no_rules),
+            // Initialized means that the built-in rows exist, with or without a management token.
             None if tables.is_initialized() => Err(self.unknown_token_denial(tables)),
             // The built-in tokens do not exist yet: the leader is about to write them, or it has
             // access control turned off. The configured management token already works.

@@ -41,8 +41,8 @@ impl<'a> RowFilter<'a> {
         is_shown
     }
 
-    /// True if the caller may read the named resource. Unlike `shows`, this also adds the read to
-    /// the statistics of which permissions the caller's token has used.
+    /// Like `shows`, but an allowed read is also added to the statistics of which permissions the
+    /// caller's token has used.
     pub fn uses(&self, resource: Resource, name: &(impl AsRef<[u8]> + ?Sized)) -> bool {
         // `shows` has already checked the permission. `require` is called only for its side effect:
         // it records that the token has used the permission.
@@ -50,7 +50,7 @@ impl<'a> RowFilter<'a> {
     }
 
     /// True if the caller may read everything of this resource type, for example all nodes or all
-    /// services.
+    /// services. This never marks the answer as filtered.
     pub fn shows_all(&self, resource: Resource) -> bool {
         self.permissions.allows(resource.read("").and_below())
     }
@@ -62,7 +62,8 @@ impl<'a> RowFilter<'a> {
         self.shows_all(Node) && self.shows_all(Service)
     }
 
-    /// True if the caller may read the target key, or every key under the target prefix.
+    /// True if the caller may read the target key, or every key under the target prefix. Otherwise
+    /// the answer is marked as filtered.
     pub fn shows_all_of(&self, target: &KeyOrPrefix) -> bool {
         self.allows(target.need(Access::Read))
     }

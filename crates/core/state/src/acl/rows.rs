@@ -116,8 +116,9 @@ impl AclRow {
         row
     }
 
-    /// Returns a copy of the row with `create_index` and `modify_index` set to 0. Its links to
-    /// policies and roles keep their ids, but their names are cleared.
+    /// Returns the row in the form in which it is handed over to be stored, as in replication. Its
+    /// indexes are 0, because the write assigns them. Its links to policies and roles keep their
+    /// ids, but their names are cleared.
     #[must_use]
     pub fn as_stored(&self) -> AclRow {
         let mut row = AclRow {
@@ -252,6 +253,8 @@ pub enum Grant {
 }
 
 impl Grant {
+    /// True for the templated policy `tribune/replication`, with which a secondary datacenter
+    /// copies the primary's data.
     pub fn is_for_replication(&self) -> bool {
         matches!(self.template(), Some((templates::REPLICATION, ..)))
     }

@@ -53,8 +53,8 @@ impl AclTables {
     }
 
     /// Identifies the cluster that created these ACL tables, by the creation time of their
-    /// anonymous token. This also works for tables that an older version of Tribune replicated from
-    /// another datacenter without recording their source.
+    /// anonymous token. Replicated tables need no record of their source for this, which older
+    /// versions of Tribune did not keep.
     pub fn origin(&self) -> Option<u64> {
         self.get(AclKind::Token, ANONYMOUS_ID)?
             .token()
@@ -63,7 +63,8 @@ impl AclTables {
 
     /// True if the cluster created `row` itself when ACLs were first enabled, and nobody has
     /// changed it since. The anonymous token is created last during that setup, so no built-in row
-    /// has a higher index.
+    /// has a higher index. While that token is missing, the setup is unfinished, and every row
+    /// counts as built in.
     pub fn is_built_in(&self, row: &AclRow) -> bool {
         self.get(AclKind::Token, ANONYMOUS_ID)
             .is_none_or(|anonymous| row.modify_index <= anonymous.create_index)
@@ -235,6 +236,7 @@ impl AclTables {
         let Some(row) = self.rows.remove(&(kind, id.to_lowercase())) else {
             return;
         };
+        // Removing a key that `put` has not entered does nothing, so the kind is not tested.
         self.by_name.remove(&(kind, row.name.to_lowercase()));
         if let Some(token) = row.token() {
             self.by_secret.remove(&token.secret);

@@ -41,7 +41,7 @@ struct Counts {
     uses: BTreeMap<u64, UsedPermission>,
     /// How many different permissions `uses` holds for each combination of token, client address
     /// and resource type. The key is the hash of that combination.
-    names: SortedMap<u64, usize>,
+    name_counts: SortedMap<u64, usize>,
     /// The estimated memory size of `uses`.
     bytes: usize,
     /// The number of times that all usage counters were cleared because they had reached their
@@ -78,8 +78,8 @@ pub struct UsageReport {
 impl UsageCounts {
     /// Records that the token with the id `accessor` has used the permission `need`.
     pub fn count(&self, accessor: &str, client: Option<IpAddr>, need: Need<'_>) {
-        let group_key = hash(&(accessor, client, need.resource));
-        let exact_key = hash(&(group_key, need));
+        let token_and_resource_key = hash(&(accessor, client, need.resource));
+        let exact_key = hash(&(token_and_resource_key, need));
         let mut counts = self.lock();
         if let Some(used) = counts.uses.get_mut(&exact_key) {
             used.count += 1;
@@ -97,18 +97,21 @@ impl UsageCounts {
         // may be counted under a prefix of the name. The more counters the token already has, the
         // shorter the prefix.
         let Counts {
-            uses, names, bytes, ..
+            uses,
+            name_counts,
+            bytes,
+            ..
         } = &mut *counts;
-        let name_count = names.entry(group_key).or_default();
-        let counted_need = widened(need, *name_count / NAMES_PER_STEP);
-        let counted_key = hash(&(group_key, counted_need));
-        let used = uses.entry(counted_key).or_insert_with(|| {
+        let name_count = name_counts.entry(token_and_resource_key).or_default();
+        let widened_need = widened(need, *name_count / NAMES_PER_STEP);
+        let widened_key = hash(&(token_and_resource_key, widened_need));
+        let used = uses.entry(widened_key).or_insert_with(|| {
             *name_count += 1;
-            *bytes += size_of::<UsedPermission>() + accessor.len() + counted_need.name.len();
+            *bytes += size_of::<UsedPermission>() + accessor.len() + widened_need.name.len();
             UsedPermission {
                 accessor: accessor.to_owned(),
                 client,
-                rule: counted_need.rule(),
+                rule: widened_need.rule(),
                 count: 0,
             }
         });
@@ -136,9 +139,11 @@ impl UsageCounts {
 /// share one counter. A higher `step` gives a shorter prefix. At step 0, only a name longer than
 /// `NAME_BYTES_MAX` is shortened.
 fn widened(need: Need<'_>, step: usize) -> Need<'_> {
+    if step == 0 && need.name.len() <= NAME_BYTES_MAX {
+        return need;
+    }
     let mut bytes = need.name.iter().take(NAME_BYTES_MAX);
     let slash = match step {
-        0 if need.name.len() <= NAME_BYTES_MAX => return need,
         // At the lowest steps, shorten the name up to its last slash: `a/b/c` becomes `a/b/`.
         0 | 1 => bytes.rposition(|byte| *byte == b'/'),
         // At step 2, shorten the name up to its first slash: `a/b/c` becomes `a/`.

@@ -53,11 +53,13 @@ pub(super) fn completed(
 ) -> Result<AclRow, AclWriteError> {
     let kind = row.kind();
     let old = tables.get(kind, &row.id);
+    // The id of an auth method is its name, not a UUID.
     if kind != AclKind::Method {
         check_row_id(tables, &row, old.map(|old| &**old), is_new, now_ms)?;
     }
     check_name(tables, &row)?;
     if let Some(old) = old {
+        // Lookups ignore case, so keep the stored spelling.
         row.id.clone_from(&old.id);
     }
 
@@ -103,7 +105,7 @@ fn check_method_exists(
     let is_method_valid = method.is_empty() || tables.get(AclKind::Method, method).is_some();
     // Allow updating a global token whose auth method is unknown here. Auth methods are not
     // replicated, so after this datacenter is promoted to primary, the method exists only in the
-    // former primary.
+    // former primary. Entries from before `LEVEL_EXPIRY` must replay as they first ran.
     let may_be_elsewhere = level >= LEVEL_EXPIRY && !is_new && row.is_global();
     if !is_method_valid && !may_be_elsewhere {
         return Err(AclWriteError::UnknownMethod(method.to_owned()));
@@ -217,7 +219,7 @@ fn complete_new_token(
     let requested_ttl_ns = std::mem::take(&mut token.ttl_ns);
     let ttl_ns = match (requested_ttl_ns, token.expires_ms) {
         (0, None) => return Ok(()),
-        // The difference is negative for an expiration time in the past.
+        // A wrapped difference, read as signed, is negative for an expiration time in the past.
         (0, Some(expires_ms)) => expires_ms
             .wrapping_sub(now_ms)
             .cast_signed()

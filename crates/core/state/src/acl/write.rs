@@ -281,6 +281,8 @@ fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
         token.created_ms = old_token.map_or(writer.tables.system.stamp_ms, |old| old.created_ms);
     }
     let is_update = old.is_some();
+    // No token links to a new row yet. But until the built-in rows exist, callers have provisional
+    // permissions, which any new row may end.
     let changes_permissions = is_update || !tables.is_initialized();
     if row.is_global() {
         writer.global_rows.push(RowId::acl(row.kind(), &row.id));
@@ -325,7 +327,7 @@ fn remove_rows_of_method(writer: &mut Writer<'_>, method: &str) {
     let tables_before = writer.tables.acl.clone();
     // Deleting an auth method deletes its tokens, but a secondary datacenter keeps the global
     // tokens that it replicates. They may have been issued by an auth method of the same name in
-    // another datacenter.
+    // another datacenter. `guarded` is `Some` if the ACL rows here are read-only replicas.
     let keeps_copies = writer.tables.copies.guarded(&CopyScope::Access).is_some();
     for row in tables_before.all() {
         if !row.method().eq_ignore_ascii_case(method) {
@@ -338,6 +340,8 @@ fn remove_rows_of_method(writer: &mut Writer<'_>, method: &str) {
     }
 
     note_deleted_method(writer, method);
+    // Of the global tokens that were kept above, remove those that this datacenter's own method has
+    // issued. The primary is later asked to delete them too.
     for accessor in queue_revocations(writer, method) {
         remove(writer, AclKind::Token, &accessor);
     }

@@ -98,6 +98,8 @@ impl AgeClock {
     /// Advances this clock by the time that has passed since the previous log entry. `index` and
     /// `stamp_ms` are the index and the wall-clock timestamp of the entry being applied.
     pub fn advance(&mut self, index: Index, stamp_ms: u64) {
+        // The mark is for the previous entry, at that entry's time. So after a long pause, the
+        // entries before the pause keep their age.
         let previous_entry = AgeMark {
             through: Index(index.0.saturating_sub(1)),
             at_ms: self.now_ms,
@@ -107,6 +109,7 @@ impl AgeClock {
 
         let needs_mark = self.marks.last().is_none_or(|last_mark| {
             let has_unmarked_entries = last_mark.through < previous_entry.through;
+            // Use the new reading, so that the first entry after a pause causes a mark.
             let since_last_mark_ms = self.now_ms.saturating_sub(last_mark.at_ms);
             has_unmarked_entries && since_last_mark_ms >= MARK_INTERVAL_MS
         });
@@ -142,8 +145,8 @@ impl AgeClock {
 fn merge_marks(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
     let mut kept: Vec<AgeMark> = Vec::with_capacity(marks.len());
     for mark in marks {
-        // Drop the last time sample in `kept` if the next sample, `mark`, can replace it accurately
-        // enough. The error is at most the time between the dropped sample's two neighbours.
+        // Without `_last`, the entries that it dates are dated by `mark`. They were all written
+        // after `second_last`, so the error is at most the time from `second_last` to `mark`.
         if let [.., second_last, _last] = kept.as_slice() {
             let error_ms = mark.at_ms.saturating_sub(second_last.at_ms);
             let age_ms = now_ms.saturating_sub(mark.at_ms);

@@ -32,6 +32,9 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     // were replicated from the primary. Only a secondary's backup has `ca.primary`.
     let is_from_secondary = staged.connect.mesh.ca.primary.is_some() && has_tokens(&staged.acl);
     replace_acl(writer, staged.acl);
+    // `has_acl_copies` says that the ACL rows are replicas of the primary's. That holds for a
+    // secondary's backup, even if `replace_acl` has cleared the flag. `has_begun` is true once all
+    // servers support the tracking of replicated writes.
     if is_from_secondary && writer.tables.copies.has_begun() {
         writer.tables.settings.has_acl_copies = true;
     }
@@ -75,6 +78,7 @@ fn report_session_changes(
 ) {
     let tables = &*writer.tables;
     for row in tables.sessions.iter() {
+        // `held` is a set of pairs of a session and a key. `seconds_of` yields one session's keys.
         let held_keys = tables.kv.held.seconds_of(row.id);
         let is_lost = |key: &&Key| staged_kv.lock(key).session != Some(row.id);
         let released = held_keys.filter(is_lost).cloned().collect();
@@ -87,8 +91,10 @@ fn report_session_changes(
 /// Replaces the history of KV changes with that of the backup, or empties it if the backup has
 /// none. `highest` is the highest index in the backup, and `index` that of the restore.
 fn replace_history(tables: &mut Tables, staged: HistoryTables, highest: Index, index: Index) {
+    // A history has begun if changes are being recorded in it.
     if staged.has_begun() {
         let previous_history = replace(&mut tables.history, staged);
+        // Entries from before `LEVEL_SAFETY` must replay as they first ran, without this rule.
         if tables.has_safety_rules() {
             // If an operator has turned off the change history for some keys, the restore must not
             // turn it back on.
@@ -116,6 +122,7 @@ fn replace_mesh(tables: &mut Tables, staged: ConnectTables, index: Index) {
         mesh.ca = staged.mesh.ca.clone();
         let previous_roots = replace(&mut tables.connect.roots, staged.roots);
         tables.connect.index = index;
+        // Entries from before this level must replay as they first ran, without keeping roots.
         if tables.system.level >= LEVEL_EXPIRY {
             tables
                 .connect
@@ -124,7 +131,8 @@ fn replace_mesh(tables: &mut Tables, staged: ConnectTables, index: Index) {
     }
 }
 
-/// Marks the restored tables as changed at `index`, so that blocking queries on them return.
+/// Marks the restored tables as changed at `index`, so that blocking queries on them return. Other
+/// tables can do without: every answer reports at least the index of the last restore.
 fn mark_changed(tables: &mut Tables, index: Index) {
     tables.kv.index = index;
     tables.sessions.index = index;
@@ -203,6 +211,8 @@ fn keep_running_agents(writer: &mut Writer<'_>, previous: &CatalogTables) {
             .node(&node.node)
             .is_some_and(|namesake| namesake.id != node.id);
         if is_name_taken {
+            // This removes only the node's row. Its services and sessions refer to it by name, so
+            // they pass to the node that is put below.
             restored.unload_node(&node.node);
         }
         // Ignore the results. These writes fail only if a node with a different id has the same

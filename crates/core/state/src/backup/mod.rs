@@ -99,17 +99,17 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Res
 fn finish_restore(
     writer: &mut Writer<'_>,
     id: u64,
-    bytes: u64,
+    total_bytes: u64,
     scope: &RestoreScope,
 ) -> Result<(), RestoreError> {
     let staged = match writer.tables.backup.take(id) {
         Some(staged) => staged,
         // A backup is uploaded in `Part` commands. An empty backup needs none, so finding no
         // uploaded data is not an error.
-        None if bytes == 0 => StagedRestore::default(),
+        None if total_bytes == 0 => StagedRestore::default(),
         None => return Err(RestoreError::Cancelled),
     };
-    let (restored, highest_index) = staged.end(bytes)?;
+    let (restored, highest_index) = staged.end(total_bytes)?;
 
     match scope {
         RestoreScope::All(saved_at) | RestoreScope::Acl(saved_at) => {
@@ -146,11 +146,14 @@ fn replace_tables(
     highest_index: Index,
 ) -> Vec<RowFamily> {
     let mut families = Vec::new();
+    // A backup without tokens leaves the ACL tables as they are.
     if finish::has_tokens(&staged.acl) {
         families.push(RowFamily::Access);
     }
 
     if let RestoreScope::All(saved_at) = scope {
+        // A restore sends the recorded deletions of intentions to other datacenters again. First
+        // forget those whose intention has since been recreated.
         copies::forget_undone_deletions(writer);
         finish::all(writer, staged, highest_index);
         if let Some(mode) = &mut writer.tables.settings.mode {

@@ -30,7 +30,7 @@ pub const ROW_BYTES_MAX: usize = 4 << 20;
 /// The limit on the total size of the rows in one restore.
 pub const RESTORE_BYTES_MAX: u64 = 8 << 30;
 /// The highest index that a backup may contain. A restored cluster continues above the indexes of
-/// the backup, and must stay below 2^53.
+/// the backup, and must stay below 2^53, up to which every JSON parser reads integers exactly.
 pub const INDEX_MAX: u64 = 1 << 52;
 
 /// One row of a backup. Variants are appended, never reordered, because archives store the number
@@ -160,6 +160,7 @@ impl Row {
                 let longest_time = settings
                     .last_contact_threshold
                     .max(settings.server_stabilization_time);
+                // This is no index. The same bound merely keeps sums of times from overflowing.
                 longest_time.as_secs() <= INDEX_MAX
             }
             _ => true,
@@ -187,7 +188,8 @@ impl RowDecoder {
     ///
     /// # Errors
     /// The outer `Result` fails if a row cannot be decoded. The inner one holds the first error
-    /// from `visit`. After that error, the remaining rows are still decoded, but not visited.
+    /// from `visit`. After that error, the remaining rows are still decoded, but not visited. So
+    /// damage anywhere in `part` takes precedence.
     pub fn decode<E>(
         &mut self,
         part: &[u8],

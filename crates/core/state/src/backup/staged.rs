@@ -60,9 +60,9 @@ impl StagedRestore {
     }
 
     /// Returns a copy of this unfinished restore for the immutable state that readers see. The copy
-    /// omits the catalog's secondary indexes, to keep the restore fast.
+    /// omits the catalog's lookup tables, to keep the restore fast.
     ///
-    /// Those indexes are copy-on-write trees, and incoming rows are inserted all over them. If
+    /// Those tables are copy-on-write trees, and incoming rows are inserted all over them. If
     /// readers shared the trees, nearly every insertion would have to copy tree nodes.
     pub fn for_view(&self) -> StagedRestore {
         let CatalogTables {
@@ -103,7 +103,7 @@ impl StagedRestore {
         let mut decoder = std::mem::take(&mut self.progress.decoder);
         let decoded = decoder.decode(part, |row| self.load(row));
         self.progress.decoder = decoder;
-        // The outer error is from decoding a row, and the inner one from loading it.
+        // `?` returns an error from decoding. What remains is the result of loading the rows.
         decoded?
     }
 
@@ -139,6 +139,7 @@ impl StagedRestore {
             Row::Coordinate(row) => self.tables.coordinates.load(row),
             Row::Session(row) if catalog.node(&row.node).is_none() => {}
             Row::Session(row) => {
+                // If the backup repeats a session, `put` alone would leave stale lookups of it.
                 sessions.remove(row.id);
                 sessions.put(row);
             }
@@ -219,6 +220,8 @@ impl StagedRestore {
             row = Arc::new(row.without_session());
         }
         if let Some(replaced) = self.tables.kv.put(row) {
+            // The backup repeats this key. The replaced row may hold the only record of its
+            // creation, so move that record into the history.
             self.tables.history.convert_to_list(&replaced);
         }
     }

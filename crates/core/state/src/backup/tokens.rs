@@ -1,7 +1,7 @@
 //! A restore replaces the ACL tokens, but agents and operators still hold the present ones. This
 //! module adds the tokens that they need to those of the backup. Throughout, `present` is the ACL
 //! tables of the running cluster, and `restored` those of the backup. A "manager" is a token that
-//! may write ACLs.
+//! may write ACLs. `row` is a token in `present`, and `old` is its version in the backup.
 //!
 //! A token from a login is removed with its auth method, unless that would lock out the operator or
 //! a node.
@@ -69,7 +69,8 @@ pub struct TokenUse {
 /// a summary of the tokens that the restore keeps, removes and adds.
 ///
 /// The copied rows get indexes above `saved_at`, the index at which the backup was saved. With
-/// lower indexes, other datacenters could mistake them for old rows that had been deleted.
+/// lower indexes, other datacenters could mistake them for old rows that had been deleted. A token
+/// that the backup has too is an exception: see `keep_token`.
 pub fn keep_needed(
     present: &AclTables,
     (restored, saved_at): (&mut AclTables, Index),
@@ -81,7 +82,7 @@ pub fn keep_needed(
         let is_needed = match token_need(present, row, restored, usage, has_manager) {
             TokenNeed::Always => true,
             TokenNeed::IfInUse(fingerprint) => usage.of_agents.contains(&fingerprint),
-            TokenNeed::Never => false,
+            TokenNeed::Covered | TokenNeed::Never => false,
         };
         if is_needed {
             let usable = usable_version(present, row, restored).cloned();
@@ -116,7 +117,7 @@ pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> B
         .filter_map(
             |row| match token_need(present, row, restored, usage, has_manager) {
                 TokenNeed::IfInUse(fingerprint) => Some(fingerprint),
-                TokenNeed::Always | TokenNeed::Never => None,
+                TokenNeed::Always | TokenNeed::Covered | TokenNeed::Never => None,
             },
         )
         .filter(|fingerprint| !usage.of_agents.contains(fingerprint))
@@ -130,12 +131,18 @@ enum TokenNeed {
     /// The restore keeps the token only if an agent says that it uses it. The value is the hash of
     /// the token's secret, by which agents identify it.
     IfInUse(u64),
+    /// The backup's own version of the token is good enough.
+    Covered,
+    /// The token is not kept, even if it is in use.
     Never,
 }
 
 /// Decides whether `row`, a token in the running cluster, must survive the restore of a backup that
 /// lacks it or gives it fewer permissions. `has_manager` is true if some management token works
 /// both before and after the restore.
+///
+/// A manager can grant itself any permission. So a token that is a manager in the backup is always
+/// covered, and one that is a manager only now never is.
 fn token_need(
     present: &AclTables,
     row: &AclRow,
@@ -149,7 +156,7 @@ fn token_need(
     let secret_hash = fingerprint(token.secret.expose());
     let usable = usable_version(present, row, restored);
     if usable.is_some_and(|old| covers_permissions(restored, old, present, row)) {
-        return TokenNeed::Never;
+        return TokenNeed::Covered;
     }
 
     if secret_hash == usage.of_caller
@@ -191,8 +198,9 @@ fn usable_version<'a>(
     Some(old)
 }
 
-/// True if the restore removes the auth method that issued the token `row`. This is false for a
-/// token that is replicated from the primary datacenter, because its auth method lives there.
+/// True if the restore removes the auth method that issued the token `row`, which may be from
+/// either set of tables. This is false for a token that is replicated from the primary datacenter,
+/// because its auth method lives there.
 fn loses_method(present: &AclTables, row: &AclRow, restored: &AclTables, usage: &TokenUse) -> bool {
     let has_method = |tables: &AclTables| tables.get(AclKind::Method, row.method()).is_some();
     has_method(present) && !has_method(restored) && !usage.copied.contains(&row.id)
@@ -236,6 +244,8 @@ fn label(row: &AclRow) -> String {
 /// True if the token's permissions suggest that it is meant for agents. Running agents tell the
 /// leader which tokens they use, but a restore must also keep the tokens of agents that are down or
 /// not yet installed.
+///
+/// A manager does not count. Every global management token may write nodes, so each would be kept.
 fn serves_agents(tables: &AclTables, token: &AclRow) -> bool {
     if may_write(tables, token, Resource::Acl) {
         return false;
@@ -330,11 +340,11 @@ fn keep_token(
     if let Details::Token(token) = &mut kept.details {
         token.grants = unique_grants.into_iter().collect();
     }
-    // If the backup has a token with the same secret, overwrite it by reusing its accessor id. Do
-    // so even if `old` is `None`.
-    if let Some(replaced) = same_token(restored, row) {
-        kept.id = replaced.id.clone();
-        kept.create_index = replaced.create_index;
+    // If the backup has a token with the same secret, overwrite it by reusing its accessor id. That
+    // token is `old`, or else a version that was not usable.
+    if let Some(same_secret) = same_token(restored, row) {
+        kept.id = same_secret.id.clone();
+        kept.create_index = same_secret.create_index;
     }
     if let Some(old) = old {
         kept.modify_index = old.modify_index;

@@ -3,7 +3,8 @@
 //! apart, and the health of the name's current holder decides who gets it.
 //!
 //! A name is reserved for the node id that registered it, as long as that node has a `serfHealth`
-//! check that is not critical. Any other name is free.
+//! check that is not critical. Any other name is free. A registration without an id is not checked
+//! against reservations.
 //! Source: Consul 2.1 documentation of node identity.
 
 use std::sync::Arc;
@@ -24,28 +25,27 @@ use crate::{coordinate, session};
 /// Source: recording random/catalog1.
 pub(crate) fn put_node(writer: &mut Writer<'_>, desired: &NodeRow) -> Result<(), Refusal> {
     let renamed_from = check_name_and_id(writer.tables, desired)?;
-    if let Some(old) = &renamed_from {
-        remove_node(writer, &old.node);
+    if let Some(renamed) = &renamed_from {
+        remove_node(writer, &renamed.node);
     }
 
     let catalog = &mut writer.tables.catalog;
     let mut row = desired.clone();
     row.create_index = writer.index;
     row.modify_index = writer.index;
-    if let Some(old) = catalog.node(&desired.node).cloned() {
-        row.create_index = old.create_index;
-        // Copy the stored `modify_index` for now, so that `==` detects whether the node's data has
-        // changed.
-        row.modify_index = old.modify_index;
-        if row == *old {
+    if let Some(same_name) = catalog.node(&desired.node).cloned() {
+        // Copy the stored indexes for now, so that `==` compares only the node's data.
+        row.create_index = same_name.create_index;
+        row.modify_index = same_name.modify_index;
+        if row == *same_name {
             return Ok(());
         }
         row.modify_index = writer.index;
-        catalog.unload_node(&old.node);
+        catalog.unload_node(&same_name.node);
     }
     // The id identifies the node, so a renamed node keeps its creation index.
-    if let Some(old) = renamed_from {
-        row.create_index = old.create_index;
+    if let Some(renamed) = renamed_from {
+        row.create_index = renamed.create_index;
     }
 
     catalog.load_node(Arc::new(row));

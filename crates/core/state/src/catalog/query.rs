@@ -33,7 +33,7 @@ pub struct CatalogQuery {
     pub near: Option<NodeName>,
 }
 
-/// The rows that a read of the catalog returns.
+/// Selects the rows that a read of the catalog returns. The rows themselves are in `CatalogTables`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum Catalog {
     /// Every node.
@@ -242,6 +242,7 @@ impl CatalogQuery {
             | Catalog::Census => {
                 vec![Topic::Nodes, Topic::Services, Topic::Checks]
             }
+            // The answer never changes, so the query waits on a topic that rarely does.
             Catalog::Nothing => vec![Topic::System],
         }
     }
@@ -249,6 +250,7 @@ impl CatalogQuery {
     /// True if the query selects rows by the metadata or the fields of their nodes, so that a
     /// change to a node can change the answer.
     pub(super) fn reads_nodes(&self) -> bool {
+        // A filter on the list of services sees each instance together with its node.
         let filters_services = matches!(self.what, Catalog::Services) && self.filter.is_some();
         !self.node_meta.is_empty() || filters_services
     }

@@ -17,7 +17,8 @@ use crate::store::Writer;
 /// changed. Call it once the tables have been updated.
 ///
 /// If a change renamed the service or changed the destination of a proxy, call it for both the old
-/// and the new row, since they appear in different queries.
+/// and the new row, since they appear in different queries. The caller must emit `Event::Service`,
+/// which wakes the service's queries.
 pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
     let Writer {
         tables,
@@ -37,7 +38,7 @@ pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
     }
 
     // If the instance is a sidecar proxy for `web`, for example, it also appears in Connect queries
-    // for `web`. Update the index of those queries too.
+    // for `web`. Update the index of those queries too. The destination is already in lower case.
     if let Some(service) = row.connect_destination() {
         let has_endpoints = catalog.endpoints(&service).next().is_some();
         if has_endpoints {
@@ -58,7 +59,7 @@ pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
 
 /// Raises the blocking-query index of the instance's service, after one of the instance's checks
 /// has changed. For a proxy or a Connect-native instance, this also raises the index of the Connect
-/// queries that return it.
+/// queries that return it. The caller's `Event::Check` wakes the service's queries.
 pub(super) fn touch_checked(writer: &mut Writer<'_>, row: &ServiceRow) {
     let indexes = &mut writer.tables.catalog.indexes;
     indexes.set_service(&row.service, writer.index);

@@ -87,7 +87,7 @@ pub(crate) fn body_of_rows<'a>(
 /// Returns two indexes for a catalog query, without computing its answer. `answer` is the index to
 /// report to the client, and `change` decides when a blocking query wakes up.
 pub(crate) fn indexes(tables: &CatalogTables, query: &CatalogQuery) -> ReadIndexes {
-    let answer = index_of(tables, query);
+    let answer = answer_index(tables, query);
     let change = match &query.what {
         // As in Consul, a query for one service's checks reports an index that rises when any check
         // in the catalog changes. A blocking query should wake only for changes to this service, so
@@ -119,8 +119,8 @@ pub(crate) fn index_without_wait(
     }
 }
 
-/// Returns the index of the last change to any of the rows that the query depends on.
-fn index_of(tables: &CatalogTables, query: &CatalogQuery) -> Index {
+/// Returns the index that a query reports: that of the last change to any row that it depends on.
+fn answer_index(tables: &CatalogTables, query: &CatalogQuery) -> Index {
     let indexes = &tables.indexes;
     let with_nodes = |index: Index| {
         if query.reads_nodes() {
@@ -139,6 +139,7 @@ fn index_of(tables: &CatalogTables, query: &CatalogQuery) -> Index {
         Catalog::Service(read) | Catalog::ServiceStatus(read) => indexes.of_service(&read.service),
         Catalog::VirtualAddress(service) => indexes.of_connect(service),
         Catalog::Address(_) => indexes.all.nodes.max(indexes.all.services),
+        // A change to a node does not raise `all.checks`, but it does raise the service's index.
         Catalog::ServiceChecks(service) if query.reads_nodes() => {
             indexes.of_service_checks(service)
         }
@@ -153,12 +154,14 @@ fn index_of(tables: &CatalogTables, query: &CatalogQuery) -> Index {
             .nodes
             .max(indexes.all.services)
             .max(indexes.all.checks),
+        // `gateways::index` supplies the index of an ingress query.
         Catalog::Ingress(_) | Catalog::Nothing => Index(0),
     }
 }
 
 /// Each read may do only a limited amount of work, measured in steps. Returning one check of an
-/// instance costs this many steps, which limits an answer to two million checks.
+/// instance costs this many steps. With `FILTER_STEPS_MAX`, about 16 million, that limits an answer
+/// to two million checks.
 ///
 /// The limit is needed because every instance repeats the checks of its node, so an answer can be
 /// much larger than the catalog itself.
@@ -166,6 +169,10 @@ pub(crate) const CHECK_STEPS: u64 = 8;
 
 /// The context of one catalog read: the tables, the caller's permissions, and how much more work
 /// the read may do.
+///
+/// Instances pass three stages. `instances` applies the permissions. `matching` charges for the
+/// checks, and applies node metadata and the filter. `narrow` applies tags and health. A read of
+/// statuses has two: `statuses` for permissions and tags, and `narrow_statuses` for the rest.
 struct Reader<'a> {
     tables: &'a CatalogTables,
     coordinates: &'a CoordinateTables,
@@ -256,6 +263,7 @@ impl Reader<'_> {
     }
 
     /// Returns a node's instances and checks, with only the fields that are needed to count them.
+    /// No row is hidden, because `may_ask` requires `operator:read` for the whole query.
     fn census(&self, node: &NodeName) -> NodeInfo {
         let services = self.tables.services_on(node).map(|row| {
             Arc::new(ServiceRow {
@@ -464,6 +472,7 @@ impl Reader<'_> {
     /// If the filter can match only the checks of certain nodes, returns their lowercase names.
     fn nodes_of_filter(&self) -> Option<BTreeSet<NodeName>> {
         let filter = self.query.filter.as_ref()?;
+        // Skipping nodes would let the flag for hidden rows reveal whether one matches the filter.
         if !self.permissions.shows_whole_catalog() {
             return None;
         }

@@ -85,7 +85,9 @@ impl CatalogTables {
     }
 }
 
-/// Each `load_*` and `unload_*` method changes a row together with its secondary indexes.
+/// Each `load_*` and `unload_*` method changes a row together with its secondary indexes. To
+/// replace a node or an instance, unload it first: loading does not remove the old row's index
+/// entries.
 impl CatalogTables {
     pub(crate) fn load_node(&mut self, row: Arc<NodeRow>) {
         if !row.id.is_empty() {
@@ -155,6 +157,7 @@ impl CatalogTables {
         }
         let Some(sibling) = sibling else { return };
         row.service.share(&sibling.service);
+        // `other` is the JSON text of the fields that the state stores but does not use.
         share(&mut row.other.0, &sibling.other.0);
         row.proxy_destination.share(&sibling.proxy_destination);
         share_some(&mut row.tags, sibling.tags.as_ref());
@@ -230,10 +233,11 @@ impl CatalogTables {
 
     /// The checks on a node that do not pass, sorted by id.
     pub(super) fn failing_on(&self, node: &NodeName) -> impl Iterator<Item = &Arc<CheckRow>> {
+        // `seconds_of` yields the second half of each pair that has the given first half.
         seconds_of(&self.failing, node.folded()).filter_map(|id| self.check(node, id))
     }
 
-    /// Every instance, sorted by node and id.
+    /// Every instance, sorted by node and id. `all_instances` has the same rows in another order.
     pub fn all_services(&self) -> impl Iterator<Item = &Arc<ServiceRow>> {
         self.services.iter()
     }

@@ -25,7 +25,8 @@ const NETWORK: u32 = 0xf000_0000;
 const NUMBER_MAX: u32 = 0x0fff_fffe;
 const NUMBER_MIN: u32 = 1;
 
-/// Assigns virtual addresses to services. Each address is stored as its offset from `NETWORK`.
+/// Assigns virtual addresses to services. Each address is stored as its offset from `NETWORK`. All
+/// methods except `address` expect the service name in lower case.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VirtualAddresses {
     numbers: HotTable<ServiceName, u32>,
@@ -71,6 +72,7 @@ impl VirtualAddresses {
         if (NUMBER_MIN..=NUMBER_MAX).contains(&wanted) {
             self.assign(service, wanted);
         }
+        // If the service has not got `wanted` and has no address yet, it gets the lowest free one.
         let Some(number) = self.number_for(service) else {
             return 0;
         };
@@ -155,7 +157,7 @@ impl VirtualAddresses {
 }
 
 /// If the row is a mesh endpoint, adds its service's virtual address to its tagged addresses, with
-/// the endpoint's own port.
+/// the endpoint's own port. `add_endpoint` reserves the address when the row is stored.
 pub(super) fn put_on(tables: &CatalogTables, row: &mut ServiceRow) {
     let Some(destination) = row.connect_destination() else {
         return;

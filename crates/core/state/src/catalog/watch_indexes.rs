@@ -23,6 +23,7 @@ pub(crate) struct TableIndexes {
     pub services: Index,
     pub checks: Index,
     /// The latest index at which any service lost its last instance or its last mesh endpoint.
+    /// `touch_instance` sets it, and removes the service's own index.
     pub extinct: Index,
     /// The latest index at which any node was removed.
     pub node_extinct: Index,
@@ -43,6 +44,7 @@ pub(crate) struct WatchIndexes {
     pub by_node: HotTable<NodeName, Index>,
 }
 
+/// For an absent service, each kind of query falls back to a different index, as it does in Consul.
 impl WatchIndexes {
     /// Returns the blocking-query index of a service. A service without instances gets a
     /// catalog-wide index instead. Registering an instance later gives the service a higher index,

@@ -203,6 +203,7 @@ pub(crate) fn put_service(
     let old = catalog.service(node, &row.id).cloned();
     if let Some(old) = &old {
         // Copy the fields that clients do not set, so that the comparison ignores them.
+        // `modify_index` is raised again if the rows differ.
         row.uuid = old.uuid;
         row.create_index = old.create_index;
         row.modify_index = old.modify_index;
@@ -312,6 +313,8 @@ pub(crate) fn put_check(
             return Ok(());
         }
         row.modify_index = writer.index;
+        // `load_check` replaces a check in place, but only under the same instance. A check that
+        // moves must leave its old instance, whose queries change too.
         if old.service_id != row.service_id {
             remove_check(writer, node, &old.id);
         }
@@ -366,6 +369,7 @@ fn touch_check(
     writer.tables.catalog.indexes.all.checks = writer.index;
     writer.events.push(check_event(row, instance, change));
     match instance {
+        // Unlike `touch_instance`, this leaves the indexes of nodes and of the service list alone.
         Some(instance) => touch_checked(writer, instance),
         None => touch_instances_on(writer, &row.node),
     }

@@ -91,7 +91,7 @@ pub fn decode_entry(bytes: &[u8]) -> Result<(Stamp, Command), CodecError> {
 
 /// True if the log entry is a `PutServer` command, which proves that the log has switched from data
 /// format 1 to format 2 or later. Format 1 lacks this command, and newer servers write it each time
-/// they start.
+/// they start. The first byte cannot tell, because both formats use the same `MARK`.
 pub fn is_since_format_2(bytes: &[u8]) -> bool {
     matches!(
         decode_entry(bytes),
@@ -167,7 +167,8 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Codec
     }
 }
 
-/// Encodes the operations of a read-only transaction.
+/// Encodes the operations of a read-only transaction. They have no format mark of their own,
+/// because they travel inside a query.
 pub fn encode_ops(ops: &[TxnOp]) -> Vec<u8> {
     append(ops, Vec::new())
 }
@@ -306,6 +307,9 @@ pub(crate) fn record_count(tables: &Tables) -> usize {
 
 /// Returns the records that follow the keys in a snapshot. `section` gives the iterators of all
 /// tables one type, so that they fit in one list.
+///
+/// The order matters to `load`. Nodes, instances and checks come in this order to share their
+/// strings. The history follows the keys and the age clock, and `Staged` precedes its rows.
 fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
     let Tables {
         kv,

@@ -96,6 +96,7 @@ pub(crate) fn index(tables: &Tables, query: &CatalogQuery) -> Index {
     let entry_indexes = tables.connect.mesh.entries.indexes;
     let catalog_indexes = &tables.catalog.indexes;
     if matches!(query.what, Catalog::VirtualAddress(_)) {
+        // Several kinds of entry can reserve a virtual address, not only gateways.
         return entry_indexes.all;
     }
     let Some(names) = dependencies(tables, query) else {
@@ -103,6 +104,8 @@ pub(crate) fn index(tables: &Tables, query: &CatalogQuery) -> Index {
     };
 
     let mut highest = entry_indexes.gateways;
+    // The service's mesh endpoints decide whether an ingress gateway's `*` covers it. A Connect
+    // query reports their index anyway. `CatalogQuery::topics` has the matching topic.
     if let Catalog::Ingress(read) = &query.what
         && !names.is_empty()
     {

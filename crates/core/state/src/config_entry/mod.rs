@@ -77,14 +77,15 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &EntryCommand) -> Outcome 
 /// Inserts a row from a snapshot or a backup, replacing any row with the same key.
 pub(crate) fn load(tables: &mut Tables, row: EntryRow) {
     for service in remove(tables, &row.key()) {
+        // The address stays assigned, so the row that is inserted below can pin it again.
         tables.catalog.virtuals.unpin(&service);
     }
     insert(tables, row);
 }
 
 /// Recounts which virtual IP addresses the configuration entries reserve. This runs once, when the
-/// cluster upgrades to the rules of [`LEVEL_ADDRESSES`]. Under the older rules, the reference
-/// counts are never decremented, and some reservations are lost.
+/// cluster upgrades to the rules of [`LEVEL_ADDRESSES`]. Under the older rules, pins
+/// are never counted down, and some are lost.
 pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
     let entries = writer.tables.connect.mesh.entries.clone();
     for service in entries
@@ -135,9 +136,8 @@ fn release_unused(tables: &mut Tables, service: &ServiceName) {
     if tables.system.level >= LEVEL_ADDRESSES {
         catalog.virtuals.unpin(service);
     } else {
-        // Before `LEVEL_ADDRESSES`, the reference counts of virtual IP addresses are never
-        // decremented. So search the configuration entries to find out whether any still needs this
-        // address.
+        // Before `LEVEL_ADDRESSES`, pins are never counted down. So search the configuration
+        // entries to find out whether any still needs this address.
         if is_address_reserved(entries, service) {
             return;
         }
@@ -145,6 +145,7 @@ fn release_unused(tables: &mut Tables, service: &ServiceName) {
     }
     let has_mesh_endpoints = catalog.endpoints(service).next().is_some();
     if !has_mesh_endpoints {
+        // `release` does nothing while the service has a pin.
         catalog.virtuals.release(service);
     }
 }

@@ -65,6 +65,8 @@ pub(crate) fn may_ask(permissions: &Permissions, query: &EntryQuery) -> Result<(
             destinations,
         } => {
             require_all(Resource::Service, chains)?;
+            // A rule for a service implies read access to its intentions by default, but only the
+            // service's permission is checked here.
             require_all(Resource::Service, destinations)
         }
         EntryQuery::Intentions { services, .. } => require_all(Resource::Intention, services),
@@ -97,6 +99,7 @@ pub(crate) fn answer(tables: &Tables, query: &EntryQuery, filter: &RowFilter<'_>
         },
         EntryQuery::List(kind) => {
             let mut rows = entries.list(kind);
+            // A list of all kinds leaves out the kinds that exist only in Tribune.
             rows.retain(|row| row.is_listed_in(kind) && row.is_shown(filter));
             rows
         }
@@ -170,6 +173,7 @@ fn related_topics(entries: &EntryTables, chains: &[String], destinations: &[Stri
     let services = chains.iter().chain(linked_services);
 
     let mut topics = Vec::new();
+    // All kinds of entry in a service's chain share one topic, so `DEFAULTS` stands for them all.
     topics.extend(services.map(|name| entry_topic(kind::DEFAULTS, name)));
     topics.extend(with_wildcard(destinations).map(intentions_topic));
     topics.push(Topic::GlobalEntries);

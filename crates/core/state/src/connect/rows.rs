@@ -68,8 +68,8 @@ impl From<&CaRoot> for PublicCaRoot {
 }
 
 impl PublicCaRoot {
-    /// Converts this public root certificate into a `CaRoot` for the local CA's table. The result
-    /// is trusted, but is inactive and has no private key to sign with.
+    /// Returns this root as a row that is only trusted: it is inactive, and has no private key to
+    /// sign with. `index` becomes its create and modify index.
     pub(super) fn inherited(&self, index: Index) -> CaRoot {
         let root = self.clone();
         CaRoot {
@@ -95,6 +95,7 @@ impl PublicCaRoot {
 pub struct ConnectTables {
     pub(crate) roots: Vec<Arc<CaRoot>>,
     pub(crate) mesh: Arc<super::trust::MeshTables>,
+    /// The index of the last change to the CA.
     pub index: Index,
 }
 
@@ -121,12 +122,16 @@ impl ConnectTables {
     /// If the backup is an older state of the same CA, they stay trusted, because certificates that
     /// they have signed are still in use. If the backup is from another CA, they are dropped. So
     /// are the records of which roots the certificates of client agents still need.
+    ///
+    /// At this point `self.roots` are the backup's. The ledger is still this datacenter's own,
+    /// because a backup does not contain one.
     pub(crate) fn reconcile_after_restore(&mut self, replaced: &[Arc<CaRoot>], index: Index) {
         let is_same_ca = self
             .roots
             .iter()
             .any(|restored| self.was_own_root(restored, replaced));
         if !is_same_ca {
+            // `holds_ms` says how much longer each root is needed, for each kind of certificate.
             let holds_ms = &mut Arc::make_mut(&mut self.mesh).ledger.holds_ms;
             holds_ms.retain(|root_use, _| root_use.kind != LeafKind::Agent);
             return;

@@ -1,6 +1,7 @@
 //! Translates the matchers in a Traefik rule, such as `Host` and `PathPrefix`, into conditions.
 //! Unless the router sets `ruleSyntax`, the form of each matcher decides whether it is read as in
-//! Traefik 2 or as in Traefik 3.
+//! Traefik 2 or as in Traefik 3. The signs of Traefik 2 are a variable such as `{name}`, and
+//! `name=value` in `Query`.
 //!
 //! Source: Traefik 2.11, "Routers"; Traefik 3.7, "Rules & Priority".
 
@@ -86,9 +87,8 @@ impl Translator<'_> {
                 Err(Failure::Invalid(problem)) => Err(problem),
                 Err(Failure::Untestable(problem)) => {
                     self.untested.get_or_insert(problem);
-                    // Tribune cannot evaluate this matcher. Replace it with true, or with false
-                    // under a negation, so that the rule matches every request that it might be
-                    // meant for.
+                    // Tribune cannot evaluate this matcher, so the rule must match every request
+                    // that it might be meant for. Under a negation, false becomes true.
                     Ok(if is_negated { NEVER } else { Condition::ALWAYS })
                 }
             },
@@ -297,6 +297,8 @@ impl Translator<'_> {
         Ok(regex + &regex::escape(text))
     }
 
+    /// Compiles a regular expression. A failure does not show that Traefik would refuse the rule:
+    /// its syntax differs slightly, and Tribune limits the number and size of expressions.
     fn pattern(&self, regex: &str) -> Result<Pattern, Failure> {
         self.reader
             .pattern(&self.option, regex)

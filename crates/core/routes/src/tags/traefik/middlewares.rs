@@ -36,8 +36,9 @@ pub(super) fn read(
     };
     let kind = kind.to_ascii_lowercase();
     let outcome = read_parts(reader, protocol, name, &kind, options);
-    // A middleware's kind, such as `basicauth`, normally tells what it does. That is not so for a
-    // `chain` of other middlewares, or for a middleware with an unsupported option.
+    // A broken middleware may be replaced by another service's definition of the same `kind`.
+    // `None` forbids that. It is used where the kind does not tell what the middleware does: for a
+    // `chain`, and with an unsupported option.
     let may_exceed_its_kind = kind == "chain" || matches!(outcome, Err(Problem::Unsupported(_)));
     Middleware {
         parts: outcome.unwrap_or_else(|problem| vec![Part::Closed(problem)]),
@@ -56,7 +57,8 @@ fn tag_prefix(options: &Options<'_>) -> String {
 
 /// Turns a middleware name from a tag into a reference to that middleware. A plain name, or one
 /// that ends in `@consulcatalog`, is looked up in service tags. A name with any other suffix, such
-/// as `auth@file`, is looked up in the load balancer's settings.
+/// as `auth@file`, is looked up in the load balancer's settings. The name is shortened because
+/// warnings quote it.
 pub(super) fn reference(protocol: Protocol, name: &str) -> Part {
     Part::Middleware(match name_and_provider(name) {
         (name, None) => Reference::Catalog(protocol.qualified(&shortened(name))),

@@ -4,7 +4,8 @@
 //!
 //! Reading an option removes it from its `Options`, so whatever remains at the end is unknown. A
 //! *stray* is a tag in a misspelled section. It may have been meant to protect a router, so each
-//! router that it may refer to answers 503.
+//! router that it may refer to answers 503. A warning with `Effect::Served` leaves its route
+//! working.
 //!
 //! Source: Traefik 2.11 and 3.7, "Consul Catalog"; the recordings in `testdata/tags`.
 
@@ -73,6 +74,8 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
 
     let has_tcp_or_udp = !tcp.is_empty() || !udp.is_empty();
     let is_tcp_or_udp_only = http.is_empty() && has_tcp_or_udp;
+    // Traefik 1 has frontends instead of routers. Such an instance gets at most a route that
+    // answers 503, and no implicit router.
     let has_frontend = options.has("frontend") || options.has("frontends");
     let is_version1 = http.routers.is_empty() && has_frontend;
     if is_version1 {
@@ -82,14 +85,18 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
     } else if !is_tcp_or_udp_only && http.routers.is_empty() {
         // The tags define no HTTP router, so the instance gets an implicit one without options.
         let name = &instance.default_name;
-        let router = Options::of_tags(reader, &[]).take_below(&format!("http.routers.{name}"));
+        let mut no_tags = Options::of_tags(reader, &[]);
+        // `take_below` gives the empty set the key by which warnings name this router.
+        let router = no_tags.take_below(&format!("http.routers.{name}"));
         http.routers.insert(name.clone(), router);
     }
 
+    // All tags of Traefik 1 are unknown, and `closed_route` has reported them as one problem.
     if !is_version1 {
         handle_unknown_tags(reader, &mut options, &mut http, &mut tcp);
     }
 
+    // An instance without routers can still define middlewares and services for other instances.
     if !is_tcp_or_udp_only {
         http.declare(reader, &instance, declared);
     }
@@ -105,9 +112,9 @@ fn handle_unknown_tags(
     http: &mut Section<'_>,
     tcp: &mut Section<'_>,
 ) {
-    // A `middlewares` tag in a misspelled section, such as `traefik.https`, may have been meant to
-    // add authentication to a router. Record it in `strays`, so that every router that it may refer
-    // to answers 503 instead of running unprotected.
+    // A tag whose key ends in `middlewares`, in a misspelled section such as `traefik.https`, may
+    // have been meant to add authentication to a router. Record it in `strays`, so that every
+    // router that it may refer to answers 503 instead of running unprotected.
     let strays = options.take_unknown("middlewares");
     if !tcp.is_empty() {
         tcp.strays.extend(strays.iter().cloned());
@@ -176,6 +183,8 @@ impl<'a> Section<'a> {
         let middlewares = options.take_below("middlewares").into_named();
         let services = options.take_below("services").into_named();
         let mut strays = Vec::new();
+        // The remaining keys have the form `SECTION.NAME.OPTION`. Each `into_named` groups by one
+        // word.
         for (_, misspelled_section) in options.into_named() {
             for (name, stray) in misspelled_section.into_named() {
                 if let Some(problem) = stray.problems().next() {
@@ -241,6 +250,7 @@ impl<'a> Section<'a> {
             let Some(mut router) =
                 routers::read(reader, protocol, &name, options, &instance_services)
             else {
+                // The router was dropped, and `routers::read` has warned of that.
                 continue;
             };
             let stray = strays
@@ -255,6 +265,8 @@ impl<'a> Section<'a> {
             .routes
             .extend(routers::routes(reader, parsed_routers));
 
+        // A router that a stray makes answer 503 reports that stray. Without routers, nothing
+        // would.
         if router_names.is_empty() {
             for (name, problem) in strays {
                 reader.warn(&name, problem, Effect::Dropped);

@@ -13,7 +13,7 @@ use tribune_sorted::SortedMap;
 use super::typos::resembles;
 use crate::model::{Effect, Problem, is_token};
 use crate::settings::TagSettings;
-use crate::tags::reader::{ROUTING_TAG_BYTES_MAX, Reader, invalid, shortened, too_long};
+use crate::tags::reader::{self, ROUTING_TAG_BYTES_MAX, Reader, shortened, too_long};
 
 /// The subject of a warning that is about the whole service, not one router or middleware.
 const WHOLE_SERVICE: &str = "";
@@ -49,7 +49,7 @@ impl<'a> Options<'a> {
                 let reason = "it has no value, so add an equals sign and the value";
                 reader.warn(
                     WHOLE_SERVICE,
-                    invalid(&format!("{parent}.{option}"), reason),
+                    reader::invalid(&format!("{parent}.{option}"), reason),
                     Effect::Served,
                 );
             }
@@ -60,7 +60,7 @@ impl<'a> Options<'a> {
                 let reason = "it is set more than once, and only the last value counts";
                 reader.warn(
                     WHOLE_SERVICE,
-                    invalid(&format!("{parent}.{key}"), reason),
+                    reader::invalid(&format!("{parent}.{key}"), reason),
                     Effect::Served,
                 );
             }
@@ -113,21 +113,21 @@ impl<'a> Options<'a> {
     /// in several ways, the group is named after the spelling that sorts first.
     pub fn into_named(mut self) -> SortedMap<String, Options<'a>> {
         self.entries.order_by_key(|entry| entry.key);
-        let mut groups = SortedMap::new();
-        // `groups` maps each group's name in lower case to a pair: the name as the group's first
-        // tag spells it, and the group's options.
+        let mut by_lowercase_name = SortedMap::new();
         for Entry { key, value } in std::mem::take(&mut self.entries) {
             let (name, rest) = key.split_once('.').unwrap_or((key, ""));
-            let (_, group) = groups.entry(name.to_ascii_lowercase()).or_insert_with(|| {
-                let empty_group = Options {
-                    parent: self.name(name),
-                    entries: Vec::new(),
-                };
-                (name.to_owned(), empty_group)
-            });
+            let (_spelled_name, group) = by_lowercase_name
+                .entry(name.to_ascii_lowercase())
+                .or_insert_with(|| {
+                    let empty_group = Options {
+                        parent: self.name(name),
+                        entries: Vec::new(),
+                    };
+                    (name.to_owned(), empty_group)
+                });
             group.entries.push(Entry { key: rest, value });
         }
-        groups.into_values().collect()
+        by_lowercase_name.into_values().collect()
     }
 
     /// Removes the tags whose key ends in the word `last`, such as `https.routers.NAME.rule` for
@@ -200,11 +200,12 @@ impl<'a> Options<'a> {
     pub fn invalid(&self, key: &str, reason: &str) -> Problem {
         let option = self.name(key);
         match self.entries.iter().find(|entry| resembles(entry.key, key)) {
-            Some(typo) if !self.has(key) => invalid(
+            // An unread tag with the right key resembles `key` too, but is no typo.
+            Some(typo) if !self.has(key) => reader::invalid(
                 &option,
                 format!("{reason}; is {:?} a typo?", self.name(typo.key)),
             ),
-            _ => invalid(&option, reason),
+            _ => reader::invalid(&option, reason),
         }
     }
 

@@ -2,7 +2,9 @@
 //!
 //! Each reading function converts the `options` of one middleware into a `Step` of a route. Reading
 //! an option removes it from `options`, so that unknown options are left over and can be reported.
-//! `name` is the middleware's name, for the warnings that `reader` collects.
+//! `name` is the middleware's name, for the warnings that `reader` collects. A warning with
+//! `Effect::Served` leaves the route working. For unsupported options, `skip` gives such a warning,
+//! and `refuse` fails, so that the route answers 503.
 //!
 //! Source: Traefik 3.7, the pages of these middlewares.
 
@@ -99,6 +101,7 @@ pub(super) fn forward_auth(
     // `X-Forwarded-*` headers of untrusted clients before this option applies.
     options.flag("trustforwardheader")?;
     let skips_verify = options.flag("tls.insecureskipverify")?;
+    // Reading has removed that option, so this refuses all other options below `tls`.
     options.refuse(&["tls"])?;
     for key in ["forwardbody", "preserverequestmethod"] {
         if options.flag(key)? {

@@ -2,6 +2,10 @@
 //!
 //! A router with an invalid option usually still becomes a route, but a *closed* one, which answers
 //! 503. That keeps its requests from falling through to another route.
+//!
+//! A route's `parts` are what a request passes on its way to the route's target. A problem found
+//! while reading what the router matches becomes a `Part::Closed`. A later one replaces the target
+//! with `Action::Closed`. Both close the route, and the first problem is the one reported.
 
 use tribune_ordering::Order as _;
 use tribune_sorted::SortedMap;
@@ -70,16 +74,19 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
     let mut restricted = SortedMap::<Transport, DeclaredRoute>::new();
     for router in unevaluable {
         let mut route = router.route;
-        if let Some(kept) = restricted.get_mut(&route.transport) {
-            // `route` is about to be dropped in favour of `kept`, so `kept` must also cover its
-            // listeners. Clearing the list makes `kept` apply to all listeners.
-            if kept.listeners != route.listeners {
-                kept.listeners.clear();
-            }
-        } else if !routes.is_empty() {
+        let is_first_of_transport = !restricted.contains_key(&route.transport);
+        if is_first_of_transport && !routes.is_empty() {
             route.condition = Condition::any(routes.iter().map(|other| other.condition.clone()));
             restricted.insert(route.transport, route);
             continue;
+        }
+
+        // `route` is dropped. If `kept` takes its place, `kept` must also cover its listeners.
+        // Clearing the list makes `kept` apply to all listeners.
+        if let Some(kept) = restricted.get_mut(&route.transport)
+            && kept.listeners != route.listeners
+        {
+            kept.listeners.clear();
         }
         if let Origin::Traefik { router: name, .. } = &route.origin
             && let Some(problem) = router.unevaluable_rule
@@ -130,8 +137,9 @@ fn read_matching(
         },
     };
 
-    // An invalid option adds an entry to `parts` that makes the route answer 503. Returning an
-    // error instead would drop the route, and its requests could then reach another route.
+    // An invalid option adds an entry to `parts` that makes the route answer 503. Only an
+    // unreadable rule or list of entry points is an error, because the router's requests are then
+    // unknown.
     let mut parts = Vec::new();
     let syntax = value_or_close(read_syntax(options), &mut parts);
 
@@ -149,6 +157,8 @@ fn read_matching(
     // The rule contains a matcher that Tribune cannot evaluate, so `condition` may match too many
     // requests. Such a route must not forward any of them.
     if let Some(problem) = translator.untested {
+        // Nothing of the rule is left to test. The router is kept only if it has middlewares, which
+        // may restrict access. `routes` then gives it a narrower condition.
         if condition == Condition::ALWAYS {
             if !options.has("middlewares") {
                 return Err(problem);
@@ -165,6 +175,7 @@ fn read_matching(
     let is_tcp_catch_all =
         protocol == Protocol::Tcp && condition == Condition::ALWAYS && unevaluable_rule.is_none();
     let priority = match explicit_priority {
+        // As in Traefik, a priority of 0 means that none is set.
         Some(0) | None => default_priority(&rule, is_tcp_catch_all),
         Some(priority) => priority,
     };
@@ -193,6 +204,7 @@ fn read_matching(
             ..TlsNeeds::default()
         },
         parts,
+        // A placeholder: `complete` sets the target.
         target: Target::Service(String::new()),
     };
     Ok(Router {
@@ -301,6 +313,7 @@ fn complete(
     let service = options.text("service")?.map(name_and_provider);
     route.target = match (service, instance_services) {
         (Some((name, None)), _) => Target::Service(protocol.qualified(&shortened(name))),
+        // Traefik's built-in service `noop@internal` answers every request with 418.
         (Some(("noop", Some("internal"))), _) if protocol == Protocol::Http => {
             Target::Action(Action::Respond {
                 status: 418,
