@@ -99,7 +99,8 @@ fn is_ambiguous(word: &OsString, arguments: &[OsString]) -> bool {
         .any(|other| other != word && other.to_string_lossy() == text)
 }
 
-/// Runs a command line and returns its exit code.
+/// Runs a command line and returns its exit code. Two forms are rewritten and then run again: `-c
+/// …` becomes `connect proxy -c …`, and `help TOPIC` becomes `TOPIC -help`.
 pub fn run(console: &mut Console, words: &[String]) -> u8 {
     if let Some(word) = words.first() {
         match word.as_str() {
@@ -177,17 +178,17 @@ fn program_help(console: &Console) -> String {
 /// `code`.
 fn hint(console: &Console, command: &Command, rest: &[String], code: u8) -> Option<String> {
     let has_failed = code != 0;
-    match command.run {
-        Run::Parent if has_failed => suggestion::unknown_command(command.name, rest),
-        _ if console.is_consul() => None,
+    if matches!(command.run, Run::Parent) {
         // A line such as `kv list -help` succeeds by showing the help of `kv`, but `list` is still
         // an unknown subcommand.
-        Run::Parent if !rest.first()?.starts_with('-') => {
-            suggestion::unknown_command(command.name, rest)
+        let names_subcommand = rest.first().is_some_and(|word| !word.starts_with('-'));
+        if has_failed || (names_subcommand && !console.is_consul()) {
+            return suggestion::unknown_command(command.name, rest);
         }
-        _ if has_failed => suggestion::instead_of_arguments(command.name, rest),
-        _ => None,
+    } else if has_failed && !console.is_consul() {
+        return suggestion::instead_of_arguments(command.name, rest);
     }
+    None
 }
 
 /// Detects a request for help such as `help kv get` or `kv help get`, and returns the arguments

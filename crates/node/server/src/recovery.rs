@@ -29,7 +29,8 @@ pub struct SurvivingServer {
     _lock: DirLock,
 }
 
-/// Why a cluster cannot be recovered from a data directory.
+/// Why a cluster cannot be recovered from a data directory. This adds the failures of files and
+/// locks to `RecoveryError`, which comes from the `replica` crate.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The path does not exist, or is not the data directory of a server.
@@ -69,7 +70,8 @@ pub enum RecoverError {
 }
 
 impl SurvivingServer {
-    /// Locks the data directory of a stopped server and reads it. Changes no data.
+    /// Locks the data directory of a stopped server and reads it. Writes only `identity.json`, and
+    /// only if an earlier recovery was interrupted.
     ///
     /// # Errors
     /// Fails if an agent is using the directory, or if the data is missing or damaged.
@@ -111,10 +113,13 @@ impl SurvivingServer {
     pub fn lead_alone(mut self) -> Result<(), RecoverError> {
         self.data.check()?;
         let incarnation = random_uuid();
+        // `recovered` only plans the new incarnation. `finish` puts it into effect.
         self.identity.recovered = Some(incarnation);
         self.identity.save(&mut self.data_dir)?;
+        // The state keeps a list of its recoveries, in which this id names the new one.
+        let recovery_id = random_uuid();
         self.data
-            .recover(&mut self.log_dir, raft_id(incarnation), random_uuid())?;
+            .recover(&mut self.log_dir, raft_id(incarnation), recovery_id)?;
         finish(self.identity, &mut self.data_dir, &self.log_dir)?;
         Ok(())
     }

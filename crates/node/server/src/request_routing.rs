@@ -27,17 +27,17 @@ use crate::copies::token_lookup;
 pub(super) fn write(
     server: &Server,
     command: Command,
-    write: Write,
+    options: Write,
     origin: Option<Origin>,
     sender: WriteSender,
 ) -> impl Future<Output = Result<Outcome, ClusterError>> {
     // Only the future of a routed write is boxed, so that a local write needs no allocation here.
-    if writes::needs_route(server, &command, &write.caller) {
+    if writes::needs_route(server, &command, &options.caller) {
         Either::Left(Box::pin(writes::write(
-            server, command, write, origin, sender,
+            server, command, options, origin, sender,
         )))
     } else {
-        Either::Right(server.write_here(command, write, origin))
+        Either::Right(server.write_here(command, options, origin))
     }
 }
 
@@ -48,10 +48,13 @@ async fn route_read(
     read: Read,
 ) -> Result<Arc<SharedAnswer>, ClusterError> {
     server.admit_read(&read)?;
+    // `prepare` returns the primary if the read must go there. Otherwise it only tries to fetch the
+    // caller's own token, and the read is answered here.
     if token_lookup::concerns(server, &query, &read.caller)
         && let Some(primary) = Box::pin(token_lookup::prepare(server, &query, &read)).await?
     {
         let read = Read {
+            // This marks the read as forwarded, so that it cannot travel in a loop.
             source: Source::Agent,
             ..read
         };
@@ -94,6 +97,8 @@ impl Cluster for Server {
         Box::pin(self.count(async move {
             let asks_agents = signal == Signal::AskForTokens;
             let mut outcome = self.signal_here(signal, caller.clone()).await?;
+            // The signal has marked the agents' token reports as outdated. Ask only now, so that
+            // their new reports arrive after that mark.
             if asks_agents {
                 Box::pin(calls::ask_for_tokens(self)).await;
             }

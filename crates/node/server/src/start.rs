@@ -2,6 +2,9 @@
 //!
 //! The replica is this server's copy of the cluster's state, with its part in Raft. One thread runs
 //! the replica's queued jobs, one writes the log to disk, and the notifier wakes blocking queries.
+//!
+//! There are two queues of jobs: the replica's, to which every part of the server has a
+//! `JobSender`, and the disk thread's, which gets its work from the replica's `Driver`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -45,6 +48,7 @@ use crate::shared_state::Shared;
 
 /// The configuration of a server.
 pub struct ServerConfig {
+    /// What the server needs to answer a `ServerCall`, such as its gossip keyrings.
     pub calls: super::CallSettings,
     /// The node id, the Raft id and the other contents of the data directory's `identity.json`.
     pub identity: Identity,
@@ -189,11 +193,13 @@ pub fn start(
 ) -> Result<(Server, ServerControl), ServerError> {
     let clock = Clock::start();
     let metrics = ServerMetrics::new(&config.metrics);
-    let (job_sender, jobs) = queue();
+    let (job_sender, job_receiver) = queue();
     let id = config.identity.raft_id();
     let replica_config = own_replica_config(&config, disk.as_ref());
 
-    let (replica, disk_and_jobs, disk_thread) = match disk {
+    // With a disk, the driver gets `disk_and_sender` to reach the disk and its thread. The
+    // replica's thread gets the handle `disk_thread`, to wait for that thread at the end.
+    let (replica, disk_and_sender, disk_thread) = match disk {
         None => {
             let replica = Replica::in_memory(replica_config, clock.now());
             (replica.map_err(BootError::from)?, None, None)
@@ -205,9 +211,9 @@ pub fn start(
             let replica = boot::boot(&disk, recovered, replica_config, clock.now())?;
             let thread =
                 DiskThread::new(LogWriter::new(wal), disk.clone(), job_sender.clone(), clock);
-            let disk_jobs = thread.job_sender.clone();
+            let disk_job_sender = thread.job_sender.clone();
             let running_thread = spawn_thread(DISK_THREAD, move || thread.run())?;
-            (replica, Some((disk, disk_jobs)), Some(running_thread))
+            (replica, Some((disk, disk_job_sender)), Some(running_thread))
         }
     };
     let restore_ms = clock.now().as_secs_f64() * 1e3;
@@ -223,11 +229,12 @@ pub fn start(
     let notifier = start_notifier(shared.clone())?;
     let registry = &config.metrics;
     let (agent_sender, agent_receiver) = mpsc::channel(AGENTS_WAITING_MAX);
-    let files = disk_and_jobs
+    let files = disk_and_sender
         .as_ref()
         .map(|(disk, _)| Box::new(disk.clone()) as Box<dyn Disk>);
     let datacenter = config.rpc.datacenter.clone();
-    // Give the RPC port access to the newest state, which contains the roots of the built-in CA.
+    // The RPC port checks certificates against the built-in CA's roots, which are in the state. The
+    // port's settings were built before the state existed, so fill in their empty cell now.
     let state = shared.clone();
     config
         .rpc
@@ -245,10 +252,10 @@ pub fn start(
             files,
         )?,
         replica,
-        disk: disk_and_jobs,
+        disk: disk_and_sender,
         clock,
         shared: shared.clone(),
-        jobs,
+        jobs: job_receiver,
         inputs: Vec::new(),
         sender: job_sender.clone(),
         notifier,
@@ -257,6 +264,7 @@ pub fn start(
         meter: Meter::new(metrics.clone(), clock.now()),
     };
     let (result_sender, ended) = oneshot::channel();
+    // `Turns` lets several threads run the driver, one at a time.
     let turns = job_sender.turns.clone();
     spawn_thread(REPLICA_THREAD, move || {
         let mut result = turns.run(Box::new(driver));
@@ -285,6 +293,7 @@ pub fn start(
         jobs: job_sender.clone(),
         profile,
         metrics: Arc::new(metrics.requests),
+        // This becomes true while Consul's servers in the gossip pool could elect a leader.
         consul_can_elect: Arc::default(),
         export_permits: Arc::new(Semaphore::new(EXPORTS_MAX)),
     };
@@ -370,6 +379,8 @@ fn own_replica_config(config: &ServerConfig, disk: Option<&FileDisk>) -> Replica
         joins: config.joins,
         remembered_cluster: config.remembered_cluster.map(|cluster| cluster.id),
         is_temporary: disk.is_none(),
+        // After a long downtime, a leader checks for missing nodes sooner. `disk` is the log's
+        // directory, and its parent is the data directory.
         was_down_long: disk
             .and_then(|disk| disk.root().parent())
             .is_some_and(was_down_long),
@@ -399,7 +410,8 @@ fn was_down_long(data_dir: &Path) -> bool {
     Heartbeat::decode(&bytes).is_none_or(|last| Downtime::between(last, now) != Downtime::Brief)
 }
 
-/// The settings of a replica that do not depend on the server's configuration.
+/// The settings with which `recover_identity` loads a log: the replica is the only voter, and its
+/// number of entries never causes a snapshot. A running server overrides both.
 fn base_replica_config(id: u64) -> ReplicaConfig {
     ReplicaConfig {
         id,

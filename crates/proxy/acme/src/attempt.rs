@@ -1,12 +1,12 @@
 //! One attempt to get a certificate, from the lock on its name to the write of the outcome.
 //!
-//! The load balancers coordinate through the KV store. Each host name has a record of its attempts,
-//! and a key that the ordering balancer locks with its session. The ledger is one shared record of
-//! how much of the CA's rate limits all balancers have used.
+//! The load balancers coordinate through the KV store. Each host name has a record of its attempts
+//! (`keys.name`), a lock (`keys.order`) and, while unfinished, a stored order (`keys.open_order`).
+//! The ledger is one shared record of how much of the CA's rate limits all balancers have used.
 //!
-//! Invariants: every write depends on the lock, so a balancer that has lost it changes nothing.
-//! An order is stored with its private key before the CA validates or signs anything, so that
-//! another balancer can complete it.
+//! Invariants: once the attempt has begun, every write to the name's keys depends on the lock. The
+//! ledger belongs to no name, and uses check-and-set instead. An order is stored with its private
+//! key before the CA validates or signs anything, so that another balancer can complete it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,6 +77,7 @@ pub(crate) async fn run(
             .await?;
     }
     record.begin(wall_ms());
+    // `record.challenge` is the challenge type to try first. An early retry may know a better one.
     if let Some(challenge) = early.and_then(|early| early.challenge) {
         record.challenge = Some(challenge);
     }
@@ -122,9 +123,11 @@ struct Attempt<'a> {
     transport: Transport,
     record: NameRecord,
     early: Option<EarlyRetry>,
-    /// The modify index of the key from which the ACME account was read.
+    /// The modify index of the key from which the ACME account was read, or 0 until `obtain` has
+    /// read it. If the CA does not know the account, only that version of the key is deleted.
     account_index: u64,
-    /// True if the CA has marked the order as invalid, so that no later attempt can continue it.
+    /// True if `obtain` has seen that the CA has marked the order as invalid, so that `fail` must
+    /// delete it. If `obtain` fails sooner, the order stays stored, and the next attempt checks it.
     is_order_invalid: bool,
 }
 
@@ -147,6 +150,7 @@ impl Attempt<'_> {
 
         let kinds = self.record.order_challenges(&self.shared.config.challenges);
         if let Some(challenge) = order::challenge(&mut order, &self.transport, &kinds).await? {
+            // Remember the type that is really used, so that a renewal prefers it if it works.
             self.record.challenge = Some(challenge.kind);
             self.publish_challenge(&challenge).await?;
             order::request_validation(&mut order, &self.transport, challenge.kind).await?;
@@ -155,6 +159,8 @@ impl Attempt<'_> {
             order::finalize(&mut order, &self.transport, self.name, &key).await?;
         }
 
+        // The type only labels a failed validation, so that the next attempt tries the other type.
+        // A resumed order may have failed before any type was recorded.
         let challenge_kind = self.record.challenge.unwrap_or(ChallengeKind::Http01);
         let chain = order::certificate(&mut order, &self.transport, challenge_kind).await;
         // Note the order's status before an error in `chain` ends this function.
@@ -251,6 +257,7 @@ impl Attempt<'_> {
         let expires = GoTime::from_unix_ms(issued.not_after_ms);
         let certificate = keys.certificate(self.name);
         let open_order = keys.open_order(self.name);
+        // Both keys hold a private key. A write or a deletion would copy it to the KV history.
         self.shared.require_no_history(&certificate).await?;
         self.shared.require_no_history(&open_order).await?;
         self.record.succeed(issued);
@@ -296,6 +303,7 @@ impl Attempt<'_> {
         let mut ops = Vec::new();
         if self.is_order_invalid {
             let open_order = self.shared.config.keys.open_order(self.name);
+            // A deletion would copy the order's private key to the KV history.
             self.shared.require_no_history(&open_order).await?;
             ops.push(txn::delete(open_order));
         }

@@ -26,7 +26,8 @@ use crate::store::{Certificates, HeldCertificate};
 /// How long to wait before saving the certificates again after a disk error.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
-/// A directory with one certificate file for each host name.
+/// A folder with one certificate file for each host name. The field `directory` of a certificate or
+/// of the settings is something else: the URL that identifies the CA.
 struct Cache {
     path: PathBuf,
     /// For each host name, identifies the certificate that is currently saved on disk.
@@ -44,7 +45,8 @@ struct SavedCopy {
 /// only when the runtime shuts down.
 pub(crate) async fn run(shared: Arc<Shared>, data_dir: PathBuf) {
     let Shared { config, store, .. } = &*shared;
-    // Each CA and each `key_prefix` has its own directory.
+    // Each CA and each `key_prefix` has its own folder, because `keys.state()` contains both the
+    // prefix and a hash of the CA's URL.
     let path = data_dir.join(format!("acme/{:08x}", short_hash(&config.keys.state())));
     let directory_url = config.directory.clone();
     let Ok((mut cache, from_disk)) =
@@ -102,7 +104,7 @@ impl Cache {
     /// Expired certificates are not returned. A TLS handshake at startup then waits for a valid
     /// certificate from the cluster, instead of using the expired one.
     fn open(path: PathBuf, directory_url: &str) -> (Cache, Certificates) {
-        // The two calls of `flatten` skip an unreadable directory and unreadable entries.
+        // The two calls of `flatten` skip an unreadable folder and unreadable entries.
         let entries = fs::read_dir(&path).into_iter().flatten().flatten();
         let mut found: Certificates = entries
             .filter_map(|entry| read_file(&entry, directory_url))
@@ -166,7 +168,9 @@ fn read_file(entry: &fs::DirEntry, directory_url: &str) -> Option<(String, Arc<H
     if !is_dns_name(&name) {
         return None;
     }
-    let json = private_file::read(&entry.path()).ok()??;
+    let Ok(Some(json)) = private_file::read(&entry.path()) else {
+        return None;
+    };
     Some((name, HeldCertificate::parse(&json, directory_url)?))
 }
 

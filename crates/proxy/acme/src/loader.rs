@@ -2,6 +2,7 @@
 //! store. The cluster has two keys for a name: the certificate itself (*stored*), and a
 //! `NameRecord` with its serial number (*recorded*). The balancer's own copy is *held*. A name is
 //! *wanted* if it needs a certificate from the CA, because no certificate file covers it.
+//! Despite its name, `shared.store` has the held certificates, not the stored ones.
 //!
 //! Every certificate that has not expired is loaded, even if no route uses it. A client therefore
 //! gets an HTTP status instead of a failed handshake while a service is being redeployed.
@@ -81,6 +82,7 @@ async fn reconcile_all(
     snapshot: &Snapshot,
     handled: &mut HandledDifferences,
 ) -> Result<(), AcmeError> {
+    // This is `None` until the balancer has been told its host names.
     let wanted = shared.wanted();
     if let Some(wanted) = &wanted {
         drop_expired(shared, wanted);
@@ -164,18 +166,19 @@ fn differences(
     for name in snapshot.names.keys().chain(unrecorded) {
         let record = snapshot.names.get(name);
         let is_wanted = wanted.contains(name);
-        let issued = record.and_then(|record| record.value.certificate.as_ref());
+        let recorded = record.and_then(|record| record.value.certificate.as_ref());
         let held = shared.store.held(name, &shared.config.directory);
-        let recorded_serial = issued.map(|issued| &issued.serial);
+        let recorded_serial = recorded.map(|recorded| &recorded.serial);
         let held_serial = held.as_ref().map(|held| &held.info().serial);
-        let is_obsolete = !is_wanted && issued.is_some_and(|issued| issued.not_after_ms < now_ms);
+        let is_obsolete =
+            !is_wanted && recorded.is_some_and(|recorded| recorded.not_after_ms < now_ms);
         if is_obsolete || !is_dns_name(name) {
             continue;
         }
 
-        // The KV store may hold a certificate that the host name's `NameRecord` does not list. This
-        // happens if an operator deletes the record to force a new certificate, and the next order
-        // creates a fresh record. So if this balancer has no certificate, look for one anyway.
+        // A record may exist without listing the stored certificate. An operator deletes the record
+        // to force a renewal, and the next order creates an empty one. So if this balancer holds no
+        // certificate, look for a stored one anyway.
         let may_be_stored = record.is_some() && held.is_none();
         if recorded_serial != held_serial || may_be_stored {
             let difference = Difference {
@@ -203,7 +206,7 @@ async fn reconcile(
     }: Versioned<NameRecord>,
     is_wanted: bool,
 ) -> Result<(), AcmeError> {
-    let recorded_serial = record.certificate.as_ref().map(|issued| &issued.serial);
+    let recorded_serial = record.certificate.as_ref().map(|recorded| &recorded.serial);
     // Try a stale read first. If it does not return the certificate whose serial number is in
     // `record`, read again from the leader.
     let mut stored = read_stored(shared, name, Consistency::Any).await?.value;
@@ -222,6 +225,8 @@ async fn reconcile(
         });
         return Ok(());
     }
+    // The stored certificate is missing, damaged or older than the held one. Only a balancer that
+    // wants the name repairs that.
     if !is_wanted {
         return Ok(());
     }
@@ -234,6 +239,8 @@ async fn reconcile(
         return Ok(());
     }
 
+    // Nothing could be written back. If the recorded certificate's KV key is missing or damaged,
+    // its private key is lost too.
     if stored.is_none() && recorded_serial.is_some() {
         let record_without_certificate = NameRecord {
             certificate: None,
@@ -282,6 +289,7 @@ pub(crate) async fn write_back(
     let mut new_record = record.value.clone();
     new_record.succeed(order::describe(&held.secret, start_ms)?);
     let keys = &shared.config.keys;
+    // The write would otherwise copy the old private key to the KV history.
     shared.require_no_history(&keys.certificate(name)).await?;
     let ops = [
         txn::cas(keys.certificate(name), to_json(&held.secret), stored.index),

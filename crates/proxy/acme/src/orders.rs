@@ -55,6 +55,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         {
             let now_ms = wall_ms();
             let new_names_max = shared.config.new_names_max;
+            // Track how long each name's record has stayed unchanged, by the monotonic clock.
             observations.ages.observe(&snapshot, whole_ms(clock.now()));
             shared.store.visits.set_watched(awaiting_visits(&snapshot));
             observations.visited = shared.store.visits.visited();
@@ -89,6 +90,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         }
         tokio::select! {
             () = sleep(pause) => {}
+            // A job that panics would stay in `busy_names`, but a panic aborts a release build.
             Some(Ok(finished_name)) = running.join_next() => {
                 busy_names.remove(&finished_name);
             }
@@ -237,7 +239,7 @@ impl Job {
 
     /// Releases the KV lock on the host name's order, which an interrupted attempt has left behind.
     async fn unlock(&self, shared: &Shared) -> Result<(), AcmeError> {
-        let key = shared.config.keys.order(&self.name);
+        let lock_key = shared.config.keys.order(&self.name);
         let index = self
             .snapshot
             .orders
@@ -245,7 +247,7 @@ impl Job {
             .map_or(0, |lock| lock.index);
         shared
             .cluster
-            .commit(&[txn::check_index(&key, index), txn::delete(&key)])
+            .commit(&[txn::check_index(&lock_key, index), txn::delete(&lock_key)])
             .await
     }
 
@@ -264,6 +266,8 @@ impl Job {
             txn::check_index(keys.name(name), index),
             txn::delete(keys.name(name)),
         ];
+        // The certificate and the unfinished order each contain a private key, which a deletion
+        // would copy to the KV history.
         for key in [keys.certificate(name), keys.open_order(name)] {
             shared.require_no_history(&key).await?;
             ops.push(txn::delete(key));

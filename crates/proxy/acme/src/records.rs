@@ -55,8 +55,8 @@ impl Keys {
         format!("{}state/names/{name}", self.folder)
     }
 
-    /// Returns the key that a balancer locks while it orders a certificate for `name`. The key's
-    /// value is the [`OpenChallenge`], or JSON `null`.
+    /// Returns the lock that a balancer holds while it orders a certificate for `name`. Its value
+    /// is public: the [`OpenChallenge`], or JSON `null`. The order itself is in `open_order`.
     pub fn order(&self, name: &str) -> String {
         format!("{}state/orders/{name}", self.folder)
     }
@@ -81,7 +81,8 @@ impl Keys {
         format!("{}private/certificates/{name}", self.folder)
     }
 
-    /// Returns the key that holds the [`OrderSecret`] of a host name's unfinished order.
+    /// Returns the key that holds the [`OrderSecret`] of a host name's unfinished order. Unlike the
+    /// lock `order`, it outlasts a failed attempt, so that the next can resume.
     pub fn open_order(&self, name: &str) -> String {
         format!("{}private/orders/{name}", self.folder)
     }

@@ -73,6 +73,8 @@ fn name_status(
 ) -> CertificateStatus {
     let record = snapshot.names.get(&name).map(|record| &record.value);
     let issued = record.and_then(|record| record.certificate.as_ref());
+    // Only the task that orders certificates has the observations, such as clients' handshakes,
+    // that allow an early retry. Without them, `next` is the regularly scheduled order.
     let no_observations = Observations::default();
     let next = next_order(&name, snapshot, &no_observations, new_names_max, now_ms);
     let is_ordering = snapshot.orders.contains_key(&name);
@@ -81,6 +83,8 @@ fn name_status(
         .map(|record| &record.error)
         .filter(|error| !error.is_empty());
     let is_overdue = issued.is_some_and(|issued| issued.is_overdue(now_ms));
+    // Show the most direct cause first. `blocking_error` matters only once an order is due, and a
+    // rate limit delays no order that has begun. An overdue renewal names no cause, so it is last.
     let problem = if is_due && let Some(error) = blocking_error {
         Some(error.to_string())
     } else if let Some(error) = last_error {
@@ -128,11 +132,12 @@ fn to_trouble(status: CertificateStatus) -> Option<CertificateTrouble> {
     })
 }
 
+/// Starts the KV key for reporting certificate problems to `tribune status`.
 pub(crate) fn report_key(cluster: Cluster) -> HeldKey {
     held_report(cluster, "report its certificates to `tribune status`")
 }
 
-/// Starts the task that maintains a KV key for reporting certificate problems. `purpose` describes
+/// Starts the task that maintains a KV key for any report of a load balancer. `purpose` describes
 /// the key in messages.
 pub(crate) fn held_report(cluster: Cluster, purpose: &'static str) -> HeldKey {
     HeldKey::start(

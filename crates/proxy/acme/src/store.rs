@@ -34,9 +34,10 @@ const LOADING_TIME_MAX: Duration = Duration::from_secs(10);
 pub struct Store {
     /// The balancer's certificates from files.
     files: Weak<CertificateStore>,
+    /// The certificates from ACME.
     pub(crate) certificates: ArcSwap<Certificates>,
     /// The time until which handshakes wait for a missing certificate. The channel also notifies
-    /// its receivers whenever the certificates change.
+    /// its receivers whenever the certificates change, since a waiting handshake needs both events.
     loading_until: watch::Sender<Option<Instant>>,
     pub(crate) answers: ArcSwap<Answers>,
     /// Records the handshakes that ask for a name without a valid certificate.
@@ -55,17 +56,17 @@ pub(crate) struct Answers {
 }
 
 impl Store {
-    /// Creates an empty store for ACME certificates, and registers it with `certificates`, which
-    /// then consults it during TLS handshakes. Call this only once for each `CertificateStore`.
-    pub fn attach(certificates: &Arc<CertificateStore>) -> Arc<Store> {
+    /// Creates an empty store for ACME certificates, and registers it with `files`, which then
+    /// consults it during TLS handshakes. Call this only once for each `CertificateStore`.
+    pub fn attach(files: &Arc<CertificateStore>) -> Arc<Store> {
         let store = Arc::new(Store {
-            files: Arc::downgrade(certificates),
+            files: Arc::downgrade(files),
             certificates: ArcSwap::default(),
             loading_until: watch::Sender::new(None),
             answers: ArcSwap::default(),
             visits: Visits::default(),
         });
-        certificates.set_issuer(store.clone());
+        files.set_issuer(store.clone());
         store
     }
 
@@ -138,6 +139,8 @@ impl Issuer for Store {
             };
             let is_over = |loading_until: &Option<Instant>| {
                 let has_loading_ended = loading_until.is_none();
+                // `certificate` also records a visit, as the waiting handshake itself would.
+                // Repeating that has no further effect.
                 has_loading_ended || self.certificate(server_name).is_some()
             };
             drop(timeout_at(deadline, changes.wait_for(is_over)).await);

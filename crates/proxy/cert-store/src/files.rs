@@ -212,6 +212,8 @@ impl LoadedFiles {
     fn check_directory(&mut self) -> bool {
         let earlier_error = self.directory_error.take();
         let listed = self.scan_directory();
+        // `scan_directory` records a subdirectory's error itself, but returns that of the whole
+        // directory, because `Files::load` must fail with it.
         if let Err(error) = &listed {
             self.directory_error = Some(error.to_string());
         }
@@ -235,6 +237,9 @@ impl LoadedFiles {
             // A missing file may be in the middle of being replaced, so drop its certificate only
             // if it is missing in two polls in a row. A file that exists but is no longer listed as
             // a certificate is dropped at once.
+            //
+            // `WatchedPair::check` updates the stamp after this function, so it is from the
+            // previous poll. That call has also replaced a new file's initial `Stamps::MISSING`.
             let was_missing = watched.at_last_check.certificate.is_none();
             let is_gone = was_missing || path.is_file();
             if is_gone && watched.certificate.is_some() {

@@ -28,7 +28,8 @@ pub(crate) fn list(directory: &Path) -> io::Result<Listing> {
     for subdirectory in subdirectories {
         match add_pairs(&subdirectory, &mut listing.pairs, &mut entries_left) {
             Ok(_) => {}
-            // Reaching the limit on entries fails the whole listing.
+            // The limit on entries is used up, so no further file could be listed. That fails the
+            // whole listing, while any other error concerns only this subdirectory.
             Err(error) if entries_left == 0 => return Err(error),
             Err(error) => listing.unreadable.push((subdirectory, error)),
         }
@@ -101,6 +102,7 @@ fn key_of(name: &str, neighbours: &BTreeSet<String>) -> Option<String> {
         ("cert", "pem") if neighbours.contains("privkey.pem") => None,
         ("cert", "pem") if neighbours.contains("key.pem") => Some("key.pem".to_owned()),
         (_, "crt") => Some(format!("{stem}.key")),
+        // This includes a `cert.pem` that has neither of the two key files above next to it.
         (_, "pem") => {
             let base = stem.strip_suffix("-cert").unwrap_or(stem);
             let candidates = [format!("{base}-key.pem"), format!("{stem}.key")];

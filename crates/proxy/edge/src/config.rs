@@ -31,8 +31,8 @@ pub struct Config {
     pub(crate) instance_roots: Credentials,
     /// The content of `instance_ca_file`, which is kept so that a reload can detect a change.
     instance_ca: Vec<u8>,
-    /// The TLS settings that have yet to be activated. This is `None` if no certificates are
-    /// configured, or once `Edge` has taken them out to activate them.
+    /// The TLS settings that have yet to be activated, or `None` if no certificates are configured.
+    /// Only `Edge` reads this, and takes the value out when it applies the configuration.
     pub(crate) tls: Option<PreparedTls>,
     pub(crate) mesh: Option<MeshTls>,
     /// Limits how long the load balancer keeps each connection to a mesh service, so that no
@@ -95,6 +95,7 @@ impl Config {
         let mut instance_ca = Vec::new();
         if !balancer.instance_ca_file.is_empty() {
             let ca_file = PathBuf::from(&balancer.instance_ca_file);
+            // `Credentials::load` reads the file itself. This copy is only compared at a reload.
             instance_ca = tls::read(&ca_file)?;
             files.ca_file = Some(ca_file);
         }
@@ -116,6 +117,8 @@ impl Config {
             .as_ref()
             .and_then(|tracing| tracing.ca_file.as_ref());
         let tracing_ca = tracing_ca_file.and_then(FileStamp::of);
+        // Start a recorder now, because applying a configuration must not fail. If its settings
+        // turn out to be unchanged, `keep_recorder_of` discards it.
         let recorder = recorder::start(&settings)?;
         Ok(Config {
             tls,

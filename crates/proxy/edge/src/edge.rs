@@ -3,6 +3,9 @@
 //!
 //! A change locks `State`, edits its working copy of the routes, and then stores a clone of that
 //! copy in `Shared`. Requests read only `Shared`, so they never wait for the lock.
+//!
+//! A service *declares* routes by listing them in its service tags. A *backend* is the set of
+//! instances to which a route sends requests.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -91,11 +94,13 @@ impl Edge {
         state.routing.tls =
             ServerTls::activate(tls, &self.shared.certificates, earlier_tls.as_deref());
         state.publish(&changes, &self.shared);
-        // Routes from tags are removed only after the new settings are published, so that a host
-        // that moves from a tag to the `routes` setting is never without a route.
+        // The services with route tags are forgotten only after the new settings are published, so
+        // that a host that moves from a tag to the `routes` setting is never without a route.
         if !routes_from_tags {
             let services = state.backends.declaring_services();
             drop(state);
+            // No more tags will be read, so requests must stop waiting for them. This is safe,
+            // because `set_settings` has already dropped all routes from tags.
             self.shared.set_complete();
             for service in services {
                 self.set_service(&service, Vec::new(), &BTreeSet::new());
@@ -128,6 +133,8 @@ impl Edge {
     ) -> Option<Duration> {
         let rows = Rows::new(rows, departed_nodes);
         let mut state = lock(&self.state);
+        // This is the rest of the grace period, if the service has just lost its last instances.
+        // Its routes then stay, but count as unhealthy.
         let keep_routes_for = state.backends.away_time(service, &rows);
         let changes = match keep_routes_for {
             Some(_) => state.routing.table.set_down(service),
@@ -137,6 +144,7 @@ impl Edge {
                 .set_service(service, &rows.registrations()),
         };
         let is_gone = rows.is_empty() && keep_routes_for.is_none();
+        // The backends get the new rows, and forget the service only after the grace period.
         let declared = if is_gone { None } else { Some(rows) };
         state.backends.set_declared(service, declared);
         state.publish(&changes, &self.shared);
@@ -247,9 +255,11 @@ impl Edge {
     /// The first call starts a catalog watch for the service, and the result is `None` until that
     /// watch has delivered its first result.
     pub fn named_instances(&self, service: &str) -> Option<Vec<BalancedInstance>> {
-        let slot = lock(&self.state).backends.by_host();
-        match slot.backend() {
+        let by_host = lock(&self.state).backends.by_host();
+        match by_host.backend() {
+            // A backend's family keeps the instances of each service that requests have named.
             Ok(backend) => backend.family().named_instances(service),
+            // Without a backend no request reaches an instance, and no watch will ever deliver.
             Err(_) => Some(Vec::new()),
         }
     }
@@ -258,6 +268,7 @@ impl Edge {
     /// seconds.
     pub fn flush_logs(&self) {
         let recorder = self.shared.routing.load().config.recorder.clone();
+        // Only a sidecar has an access log outside its `Recorder`.
         let no_other_lines = None;
         tribune_request_log::flush(recorder.as_deref(), no_other_lines);
     }
@@ -290,6 +301,8 @@ impl State {
         for key in &changes.backends_removed {
             self.backends.remove(key);
         }
+        // The table has evaluated these services' tags again, so their instances may now belong to
+        // other backends.
         for service in &changes.services_resolved {
             self.backends.mark_stale(service);
         }

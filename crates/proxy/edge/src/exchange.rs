@@ -37,7 +37,8 @@ pub(crate) struct OpenExchange {
     stickiness: Cell<Option<Stickiness>>,
     /// The request's record for the log, which is completed when the exchange is dropped.
     record: OnceCell<Record>,
-    /// The index, among the route's splits, of the split that gets the request.
+    /// The index, among the route's splits, of the split that gets the request, for the log.
+    /// `Stickiness::split` has the same index, but exists only if the route has a sticky cookie.
     split: Cell<Option<usize>>,
 }
 
@@ -68,10 +69,9 @@ impl OpenExchange {
         self.route.get_or_init(|| entry.clone());
     }
 
-    /// Records that the request has reached the route's middleware at index `position`, which edits
-    /// response headers. The response will pass through the middleware in reverse, from `position`
-    /// down to 0. So if later middleware refuses the request, the error response gets only these
-    /// edits.
+    /// Only records where the edits of the response will start: at the route's middleware with the
+    /// index `position`, which the request has reached. `answer` later applies the edits from there
+    /// down to 0. So if later middleware refuses the request, its response gets only these edits.
     pub fn apply_response_steps_from(&self, position: usize, is_secure: bool) {
         self.response_steps.set(position + 1);
         self.is_secure.set(is_secure);

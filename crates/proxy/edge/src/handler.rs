@@ -38,6 +38,9 @@ pub(crate) struct RequestHandler<'a> {
     client_ip: IpAddr,
     dispatch: Dispatch<'a>,
     /// The state that is kept until the request ends. `None` as long as the request needs none.
+    ///
+    /// `decide` creates it for a log record, and the method `exchange` for a step that needs state.
+    /// Facts that only the log needs are stored only if it already exists.
     exchange: Option<Rc<OpenExchange>>,
     /// The index of the next of the route's steps (middleware such as authentication or a rate
     /// limit) to run on the request.
@@ -124,6 +127,7 @@ impl<'a> RequestHandler<'a> {
         };
         match self.run_steps(&entry, head) {
             Ok(Stop::Finished) => MaybePending::Ready(self.act(&entry, head)),
+            // `next_step` still points at the authentication, so `finish` finds it again.
             Ok(Stop::Authenticate(_)) => MaybePending::Pending(Box::pin(self.finish(entry, head))),
             Ok(Stop::Redirect(reply)) => MaybePending::Ready(Ok(Decision::Respond(reply))),
             Err(refusal) => MaybePending::Ready(Err(refusal)),
@@ -185,11 +189,13 @@ impl<'a> RequestHandler<'a> {
                     }
                 }
             }
+            // `run_steps` has stopped at the authentication, so move past it here.
             self.next_step += 1;
         }
     }
 
-    /// Looks up the request's route, and checks the client certificate.
+    /// Looks up the request's route, checks the client certificate, and prepares the request for
+    /// that route. The result `Lookup::Unknown` changes nothing, so the lookup can be repeated.
     ///
     /// `has_all_routes` is false until the routes in service tags have been read from the catalog.
     /// Until then, only routes from the configuration file are returned.
@@ -212,6 +218,7 @@ impl<'a> RequestHandler<'a> {
         let Found { entry, path } =
             match self.with_request(head, |request| routing.table.lookup(request)) {
                 Ok(found) if matches!(found.entry.route.origin, Origin::Settings { .. }) => found,
+                // Any other result could change once the remaining service tags have been read.
                 _ if !has_all_routes => return Ok(Lookup::Unknown),
                 Ok(found) => found,
                 Err(LookupError::NoRoute) => return Err(not_found()),
@@ -354,6 +361,7 @@ impl<'a> RequestHandler<'a> {
                 return Ok(Decision::Respond(reply));
             }
             Action::Respond { status, body } => {
+                // `closed` is the 503 response for any route that cannot be used as it is written.
                 let status = StatusCode::from_u16(*status).map_err(|_| closed())?;
                 return Ok(Decision::Respond(Reply::text(status, body.clone())));
             }
@@ -383,6 +391,7 @@ impl<'a> RequestHandler<'a> {
         });
 
         let mut forward = Forward::to(split.slot.backend()?);
+        // Only the policy `Hash` reads the key, and with that policy `hash_key` is set.
         forward.key = self.hash_key.unwrap_or(0);
         forward.pin = pin;
         forward.body_bytes_max = self.body_bytes_max;

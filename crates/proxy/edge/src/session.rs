@@ -87,6 +87,8 @@ impl HttpSession {
 }
 
 impl Handler for HttpSession {
+    /// Called first for each request. Saves the `X-Forwarded-For` values that the client has sent,
+    /// before the proxy rewrites that header.
     fn inspect(&self, head: &mut Parts) {
         forwarded::remember(head);
     }
@@ -101,6 +103,8 @@ impl Handler for HttpSession {
         RequestHandler::new(self, origin, dispatch).decide(head)
     }
 
+    /// Called instead of `decide` for a request that the proxy answers by itself, such as one with
+    /// an invalid host. The proxy passes no `ClientAddress` here, so the log names the direct peer.
     fn observe(self: Rc<Self>, head: &mut Parts) -> Option<Rc<dyn Exchange>> {
         let routing = self.port.shared.routing.load();
         Some(self.record(&routing.config, self.addresses.client.ip(), head)?)
@@ -154,6 +158,8 @@ fn choose_tcp_backend(
             }
             PlannedStep::Addresses(_) => {}
             PlannedStep::InFlight(limit) => exchange.hold(limit.enter(client, &HeaderMap::new())?),
+            // No other step works without an HTTP request. Refuse the connection instead of
+            // skipping a step that may protect the route.
             _ => return Err(closed()),
         }
     }

@@ -151,12 +151,16 @@ impl Signal {
     /// priority with which the thread was woken since it last started to do so.
     fn begin_round(&self, next: &NextRound, gather_time: Duration) -> WakePriority {
         let mut state = lock(&self.state);
+        // `next` is the thread's own plan, and `state.priority` is what other threads ask for. A
+        // thread without a plan first sleeps until any request arrives.
         if matches!(next, NextRound::OnDemand) {
             let woken = self
                 .changed
                 .wait_while(state, |state| state.priority == WakePriority::Idle);
             state = woken.unwrap_or_else(PoisonError::into_inner);
         }
+        // Then the thread pauses, to gather items or to back off. `WakePriority::Soon` ends neither
+        // pause, `Now` ends only the gathering, and `Flush` and `End` end both.
         let (pause, priority_that_ends_pause) = match next {
             NextRound::OnDemand | NextRound::Soon => (gather_time, WakePriority::Now),
             NextRound::AfterBackoff(backoff) => (*backoff, WakePriority::Flush),

@@ -3,7 +3,7 @@
 //! the same in the next plan keeps its backend, and so its open connections.
 //!
 //! Instances arrive separately from plans, as one list for each `Source`: the service, prepared
-//! query or address that a target names.
+//! query or address that a target names. A `Planned` pairs a target with its `Backend`.
 
 use std::sync::Arc;
 
@@ -32,20 +32,20 @@ const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
 /// application's own timeout takes effect first.
 const RESPONSE_TIMEOUT: GoDuration = GoDuration::from_secs(3600);
 
-/// The load balancer backends of this proxy, one for each destination in its current configuration.
+/// The load balancer backends of this proxy, one for each target in its current plan.
 #[derive(Default)]
 pub(crate) struct Backends {
     pub all: Vec<Arc<Planned>>,
-    /// The latest instance list of each upstream. The lists are kept so that a backend that is
+    /// The latest instance list of each source. The lists are kept so that a backend that is
     /// created by a later configuration update gets its instances right away.
     instances: Vec<Instances>,
-    /// Why the backend for one of the configured upstreams could not be built or reloaded in the
+    /// Why the backend for one of the plan's targets could not be built or reloaded in the
     /// last configuration update, if any failed.
     pub fault: Option<String>,
 }
 
-/// One destination in the proxy's configuration, together with the load balancer backend that sends
-/// traffic to its instances.
+/// One target of the plan, together with the load balancer backend that sends traffic to its
+/// instances.
 pub(crate) struct Planned {
     pub target: Target,
     pub backend: Arc<Backend>,
@@ -74,8 +74,8 @@ enum BackendError {
 }
 
 impl Backends {
-    /// Replaces the backends to match a new proxy configuration. Returns one entry for each
-    /// destination in `targets`, which is `None` if the proxy cannot call that destination.
+    /// Replaces the backends to match a new plan. Returns one entry for each of `plan.targets`,
+    /// which is `None` if the proxy cannot call that target.
     pub fn replace(
         &mut self,
         plan: &Plan,
@@ -147,6 +147,7 @@ impl Backends {
                 .iter()
                 .any(|planned| planned.target == *target && planned.has_current_files())
         };
+        // Without a CA file, a target uses no TLS, so its other files are never read.
         plan.targets
             .iter()
             .any(|target| target.files.ca.is_some() && !is_current(target))
@@ -192,7 +193,7 @@ impl Planned {
             datacenter,
             ..
         } = &target.source;
-        // A prepared query may fail over to any datacenter.
+        // An empty name accepts any datacenter, since a prepared query may fail over to any.
         let datacenter = if *kind == SourceKind::Mesh {
             datacenter.to_lowercase()
         } else {
@@ -263,7 +264,10 @@ impl Planned {
             left: departed_nodes,
         } = instances;
         if *source == self.target.source {
+            // Only the result of a prepared query says which service the certificates must name.
             self.expected.service.send_replace(service.clone());
+            // An instance that disappears may stay in use for a while, in case its agent is only
+            // restarting. `departed_nodes` names the nodes that have left the cluster.
             self.backend
                 .instances
                 .take_over(rows.as_bytes(), &departed_nodes.iter().cloned().collect());
@@ -294,6 +298,9 @@ fn balancer_settings(target: &Target) -> LoadBalancer {
             _ => Policy::RoundRobin,
         },
         connect_timeout: positive_or(target.connect_timeout, CONNECT_TIMEOUT),
+        // `target.response_timeout` is the route's `RequestTimeout`. The balancer's
+        // `request_timeout` enforces it for the whole response. Its `response_timeout` limits only
+        // the wait for the head, and must not end sooner.
         response_timeout: target.response_timeout.max(RESPONSE_TIMEOUT),
         request_timeout: positive_or(target.response_timeout, GoDuration::ZERO),
         max_requests: u32::try_from(target.requests_max)

@@ -39,7 +39,8 @@ pub struct Caller {
 struct Credentials {
     /// The identity in the caller's own certificate.
     id: Option<ServiceIdentity>,
-    /// The trust domain and the CA roots, with which the certificates of callees are verified.
+    /// The trust domain and the CA roots, with which the certificates of callees are verified. This
+    /// `Identity` has no certificate of its own.
     trust: Option<Arc<Identity>>,
 }
 
@@ -134,6 +135,7 @@ impl Caller {
                 return lifetime::already_over();
             };
             let handshake = trust.handshake(peer_chain, Role::Server);
+            // `trust` has no certificate, so the connection's lifetime must follow the caller's.
             Handshake {
                 own: &caller.own_certificate,
                 ..handshake
@@ -198,6 +200,7 @@ impl Callee {
             ));
         };
         let expected = Expected {
+            // The name is in a channel only because it can change for a sidecar's prepared query.
             service: watch::Sender::new(self.service.clone()),
             datacenter,
         };

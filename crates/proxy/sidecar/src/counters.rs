@@ -31,7 +31,8 @@ const URGENT_ERRORS_PERCENT_MIN: u64 = 1;
 /// rate. At other times, only the destination's proxy reports the calls.
 const AFTER_FAILURE_S: u64 = 60;
 
-/// The calls that one listener gets from one source for one destination.
+/// The calls that one listener gets from one source for one destination. `requests`, `errors` and
+/// `denied` are totals since the start, because the metrics show them too.
 pub(crate) struct Counters {
     /// The calls that were allowed. The others are counted in `denied`.
     requests: AtomicU64,
@@ -47,7 +48,7 @@ pub(crate) struct Counters {
     cause: LastCause,
 }
 
-/// The totals of a `Counters` at one moment.
+/// The totals of a `Counters` at one moment. A report holds the difference of two, as `Calls`.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub requests: u64,
@@ -136,20 +137,22 @@ impl Incoming {
             requests: totals.requests - before.requests,
             errors: totals.errors - before.errors,
             denied: totals.denied - before.denied,
+            // This says whether the source has ever been allowed, even in a report without calls.
             was_allowed: totals.requests > 0,
         };
         // Errors make the proxy report more often. If every call since the last report was denied,
         // count the denials as errors here, so that they have the same effect.
-        let denied = if calls.requests == 0 { calls.denied } else { 0 };
+        let denials_as_errors = if calls.requests == 0 { calls.denied } else { 0 };
         let tally = Tally {
-            calls: calls.requests + denied,
-            errors: calls.errors + denied,
+            calls: calls.requests + denials_as_errors,
+            errors: calls.errors + denials_as_errors,
         };
         let has_first_event = (before.requests == 0 && totals.requests > 0)
             || (before.errors == 0 && totals.errors > 0)
             || (before.denied == 0 && totals.denied > 0);
         let is_period_due = second.is_multiple_of(PERIOD_S) && totals != before;
         let is_reminder_due = second.is_multiple_of(REMINDER_S) && totals != Counts::default();
+        // Each of the four reasons is enough by itself.
         let is_due = has_first_event
             || self.pace.is_urgent(second, tally)
             || is_period_due
@@ -170,10 +173,13 @@ impl Incoming {
     }
 }
 
-/// The calls that the proxy has finished to one target in the mesh since its last report.
+/// The calls that the proxy has finished to one target in the mesh since its last report. Each
+/// call is in exactly one of the counters, and a report (`SentCalls`) resets them all.
 #[derive(Default)]
 pub(crate) struct SentCounters {
+    /// The calls that did not fail.
     answered: AtomicU64,
+    /// The calls that the target answered with an error. Its proxy counts these too.
     error_responses: AtomicU64,
     /// The calls that never arrived at the target.
     unreached: AtomicU64,
@@ -191,7 +197,8 @@ impl SentCounters {
         self.error_responses.fetch_add(1, Relaxed);
     }
 
-    /// Counts a TCP connection that the destination's proxy closed before sending a byte.
+    /// Counts a TCP connection that the destination's proxy closed before sending a byte. That is
+    /// how the proxy answers with an error in TCP, so the call does not count as `unanswered`.
     pub fn add_rejection(&self) {
         self.cause.set(FailureCause::Broken);
         self.add_error_response();
@@ -208,7 +215,7 @@ impl SentCounters {
         counter.fetch_add(1, Relaxed);
     }
 
-    fn read(&self) -> Tally {
+    fn tally(&self) -> Tally {
         let failures = self.unreached.load(Relaxed) + self.unanswered.load(Relaxed);
         let errors = failures + self.error_responses.load(Relaxed);
         Tally {
@@ -247,11 +254,13 @@ impl Outgoing {
     /// Returns the calls since the last report, if a report is due in this second. The
     /// `destination` field of the result is empty, and the caller must fill it in.
     pub fn report(&mut self, second: u64) -> Option<SentCalls> {
-        let tally = self.counters.read();
+        let tally = self.counters.tally();
         let is_period_due = second.is_multiple_of(PERIOD_S) && tally.calls > 0;
         if !is_period_due && !self.pace.is_urgent(second, tally) {
             return None;
         }
+        // Reset the counters even if nothing is reported below, so that the first report of a
+        // failure does not include the successes of earlier periods.
         let sent = self.counters.take();
         let errors = sent.error_responses + sent.unreached + sent.unanswered;
         let taken = Tally {
@@ -269,11 +278,12 @@ impl Outgoing {
     /// calls to it.
     pub fn has_ended(&self) -> bool {
         let is_unused = Arc::strong_count(&self.counters) == 1;
-        is_unused && self.counters.read().errors == 0
+        is_unused && self.counters.tally().errors == 0
     }
 }
 
-/// The numbers of calls and errors since the last report.
+/// The numbers of calls and errors since the last report, by which `Pace` decides. Every kind of
+/// failed call counts as an error here.
 #[derive(Clone, Copy)]
 struct Tally {
     calls: u64,

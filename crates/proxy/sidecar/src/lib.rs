@@ -66,8 +66,8 @@ const REMINDER_TICKS: u64 = 60;
 /// The capacity of the queue of reports to the agent, enough for one report for each service of the
 /// largest gateway.
 const REPORTS_MAX: usize = 16_384;
-/// Stands for a proxy configuration without a version number. The proxy starts with this value, and
-/// an agent sends it if it expects no confirmation that the configuration was applied.
+/// The version of a plan that the proxy does not confirm to its agent. That is the empty plan with
+/// which the proxy starts, and any plan for which the agent expects no confirmation.
 const NO_VERSION: u64 = 0;
 
 /// Sends a message from the proxy to its agent, such as a heartbeat or call counts.
@@ -174,10 +174,14 @@ struct Port {
     address: String,
     listener: Arc<Listener>,
     /// The balancer that serves the port, or `None` while the port cannot be opened.
-    proxy: Option<Proxy>,
+    balancer: Option<Proxy>,
     /// The reason why the port cannot be opened.
     fault: Option<String>,
     /// True once the port has stopped accepting connections. Its open connections continue.
+    ///
+    /// While the proxy is deregistered, the plan is draining and marks some of its listeners. The
+    /// port of such a listener drains for good, and a later registration opens a new port beside
+    /// it.
     is_draining: bool,
 }
 
@@ -185,6 +189,8 @@ impl Sidecar {
     fn handle_update(&mut self, update: Update) {
         let proxy = &self.options.id;
         match update {
+            // A complete plan replaces the old one. A partial one updates little but its
+            // intentions.
             Update::Plan(plan) => self.set_plan(self.plan.followed_by(*plan)),
             Update::Certificate(new) => self.set_certificate(new),
             Update::Instances(instances) => self.backends.follow(instances),
@@ -229,6 +235,7 @@ impl Sidecar {
         }
 
         let has_unused_files = self.options.public_tls.is_some() && !has_tls_ingress(&plan);
+        // If the previous plan had no TLS ingress either, it has already caused the warning.
         let has_warned = self.plan.version != NO_VERSION && !has_tls_ingress(&self.plan);
         if has_unused_files && !has_warned {
             tracing::warn!(
@@ -285,20 +292,23 @@ impl Sidecar {
                 listener.is_draining = true;
             }
         }
+        // Only a terminating gateway has several identities, and it calls no service in the mesh.
+        // So the first identity is the one for such calls.
         let identity = self.identities.values().next();
+        // Ports that already exist must follow the plan even if it has removed the last identity.
         if identity.is_none() && self.ports.is_empty() {
             return;
         }
 
         let earlier_fault = self.fault();
-        self.backends.fault = None;
-        let backends = self.backends.replace(&self.plan, identity, &self.monitor);
+        // This resets `self.backends.fault`, to which `update_ports` may add a route's fault.
+        let by_target = self.backends.replace(&self.plan, identity, &self.monitor);
         self.monitor.show(
             self.backends.all.clone(),
             self.identities.values().cloned().collect(),
         );
 
-        self.update_ports(&backends);
+        self.update_ports(&by_target);
         self.open_ports();
         if self.fault() != earlier_fault {
             self.report_version();
@@ -308,7 +318,7 @@ impl Sidecar {
     /// Updates `self.ports` to match the listeners in the proxy's configuration. Existing ports get
     /// their new routes, and ports that are no longer configured are closed. New ports are added,
     /// but not opened yet.
-    fn update_ports(&mut self, backends: &[Option<Arc<Planned>>]) {
+    fn update_ports(&mut self, by_target: &[Option<Arc<Planned>>]) {
         let mut old_ports = std::mem::take(&mut self.ports);
         old_ports.retain(|port| !port.has_drained());
         for planned in &self.plan.listeners {
@@ -316,7 +326,7 @@ impl Sidecar {
             let public_tls = self.options.public_tls.as_ref();
             let log = self.access_log.clone();
             let virtual_hosts =
-                VirtualHosts::new(planned, http, &self.identities, public_tls, backends, log);
+                VirtualHosts::new(planned, http, &self.identities, public_tls, by_target, log);
             if let Some(fault) = &virtual_hosts.fault {
                 self.monitor.warn(
                     "cannot use a route: change its match",
@@ -341,7 +351,7 @@ impl Sidecar {
                 self.ports.push(Port {
                     address,
                     listener,
-                    proxy: None,
+                    balancer: None,
                     fault: None,
                     is_draining: false,
                 });
@@ -357,11 +367,11 @@ impl Sidecar {
         let unopened_ports = self
             .ports
             .iter_mut()
-            .filter(|port| port.proxy.is_none() && !port.is_draining);
+            .filter(|port| port.balancer.is_none() && !port.is_draining);
         for Port {
             address,
             listener,
-            proxy,
+            balancer,
             fault,
             ..
         } in unopened_ports
@@ -375,7 +385,7 @@ impl Sidecar {
             };
             match socket.and_then(start) {
                 Ok(started) => {
-                    *proxy = Some(started);
+                    *balancer = Some(started);
                     *fault = None;
                     tracing::info!(
                         proxy = self.options.id,
@@ -456,10 +466,12 @@ impl Port {
         self.listener.virtual_hosts.send_replace(virtual_hosts);
         let begins_to_drain = planned.is_draining && !self.is_draining;
         self.is_draining |= planned.is_draining;
-        let Some(proxy) = &self.proxy else { return };
-        proxy.change(rules(plan, &self.listener));
+        let Some(balancer) = &self.balancer else {
+            return;
+        };
+        balancer.change(rules(plan, &self.listener));
         if begins_to_drain {
-            proxy.stop_accepting();
+            balancer.stop_accepting();
             tracing::info!(
                 proxy = self.listener.monitor.proxy,
                 address = self.address,
@@ -470,7 +482,7 @@ impl Port {
     }
 
     fn has_drained(&self) -> bool {
-        self.is_draining && self.proxy.as_ref().is_none_or(Proxy::has_ended)
+        self.is_draining && self.balancer.as_ref().is_none_or(Proxy::has_ended)
     }
 }
 
@@ -486,8 +498,8 @@ fn has_tls_ingress(plan: &Plan) -> bool {
 
 /// Stops accepting connections at once. The returned task completes after the port's last request.
 fn close_port(port: Port) -> Task {
-    if let Some(proxy) = &port.proxy {
-        proxy.stop_accepting();
+    if let Some(balancer) = &port.balancer {
+        balancer.stop_accepting();
     }
     boxed(async { drop(spawn_blocking(move || drop(port)).await) })
 }

@@ -88,7 +88,7 @@ pub(crate) struct VirtualHost {
 
 impl VirtualHosts {
     pub fn new(
-        planned: &plan::Listener,
+        planned_listener: &plan::Listener,
         http: &MeshHttp,
         identities: &SortedMap<String, Arc<Identity>>,
         public_tls: Option<&PublicTls>,
@@ -100,13 +100,13 @@ impl VirtualHosts {
             connections_max,
             needs_tls13,
             ..
-        } = *planned;
+        } = *planned_listener;
         let is_inbound = role == Role::Inbound;
         let (rule_name, allows) = ("", true);
         let allow_all = [Rule::for_all(rule_name, allows)];
         let mut fault = None;
-        let mut hosts = Vec::with_capacity(planned.sites.len());
-        for site in &planned.sites {
+        let mut hosts = Vec::with_capacity(planned_listener.sites.len());
+        for site in &planned_listener.sites {
             let mut routes = Vec::new();
             for route in &site.routes {
                 match Route::new(route, backends) {
@@ -116,6 +116,7 @@ impl VirtualHosts {
             }
 
             let identity = identities.get(&site.service);
+            // `server` fails only if the crypto provider supports none of the TLS versions.
             let mut tls =
                 identity.and_then(|identity| identity.server(is_inbound, needs_tls13).ok());
             if let Some(tls) = &mut tls {
@@ -147,7 +148,7 @@ impl VirtualHosts {
         }
 
         let application = if is_inbound {
-            application_address(planned, backends)
+            application_address(planned_listener, backends)
         } else {
             None
         };
@@ -163,6 +164,7 @@ impl VirtualHosts {
     /// Returns the virtual host for a TLS server name. A caller that sends no server name gets
     /// the first virtual host, provided that all virtual hosts belong to the same service.
     pub fn find(&self, server_name: &str) -> Option<&Arc<VirtualHost>> {
+        // A virtual host stores only the start of its name. Callers append the trust domain.
         let named = self
             .hosts
             .iter()
@@ -185,10 +187,10 @@ impl VirtualHosts {
 
 /// Returns the first target of a listener's routes that is a fixed address rather than a service.
 fn application_address(
-    planned: &plan::Listener,
+    planned_listener: &plan::Listener,
     backends: &[Option<Arc<Planned>>],
 ) -> Option<String> {
-    let routes = planned.sites.iter().flat_map(|site| &site.routes);
+    let routes = planned_listener.sites.iter().flat_map(|site| &site.routes);
     let splits = routes.flat_map(|route| &route.splits);
     splits
         .flat_map(|split| &split.targets)
@@ -221,6 +223,7 @@ impl Listener {
         let is_http = false;
         let is_allowed = virtual_host.policy.of(caller).allows_connection(is_http);
         counters.add_request(is_allowed);
+        // A denied connection counts only as denied, because it would have failed anyway.
         if is_allowed {
             counters.add_error();
             counters.note_cause(FailureCause::AtLimit);
@@ -324,6 +327,7 @@ impl Acceptor for Listener {
         let server_name = tls.and_then(ServerConnection::server_name);
         let virtual_host = virtual_hosts.find(server_name.unwrap_or_default())?;
         if self.is_at_limit(virtual_hosts.connections_max) {
+            // The counters of an HTTP service count requests, and this connection has sent none.
             if !virtual_host.is_http
                 && let Some(caller) = caller
             {
@@ -379,12 +383,12 @@ mod tests {
             routes,
             ..plan::Site::default()
         }];
-        let planned = plan::Listener {
+        let planned_listener = plan::Listener {
             sites,
             ..plan::Listener::default()
         };
         VirtualHosts::new(
-            &planned,
+            &planned_listener,
             &MeshHttp::default(),
             &SortedMap::new(),
             None,

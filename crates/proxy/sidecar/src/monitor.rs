@@ -25,8 +25,9 @@ use crate::tls::{Expected, Identity};
 /// How many pairs of source and destination are counted separately. Further callers are counted
 /// together, under the source `*`.
 const PAIRS_MAX: usize = 4096;
-/// The most pairs of calling and called service whose counts are sent to the agent in one request.
-/// This many stay within the agent's limit on the size of a request, even with all their latencies.
+/// The most pairs of calling and called service in one `Report::Traffic`. This many stay within the
+/// agent's limit on the size of a request, even with all their latencies. `Report::Calls` has only
+/// a few numbers for each pair, and is not split.
 const REPORTED_PAIRS_MAX: usize = 100;
 /// The most warnings with the same message that are logged per period of `PERIOD_S`.
 const WARNINGS_MAX: usize = 20;
@@ -107,22 +108,23 @@ impl Monitor {
             source: source.to_owned(),
         };
         let mut state = self.state();
-        let has_room = state.pairs.len() < PAIRS_MAX || state.pairs.contains_key(&key);
-        if !has_room && !source.is_empty() {
+        let is_below_soft_limit = state.pairs.len() < PAIRS_MAX || state.pairs.contains_key(&key);
+        // Beyond the soft limit, new callers share the name `*`. Callers without a certificate keep
+        // their empty name, which keeps them out of the reports.
+        if !is_below_soft_limit && !source.is_empty() {
             WILDCARD.clone_into(&mut key.source);
         }
-        // `pairs` has one entry for each combination of caller and destination. Once it has
-        // `PAIRS_MAX` entries, new callers share the name `*`, but each new destination still adds
-        // an entry. So there is also a hard limit of twice `PAIRS_MAX`, beyond which new
-        // combinations are not counted at all.
-        let is_counted = state.pairs.len() < 2 * PAIRS_MAX || state.pairs.contains_key(&key);
-        let counters = if is_counted {
+        // Each new destination still adds an entry, even under the name `*`. So there is also a
+        // hard limit, beyond which new pairs are not counted at all.
+        let is_below_hard_limit =
+            state.pairs.len() < 2 * PAIRS_MAX || state.pairs.contains_key(&key);
+        let counters = if is_below_hard_limit {
             state.pairs.entry(key).or_default().counters.clone()
         } else {
             Arc::default()
         };
         drop(state);
-        if !has_room {
+        if !is_below_soft_limit {
             let why = format!("it counts at most {PAIRS_MAX} pairs of services");
             self.warn(
                 "the proxy cannot tell further callers apart",

@@ -94,6 +94,8 @@ impl Normalizer {
                 return redirect_to(head).map(Some);
             }
         }
+        // Otherwise the path stays as it is, unless an intention reads it. In that case,
+        // `Connection::authorize` normalizes it.
         if self.merges_slashes {
             self.normalize_path(head)?;
         }
@@ -104,7 +106,7 @@ impl Normalizer {
     /// slashes if the settings ask for that.
     pub fn normalize_path(&self, head: &mut Parts) -> Result<(), Refusal> {
         match path::normalized(head.uri.path()) {
-            // The path is already in its normal form.
+            // The path is already in its normal form. A path with `//` is never borrowed.
             Cow::Borrowed(_) => Ok(()),
             Cow::Owned(path) if self.merges_slashes => set_path(head, path::merged(&path)),
             Cow::Owned(path) => set_path(head, path),

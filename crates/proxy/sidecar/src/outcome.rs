@@ -2,7 +2,9 @@
 //!
 //! A call in the mesh passes through two proxies: the caller's and the destination's. Each keeps a
 //! `CallOutcome` for it, and reports its counters to the cluster's leader. A *late error* is one
-//! that the destination's proxy counts, and that the caller's proxy counts too.
+//! that the destination's proxy counts, and that the caller's proxy counts too. Both ends update
+//! the listener's `Counters`. Only the caller's end has `SentCounters`, and `reject` and `finish`
+//! have no effect without them.
 //!
 //! Invariant: a proxy counts a call as failed at most once. If the proxies at both ends count it,
 //! the destination's proxy reports that fact, and the leader counts the failure once.
@@ -29,7 +31,7 @@ const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 pub(crate) struct CallOutcome {
     /// For a call into the mesh, the counters of calls to its destination. This becomes `None` once
     /// the call has been counted, so that it cannot be counted twice.
-    uncounted: Cell<Option<Arc<SentCounters>>>,
+    sent_counters: Cell<Option<Arc<SentCounters>>>,
     /// True if the call goes to the application behind this proxy, rather than into the mesh.
     is_for_application: bool,
     /// True if the client gave up before the head of the response arrived.
@@ -40,7 +42,7 @@ pub(crate) struct CallOutcome {
 impl CallOutcome {
     pub fn new(sent: Option<Arc<SentCounters>>, is_for_application: bool) -> CallOutcome {
         CallOutcome {
-            uncounted: sent.into(),
+            sent_counters: sent.into(),
             is_for_application,
             ..CallOutcome::default()
         }
@@ -56,11 +58,12 @@ impl CallOutcome {
             Failure::Timeout => FailureCause::Timeout,
             Failure::Broken => FailureCause::Broken,
         };
-        if let Some(sent) = self.uncounted.take() {
+        if let Some(sent) = self.sent_counters.take() {
             sent.add_failure(cause);
         }
-        // If a response breaks off after its head, the calling proxy counts the failure too.
-        // `add_late_error` tells the leader so, which keeps it from counting the failure twice.
+        // Without a head, the balancer sends an error response next, and `count_error` counts that.
+        // If a response breaks off after its head, the calling proxy counts the failure too, and
+        // `add_late_error` tells the leader so. Only a destination's proxy reports late errors.
         if has_head {
             let was_counted = self.has_counted_error.replace(true);
             if !was_counted {
@@ -73,7 +76,7 @@ impl CallOutcome {
 
     /// Records a response that reports an error.
     pub fn count_error(&self, counters: &Counters) {
-        if let Some(sent) = self.uncounted.take() {
+        if let Some(sent) = self.sent_counters.take() {
             sent.add_error_response();
         }
         let was_counted = self.has_counted_error.replace(true);
@@ -81,6 +84,8 @@ impl CallOutcome {
             return;
         }
         counters.add_error();
+        // The caller's proxy never sees this response. It has counted a timeout in `leave`, if its
+        // client waited long enough.
         if self.has_client_left.get() {
             counters.add_late_error();
             counters.note_cause(FailureCause::Timeout);
@@ -93,7 +98,8 @@ impl CallOutcome {
     /// The destination's proxy also counts this failure in its own statistics, if it has identified
     /// the calling service.
     pub fn reject(&self, counters: &Counters) {
-        if let Some(sent) = self.uncounted.take() {
+        // An earlier `fail` or `count_error` has taken the counters, so its error is not repeated.
+        if let Some(sent) = self.sent_counters.take() {
             sent.add_rejection();
             counters.add_error();
         }
@@ -107,14 +113,14 @@ impl CallOutcome {
         if had_left || waited < PATIENCE_MIN {
             return;
         }
-        if let Some(sent) = self.uncounted.take() {
+        if let Some(sent) = self.sent_counters.take() {
             sent.add_failure(FailureCause::Timeout);
         }
     }
 
     /// Counts the call as answered, unless it has already been counted as a failure.
     pub fn finish(&self) {
-        if let Some(sent) = self.uncounted.take() {
+        if let Some(sent) = self.sent_counters.take() {
             sent.add_answered();
         }
     }

@@ -62,7 +62,8 @@ pub struct UnusableRoute {
 
 impl Route {
     /// Compiles a route from the proxy's configuration. `route` refers to its destinations by
-    /// number, and these numbers are indexes into `backends`.
+    /// number, and these numbers are indexes into `backends`. An entry is `None` if the proxy
+    /// cannot call that destination, which the route then skips.
     pub fn new(
         route: &plan::Route,
         backends: &[Option<Arc<Planned>>],
@@ -73,12 +74,14 @@ impl Route {
                 why,
             })?;
         let retries = RetryPolicy {
+            // A route that lists statuses without a number of retries gets one retry.
             count: route
                 .retries
                 .clamp(1, plan::RETRIES_MAX)
                 .try_into()
                 .unwrap_or(1),
             statuses: route.retry_statuses.clone(),
+            // The plan lists a request that ends without a response as a pseudo status.
             on_reset: route.retry_statuses.contains(&plan::RETRY_ON_RESET),
         };
         let has_retries = route.retries > 0 || !retries.statuses.is_empty();
@@ -108,6 +111,7 @@ impl Route {
                 return false;
             }
         }
+        // A rule that denies would match more broadly, for example a method in any case.
         let is_deny_rule = false;
         with_request(head, |request| {
             self.condition
@@ -186,6 +190,8 @@ pub(crate) fn choose<'a>(
     let split = route.random_split().ok_or_else(unusable)?;
     let planned = match &*split.targets {
         [only] => only,
+        // Backends with a working instance all have the lowest rank. `min_by_key` returns the first
+        // of them, which keeps the failover order.
         targets => targets
             .iter()
             .min_by_key(|target| target.backend.rank())

@@ -27,7 +27,7 @@ use tribune_balancer::proxy::router::{
 use tribune_balancer::proxy::{Failure, Refusal, Reply};
 use tribune_mesh_model::identity::ServiceIdentity;
 use tribune_mesh_model::plan::{Role, SourceKind};
-use tribune_mesh_rules::intention::{self, Call};
+use tribune_mesh_rules::intention::{Call, Decision as Intention};
 
 use crate::access_log::Access;
 use crate::counters::Counters;
@@ -65,7 +65,7 @@ pub(crate) struct Connection {
 /// configuration.
 struct Current {
     virtual_host: Arc<VirtualHost>,
-    intention: Arc<intention::Decision>,
+    intention: Arc<Intention>,
     /// False if `virtual_host` has been removed from the proxy's configuration, for example along
     /// with a service subset. Open requests may finish, but its routes are out of date.
     is_host_planned: bool,
@@ -145,7 +145,8 @@ impl Connection {
     }
 
     /// Checks a request against the intentions, and decides whether to forward, answer or refuse
-    /// it. If `request` is `None`, the decision applies to the whole TCP connection.
+    /// it. If `request` is `None`, the decision applies to the whole TCP connection. `origin` is
+    /// the client's address or, behind a trusted proxy, the address that the trusted proxy reports.
     pub fn route(
         self: Rc<Self>,
         mut request: Option<&mut Parts>,
@@ -161,6 +162,9 @@ impl Connection {
             intention,
             is_host_planned,
         } = &*self.current.borrow();
+        // A request from another service is cleaned as the `mesh` entry says, which may ask for a
+        // redirect if the path has escaped slashes. Its path is also normalized in `authorize` if
+        // an intention reads it. An ingress gateway normalizes in `clean_outside_request`.
         if let Some(head) = request.as_deref_mut()
             && let Some(caller) = &self.caller_header
             && let Some(redirect) = virtual_host.normalizer.apply(head, caller)?
@@ -333,6 +337,8 @@ impl Connection {
                 &intention.name,
             )
         };
+        // A connection that was never allowed forwards nothing, and `authorize` refuses it. An HTTP
+        // connection may stay open under an intention that checks each request.
         if self.was_allowed.get() && !intention.allows_connection(self.is_http) {
             log_closing();
             return Verdict::Close;
@@ -366,7 +372,7 @@ impl Connection {
     fn authorize(
         &self,
         virtual_host: &VirtualHost,
-        intention: &intention::Decision,
+        intention: &Intention,
         mut head: Option<&mut Parts>,
     ) -> Result<(), Refusal> {
         let is_allowed = match head.as_deref_mut() {
@@ -375,6 +381,7 @@ impl Connection {
                 allows(intention, head)
             }
             _ => {
+                // Either the intention ignores requests, or this is TCP and has none to check.
                 let can_check_each_request = false;
                 intention.allows_connection(can_check_each_request)
             }
@@ -435,7 +442,7 @@ impl Connection {
     }
 }
 
-fn allows(intention: &intention::Decision, head: &Parts) -> bool {
+fn allows(intention: &Intention, head: &Parts) -> bool {
     with_request(head, |request| intention.allows_request(request))
 }
 
@@ -500,6 +507,7 @@ impl Exchange for OpenExchange {
             .fail(&self.connection.counters, failure, has_response_head);
     }
 
+    /// Called if the client disconnects while it waits for the response.
     fn note_departure(&self, since_upload: Option<Duration>) {
         self.outcome
             .leave(since_upload.unwrap_or_else(|| self.began.elapsed()));
@@ -511,6 +519,7 @@ impl Exchange for OpenExchange {
         }
     }
 
+    /// Called for a TCP connection, once it is known whether the instance has accepted it.
     fn note_acceptance(&self, is_accepted: bool) {
         if is_accepted {
             self.outcome.finish();
@@ -519,6 +528,8 @@ impl Exchange for OpenExchange {
         }
     }
 
+    /// Called with the response for the client. `problem` explains a failure, and is otherwise
+    /// empty.
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
         let Connection {
             counters,
@@ -546,6 +557,8 @@ impl Exchange for OpenExchange {
 
 impl Drop for OpenExchange {
     fn drop(&mut self) {
+        // An earlier callback may already have called `leave` or `finish`. `CallOutcome` ignores
+        // such repeated calls.
         let is_unanswered = self.status.get().is_none();
         if self.connection.is_http && is_unanswered {
             let waited = self.began.elapsed();

@@ -38,23 +38,26 @@ pub enum ProxyName {
 /// task returns only if the agent refuses the proxy before the first stream has opened.
 pub fn follow(client: Client, name: ProxyName, updates: mpsc::Sender<Update>) -> Task<Error> {
     boxed(async move {
-        let mut has_started = false;
-        let mut last_error = String::new();
+        let mut has_ever_connected = false;
+        // The last logged reason for getting no updates. It is empty while the stream works.
+        let mut last_warning = String::new();
         // The time of the first 404 in the current run of 404 responses. The agent answers with 404
         // if it does not know this proxy.
         let mut unknown_since = None;
         loop {
-            let why = match open(&client, &name, has_started).await {
+            let why = match open(&client, &name, has_ever_connected).await {
                 Ok(download) => {
-                    if !last_error.is_empty() {
-                        last_error.clear();
+                    if !last_warning.is_empty() {
+                        last_warning.clear();
                         tracing::info!("the proxy is connected to its agent again");
                     }
-                    has_started = true;
+                    has_ever_connected = true;
                     unknown_since = None;
                     read(download, &updates).await
                 }
-                Err(error) if !has_started && matches!(error.status(), Some(400 | 403 | 404)) => {
+                Err(error)
+                    if !has_ever_connected && matches!(error.status(), Some(400 | 403 | 404)) =>
+                {
                     return error;
                 }
                 Err(error) => {
@@ -73,12 +76,12 @@ pub fn follow(client: Client, name: ProxyName, updates: mpsc::Sender<Update>) ->
                 // exiting.
                 let _ = updates.send(Update::Unregistered).await;
             }
-            if why != last_error {
+            if why != last_warning {
                 tracing::warn!(
                     why,
                     "the proxy gets no updates: it continues with what it has"
                 );
-                last_error = why;
+                last_warning = why;
             }
             sleep(RETRY_PAUSE).await;
         }
@@ -97,15 +100,17 @@ async fn open(client: &Client, name: &ProxyName, is_running: bool) -> Result<Dow
     if is_running {
         params.push(("running", "true"));
     }
+    // An unknown proxy and an unknown parameter both cause a 404, and only the text differs.
     let is_unknown_proxy = |error: &Error| {
         error
             .to_string()
             .contains(&unknown_local_service(proxy_value))
     };
     match raw::stream(client, ROUTE, &params).await {
-        // `format` asks for a newer version of the proxy configuration's encoding. An older agent
-        // knows only the first version, and its gRPC port answers any other with a 404. So try
-        // again without the parameter.
+        // `format` asks for a newer encoding of the proxy's configuration. A proxy may reach its
+        // agent at the gRPC port, which also serves this route, but answers an unknown parameter
+        // with a 404. An older agent may know neither `format` nor `running`, so try again without
+        // both.
         Err(error) if error.status() == Some(404) && !is_unknown_proxy(&error) => {
             raw::stream(client, ROUTE, &[(proxy_param, proxy_value)]).await
         }

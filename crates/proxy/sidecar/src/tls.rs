@@ -51,6 +51,7 @@ pub struct Identity {
 
 /// Whose certificate a caller accepts. An empty datacenter stands for any.
 pub(crate) struct Expected {
+    /// The name can change, because only the result of a prepared query says which service it is.
     pub service: watch::Sender<String>,
     pub datacenter: String,
 }
@@ -95,9 +96,9 @@ impl Identity {
         }
     }
 
-    /// Applies a service's new certificate and CA roots. If `old` belongs to the same trust domain,
-    /// it is updated in place, and the result is `None`. Otherwise, the result is a new `Identity`
-    /// that replaces `old`.
+    /// Applies a service's new certificate and CA roots. Returns the `Identity` that the caller
+    /// must store instead of `old`. Returns `Ok(None)` if `old` belongs to the same trust domain,
+    /// and so was updated in place.
     pub(crate) fn renew(
         old: Option<&Arc<Identity>>,
         new: &Certificate,
@@ -236,7 +237,9 @@ impl Identity {
         client_config(self.verifier(Some(expected)), self.own.clone(), needs_tls13)
     }
 
-    /// Verifies the certificate at an address as a caller of the service would.
+    /// Verifies the certificate at an address as a caller of the service would. If `server_name` is
+    /// `APPLICATION_PROBE`, the result `Probe::Closed` means that the sidecar's application is
+    /// down.
     pub async fn probe(self: &Arc<Self>, address: &str, service: &str, server_name: &str) -> Probe {
         let expected = Expected {
             service: watch::Sender::new(service.to_owned()),
@@ -251,11 +254,13 @@ impl Identity {
             let tls = ClientConnection::new(config, server_name).ok()?;
             Some(begin_handshake(tls, stream).await)
         };
-        match tokio::time::timeout(PROBE_TIME_MAX, trial).await {
-            Ok(Some(Ok(()))) => Probe::Valid,
-            Ok(Some(Err(error))) if is_hang_up(&error) => Probe::Closed,
-            Ok(Some(Err(error))) => Probe::Invalid(error),
-            Ok(None) | Err(_) => Probe::Unreachable,
+        let Ok(Some(handshake)) = tokio::time::timeout(PROBE_TIME_MAX, trial).await else {
+            return Probe::Unreachable;
+        };
+        match handshake {
+            Ok(()) => Probe::Valid,
+            Err(error) if is_hang_up(&error) => Probe::Closed,
+            Err(error) => Probe::Invalid(error),
         }
     }
 }
@@ -304,8 +309,9 @@ pub(crate) fn certified_from_pem(chain: &str, key: &Secret<String>) -> Result<Ce
     certified(&(chain, key))
 }
 
-/// Runs a TLS handshake until the server is verified, and then hangs up. With TLS 1.3, the server
-/// has not yet learned at that point that this client has no certificate, so it logs no warning.
+/// Runs a TLS handshake until the server is verified, and then hangs up. A probing client usually
+/// has no certificate, since it comes from `Identity::trusting`. With TLS 1.3, the server has not
+/// learned that yet at this point, so it logs no warning.
 async fn begin_handshake(mut tls: ClientConnection, mut stream: TcpStream) -> io::Result<()> {
     while tls.is_handshaking() {
         let mut bytes = Vec::new();

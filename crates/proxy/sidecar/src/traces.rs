@@ -123,6 +123,7 @@ impl TracedSession {
 
     /// Ends the span of a request that gets its response from the proxy itself.
     fn end_unforwarded(&self, record: &Record, status: StatusCode, problem: &str) {
+        // `answer` would add only a request id to the headers, and a mesh proxy assigns none.
         record.answer(status, &mut HeaderMap::new(), problem);
         self.end(record);
     }
@@ -149,9 +150,11 @@ impl Handler for TracedSession {
             is_tls: matches!(self.role, Role::Inbound | Role::TlsIngress),
         };
         let record = Record::begin(self.recorder.clone(), client, Some(&mut *head));
+        // This does what `Connection::decide` does, which needs no `Dispatch` either.
         let mut decision = self.inner.clone().route(Some(head), origin);
         match &mut decision {
             Ok(Decision::Forward(forward)) => {
+                // `route` sets an exchange for every request that it forwards, so the span ends.
                 if let Some(inner) = forward.exchange.take() {
                     forward.exchange = Some(Rc::new(TracedExchange {
                         inner,

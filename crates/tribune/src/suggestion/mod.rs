@@ -46,7 +46,8 @@ pub(crate) fn unknown_command(parent: &str, words: &[String]) -> Option<String> 
 pub(crate) fn instead_of_arguments(name: &str, arguments: &[String]) -> Option<String> {
     let spelled_right = best_match(phrases(), name, arguments).filter(Match::is_spelled_right);
     let whole_names = command_phrases().filter(|phrase| phrase.omitted == 0);
-    let found = spelled_right.or_else(|| best_match(whole_names, name, arguments))?;
+    let misspelled = || best_match(whole_names, name, arguments);
+    let found = spelled_right.or_else(misspelled)?;
     Some(format!("\nDid you mean {}?", alternatives(&found.lines)))
 }
 
@@ -65,7 +66,11 @@ pub fn flag(command: &Command, unknown: &str) -> Option<&'static str> {
     by_habit.or_else(|| nearest(unknown, flag_names).first().copied())
 }
 
-/// Returns the command lines that the user probably meant by typing `words` after `parent`.
+/// Returns the command lines that the user probably meant by typing `words` after `parent`. The
+/// first of these that exists wins:
+/// - a match under `parent` without a misspelling, although it may use synonyms,
+/// - a single command that has exactly these words without `parent`,
+/// - a misspelled match under `parent`.
 pub fn meant(parent: &str, words: &[String]) -> Vec<&'static str> {
     let under_parent = best_match(phrases(), parent, words);
     // The user is more likely to have put a real command under the wrong parent, as in `acl login`,
@@ -131,6 +136,7 @@ struct Match {
 }
 
 impl Match {
+    /// True if no word is misspelled or abbreviated. A synonym counts as spelled right.
     fn is_spelled_right(&self) -> bool {
         self.rank.distance.spelling == 0
     }

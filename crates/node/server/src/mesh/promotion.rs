@@ -4,6 +4,10 @@
 //! A secondary keeps a copy of the primary's CA settings in its ledger, a replicated record of the
 //! CA. Before a promotion, `obstacles` lists the settings that would be lost. After it, `inherit`
 //! takes over the old primary's settings and roots.
+//!
+//! The CA's settings have three forms. `RawConfig` is the JSON that the operator has set.
+//! `CaSettings` is its parsed form, with defaults from the server's files (`mesh().settings`).
+//! `SharedSettings` is the part that datacenters send to each other, without the private key.
 
 use serde_json::Value;
 use tribune_cluster::ClusterError;
@@ -69,13 +73,13 @@ pub(crate) async fn obstacles(
     caller: &Caller,
     is_planned: bool,
 ) -> Vec<String> {
-    let current = server.context();
-    if current.context().is_primary() || !server.mesh().settings.is_enabled {
+    let replication = server.context();
+    if replication.context().is_primary() || !server.mesh().settings.is_enabled {
         return Vec::new();
     }
-    let primary = current.context().primary();
+    let primary = replication.context().primary();
     let fetched = if is_planned {
-        settings_of_primary(server, primary, caller).await
+        ask_primary_for_settings(server, primary, caller).await
     } else {
         None
     };
@@ -90,10 +94,10 @@ pub(crate) async fn obstacles(
         Ok(after) => after,
         Err(error) => return vec![error.to_string()],
     };
-    // After the promotion, this datacenter inherits the primary's CA settings from `stored_copy`,
-    // its replicated copy of them. If a server in either datacenter is too old to replicate the
-    // settings, that copy is outdated, and the real settings would be lost.
+    // A promotion inherits only from `stored_copy`, which the fetch above has just updated. The two
+    // still differ if a server in either datacenter is too old to replicate the settings.
     let cannot_be_inherited = primary_settings != stored_copy;
+    // Nothing is lost if this datacenter already has the same lifetimes and signing rate.
     if cannot_be_inherited && !settings.has_values_of(&ca::settings(server, &view)) {
         conflicts.push(format!(
             "the CA of {primary} has other settings, such as LeafCertTTL, and an earlier \
@@ -107,7 +111,7 @@ pub(crate) async fn obstacles(
 /// Fetches and stores the primary datacenter's CA settings. If the primary runs an older version of
 /// Tribune, this derives the settings from the JSON that its HTTP API shows, and returns them
 /// without storing them.
-async fn settings_of_primary(
+async fn ask_primary_for_settings(
     server: &dyn MeshHost,
     primary: &str,
     caller: &Caller,
@@ -115,6 +119,8 @@ async fn settings_of_primary(
     if let Ok(shared) = fetch_and_store_settings(server, primary, caller).await {
         return Some(shared);
     }
+    // Try the call that older versions know too, whatever the error was. If the primary is
+    // unreachable, this call fails as well.
     let outcome = ask_datacenter(server, primary, MeshCall::CaConfig, caller.clone()).await;
     let Ok(MeshOutcome::CaConfig(json)) = outcome else {
         return None;
@@ -126,6 +132,7 @@ async fn settings_of_primary(
     Some(SharedSettings {
         has_own_key: !settings.private_key.is_empty(),
         has_own_root: !settings.root_cert.is_empty(),
+        // `shared` needs a root. The primary has not sent its own, so the local one stands in.
         ..settings.shared(config, view.connect().active()?)
     })
 }
@@ -202,14 +209,14 @@ pub(super) async fn inherit(
         mesh_ca.config = Some(Secret::new(Value::from(config).to_string()));
     }
     // Record a time by which all service certificates from before the promotion will have expired,
-    // so that their roots are not retired too early.
+    // so that their roots are not retired too early. Twice their lifetime leaves a safety margin.
     let leaves_end_s = context
         .now_s
         .saturating_add_unsigned(2 * context.service_life.as_secs());
     mesh_ca.earlier_leaves_end_s = mesh_ca.earlier_leaves_end_s.max(leaves_end_s);
 
-    // A new root is needed, unless this datacenter already signs with a root of its own that the
-    // mesh trusts.
+    // `successor` describes the root that this datacenter must create. It is `None` if the
+    // datacenter already signs with a root of its own that the mesh trusts.
     let mut new_root = None;
     if let Some(successor) = promotion::successor(context)
         && let Some(old_primary_root) = our_trust.active()
@@ -234,6 +241,8 @@ pub(super) async fn inherit(
         change.into(),
         our_trust.roots.clone(),
     ));
+    // Nothing is stored if a concurrent write has changed the CA. If the roots then still have to
+    // be inherited, the next call of `ca::signing_view` tries again.
     let is_stored = propose(server, command).await?;
     if is_stored {
         tracing::info!("this datacenter is now the primary, so its root signs for the mesh");

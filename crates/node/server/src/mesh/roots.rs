@@ -36,7 +36,7 @@ const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
 const COMPARISONS_PER_LIFE: u32 = 4;
 /// The pause between two requests to the primary while this datacenter's intermediate certificate
 /// is not valid yet, as when the primary's clock was ahead.
-const EARLY_SIGNER_PAUSE: Duration = Duration::from_secs(5);
+const EARLY_INTERMEDIATE_PAUSE: Duration = Duration::from_secs(5);
 /// An error is logged only after it has lasted this long, because datacenters that start together
 /// need a moment to find each other.
 const WARN_AFTER: Duration = Duration::from_secs(15);
@@ -53,24 +53,22 @@ pub fn run(server: Server) -> Task {
         loop {
             primary_changes.mark_unchanged();
             let is_primary = copies::is_primary(&server);
-            let failure = match update_roots(&server, is_primary).await {
+            let failure = match update_roots_and_wait(&server, is_primary).await {
                 Ok(()) => None,
                 Err(MeshError::Cluster(error)) => Some(copies::source_error(error).to_string()),
                 Err(error) => Some(error.to_string()),
             };
-            let Some(failing_since) = mesh.set_root_error(failure.clone()) else {
-                // The update succeeded. In a secondary datacenter, `update_roots` itself waits
-                // until the roots may have changed, so only the primary needs to wait here.
+            let failing_since = mesh.set_root_error(failure.clone());
+            let (Some(reason), Some(failing_since)) = (failure, failing_since) else {
+                // The update succeeded. In a secondary datacenter, `update_roots_and_wait` itself
+                // waits until the roots may have changed, so only the primary needs to wait here.
                 last_logged.clear();
                 if is_primary {
                     let _ = tokio::time::timeout(QUIET_TIME_MAX, primary_changes.changed()).await;
                 }
                 continue;
             };
-            if let Some(reason) = failure
-                && failing_since.elapsed() > WARN_AFTER
-                && reason != last_logged
-            {
+            if failing_since.elapsed() > WARN_AFTER && reason != last_logged {
                 tracing::warn!(
                     why = reason,
                     "cannot update the mesh's roots: the server will retry"
@@ -84,7 +82,7 @@ pub fn run(server: Server) -> Task {
 
 /// Updates this datacenter's stored CA roots once. In a secondary datacenter, this then waits until
 /// the CA changes here or in the primary.
-async fn update_roots(server: &Server, is_primary: bool) -> Result<(), MeshError> {
+async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     if is_primary {
         // A datacenter that still stores a former primary's CA roots has just been promoted, and
         // may need a root of its own. `signing_view` creates that root as a side effect.
@@ -103,8 +101,8 @@ async fn update_roots(server: &Server, is_primary: bool) -> Result<(), MeshError
     }
     let primary_name = context.primary().to_owned();
     let token = context.token();
-    let primary = server.link(&primary_name).await?;
-    let trust = primary.read(query::trust(), Read::of(&token)).await?;
+    let link = server.link(&primary_name).await?;
+    let trust = link.read(query::trust(), Read::of(&token)).await?;
     // Ask the primary which datacenters have its active CA root. That only matters for changing
     // this datacenter's certificate chain, which only the leader does.
     let report = if context.is_leader {
@@ -130,6 +128,7 @@ async fn update_roots(server: &Server, is_primary: bool) -> Result<(), MeshError
         let new_own_root = None;
         ca::store(server, &view, ca, new_own_root).await?;
     }
+    // Clear an earlier error now, because the wait below can delay the return by a minute.
     server.mesh().set_root_error(None);
 
     let inputs = UpdateInputs {
@@ -143,7 +142,8 @@ async fn update_roots(server: &Server, is_primary: bool) -> Result<(), MeshError
             sleep(INTERVAL).await;
         }
     };
-    // Pause briefly, so that frequent changes do not keep this task busy.
+    // Pause for as long as the update took, up to `INTERVAL`, so that frequent changes do not keep
+    // this task busy.
     sleep(began.elapsed().min(INTERVAL)).await;
     let max = comparison_interval(server, &trust);
     let wait = Some(Wait {
@@ -151,7 +151,7 @@ async fn update_roots(server: &Server, is_primary: bool) -> Result<(), MeshError
         max,
     });
     tokio::select! {
-        changed = primary.ask(Query::Trust, Read { wait, ..Read::of(&token) }) => drop(changed?),
+        changed = link.ask(Query::Trust, Read { wait, ..Read::of(&token) }) => drop(changed?),
         () = local_change => {}
     }
     Ok(())
@@ -164,15 +164,15 @@ fn comparison_interval(server: &Server, primary_trust: &Trust) -> Duration {
     let is_intermediate_not_valid_yet =
         chains::has_early_signer(ca::context(server, &server.view()), primary_trust);
     let quiet_time = if is_intermediate_not_valid_yet {
-        EARLY_SIGNER_PAUSE
+        EARLY_INTERMEDIATE_PAUSE
     } else {
         QUIET_TIME_MAX
     };
     quiet_time.min(leaf_lifetime / COMPARISONS_PER_LIFE)
 }
 
-/// The local state on which an update of the CA roots depends. When it changes, `update_roots`
-/// stops waiting, so that the roots are updated again.
+/// The local state on which an update of the CA roots depends. When it changes,
+/// `update_roots_and_wait` stops waiting, so that the roots are updated again.
 #[derive(PartialEq)]
 struct UpdateInputs {
     ca_index: Index,
@@ -209,6 +209,8 @@ async fn wanted_trust(
         return Err("the primary datacenter has no root yet".into());
     }
 
+    // `reusable` pairs the primary's roots with a chain that this datacenter already has. It is
+    // `None` if no such chain fits those roots.
     let reusable_chain =
         chains::reusable_chain(ca::context(server, view), primary_trust, may_be_lagging);
     let reusable = reusable_chain.map(|chain| Trust {
@@ -218,9 +220,9 @@ async fn wanted_trust(
     let is_stored = reusable.is_some() && reusable == view.mesh_ca().primary;
     // If the primary's clock was ahead, this datacenter's intermediate certificate may not be valid
     // yet. The leader then asks the primary for a new one, even if the roots are unchanged.
-    let needs_valid_signer = current.context().is_leader
+    let needs_valid_intermediate = current.context().is_leader
         && chains::has_early_signer(ca::context(server, view), primary_trust);
-    if is_stored && !needs_valid_signer {
+    if is_stored && !needs_valid_intermediate {
         return Ok(None);
     }
     if !current.context().is_leader {
@@ -232,11 +234,14 @@ async fn wanted_trust(
         return Ok(reusable);
     }
 
-    // This datacenter needs a new intermediate certificate, so ask the primary to sign its key.
+    // Only the leader gets here: either no chain is reusable, or the stored intermediate
+    // certificate is not valid yet. Ask the primary to sign this datacenter's key.
     let request = signing::signing_request(rotation::active_root(view)?);
     let call =
         MeshCall::SignIntermediate(request.ok_or("this datacenter's root has no usable key")?);
-    let is_new_primary = view
+    // This datacenter is about to become the primary, but lacks the mesh's roots: it has stored no
+    // copy of them, and has never been the primary that created them.
+    let is_promoted_without_roots = view
         .copies()
         .ownership()
         .is_some_and(|owner| owner.is_taking_over)
@@ -258,11 +263,10 @@ async fn wanted_trust(
             }))
         }
         Ok(_) => Err(ClusterError::UnknownRequest.into()),
-        // This datacenter is being promoted to primary, but has no copy of the mesh's CA roots, for
-        // example because it has lost its data. The old primary has already stepped down, and so
-        // refuses to sign an intermediate certificate. Store its roots without one, so that the
-        // mesh keeps its trust domain.
-        Err(MeshError::NotPrimary(_)) if is_new_primary => Ok(Some(Trust {
+        // The old primary has already stepped down, and so refuses to sign an intermediate
+        // certificate. Store its roots without one, so that the mesh keeps its trust domain. This
+        // happens if, for example, the promoted datacenter has lost its data.
+        Err(MeshError::NotPrimary(_)) if is_promoted_without_roots => Ok(Some(Trust {
             chain: Vec::new(),
             roots: primary_trust.roots.clone(),
         })),

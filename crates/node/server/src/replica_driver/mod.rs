@@ -101,11 +101,11 @@ impl Requests {
 }
 
 fn respond<T>(
-    requests: &mut HashMap<RequestId, Responder<T>>,
+    waiting: &mut HashMap<RequestId, Responder<T>>,
     request: RequestId,
     result: Result<T, ClusterError>,
 ) {
-    if let Some(responder) = requests.remove(&request) {
+    if let Some(responder) = waiting.remove(&request) {
         // Sending fails only if the client has disconnected, which needs no handling.
         let _ = responder.send(result);
     }
@@ -147,13 +147,14 @@ impl<D: Disk + Clone + 'static> TurnRunner for Driver<D> {
 }
 
 impl<D: Disk + Clone + 'static> Driver<D> {
-    /// Turns a job into an input for the replica. Returns `None` for [`ReplicaJob::Stop`].
+    /// Turns a job into an input for the replica. Returns `None` for [`ReplicaJob::Stop`], which
+    /// ends the driver without involving the replica.
     fn input_for(&mut self, job: ReplicaJob) -> Result<Option<Input>, ServerFailure> {
-        let requests = &mut self.requests;
+        let waiting = &mut self.requests;
         Ok(Some(match job {
             ReplicaJob::Write(command, write, origin, responder) => {
-                let request = requests.next_id();
-                requests.writes.insert(request, responder);
+                let request = waiting.next_id();
+                waiting.writes.insert(request, responder);
                 Input::Propose(Proposal {
                     request,
                     command,
@@ -162,14 +163,14 @@ impl<D: Disk + Clone + 'static> Driver<D> {
                 })
             }
             ReplicaJob::Read(query, responder) => {
-                let request = requests.next_id();
-                requests.reads.insert(request, responder);
+                let request = waiting.next_id();
+                waiting.reads.insert(request, responder);
                 self.meter.raft().verify_leader.incr();
                 Input::Read { request, query }
             }
             ReplicaJob::Signal(signal, responder) => {
-                let request = requests.next_id();
-                requests.signals.insert(request, responder);
+                let request = waiting.next_id();
+                waiting.signals.insert(request, responder);
                 Input::Signal { request, signal }
             }
             ReplicaJob::Received(received) => Input::Message(received.into_message()),
@@ -269,8 +270,10 @@ impl<D: Disk + Clone + 'static> Driver<D> {
     /// Makes a new state visible to readers, and wakes the queries that wait for its changes.
     fn publish(&mut self, published: StateUpdate) {
         let previous = self.shared.view();
+        // A running restore collects a whole second state. When the restore's id changes,
+        // `previous` may hold the last reference to that state.
         let restore_id = |view: &View| view.restore_progress().map(|progress| progress.id);
-        let is_replaced = published.events.contains(&Event::Reset)
+        let may_free_whole_state = published.events.contains(&Event::Reset)
             || restore_id(&previous) != restore_id(&published.view);
         if published.events.contains(&Event::Restored) {
             tracing::info!("restored a backup");
@@ -287,7 +290,7 @@ impl<D: Disk + Clone + 'static> Driver<D> {
             self.shared.restart_waiting_queries();
         }
         self.meter.published(self.clock.now());
-        if is_replaced {
+        if may_free_whole_state {
             // Freeing a whole state may take longer than followers wait for a heartbeat, so another
             // thread does it.
             let _ = background::spawn("free", move || drop(previous));
@@ -352,10 +355,12 @@ impl<D: Disk + Clone + 'static> Driver<D> {
                     tracing::info!(index, "wrote a snapshot");
                     ReplicaJob::Input(input)
                 }
+                // The write has failed, but can be retried. `input` tells the replica so.
                 Ok((input, Some(error))) => {
                     tracing::warn!(%error, index, "could not write a snapshot; trying again later");
                     ReplicaJob::Input(input)
                 }
+                // Earlier writes may have been lost, so the server must stop.
                 Err(error) => ReplicaJob::Failed(error.into()),
             };
             let took = clock.now().saturating_sub(began);

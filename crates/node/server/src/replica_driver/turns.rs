@@ -79,8 +79,8 @@ impl Turns {
         state.turn()
     }
 
-    /// Like `wait_and_take_turn`, but returns `None` instead of waiting if another thread holds the
-    /// lock.
+    /// Like `wait_and_take_turn`, but also returns `None` if another thread holds the lock, or if
+    /// the replica has not started yet.
     fn try_take_turn(&self) -> Option<Duration> {
         let mut state = self.state.try_lock().ok()?;
         state.turn()
@@ -96,6 +96,8 @@ impl Turns {
     /// doing so, this does not wait. It wakes the replica's own thread instead, which processes the
     /// jobs afterwards.
     pub fn take(&self) {
+        // Whatever has prevented the turn, the replica's own thread deals with it. A nonzero wait
+        // needs no wake-up: it ends at the next regular tick, for which that thread already waits.
         let is_work_left = self.try_take_turn().is_none_or(|wait| wait.is_zero());
         if is_work_left {
             self.wake();

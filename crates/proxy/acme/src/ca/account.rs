@@ -40,7 +40,8 @@ pub(crate) async fn open(
                 .await?
             {
                 Some(found) => break found,
-                None => create_with_lock(shared, transport, session).await?,
+                // This balancer or another one creates the account, and the loop reads it again.
+                None => create_or_pause(shared, transport, session).await?,
             }
         }
     };
@@ -75,6 +76,8 @@ pub(crate) async fn open(
             }
         }
     }
+    // If the email address was just stored, `index` is outdated, and `forget` does nothing with it.
+    // The next attempt reads the current index.
     Ok(Versioned {
         value: account,
         index,
@@ -98,7 +101,7 @@ pub(crate) async fn forget(shared: &Shared, index: u64) -> Result<(), AcmeError>
 
 /// Creates the account under a lock, or pauses briefly if another balancer holds the lock. The lock
 /// is needed because the key for external account binding may work only once.
-async fn create_with_lock(
+async fn create_or_pause(
     shared: &Shared,
     transport: &Transport,
     session: &str,

@@ -53,8 +53,11 @@ pub(crate) async fn place(
         // - The CA has created the order but ignored the field, which the ACME library treats as an
         //   error.
         // - The CA refuses, perhaps because another order already replaces the same certificate.
+        //
+        // The library's error does not include the HTTP status, so take it from the transport.
         let status = transport.last_response().status;
         let lacks_feature = matches!(error, Error::Unsupported(_));
+        // An error despite the status 201 means that the CA's order lacks the field.
         let has_ignored_field = status == StatusCode::CREATED;
         let is_about_field = lacks_feature || has_ignored_field || is_permanent_refusal(status);
         if !is_about_field {
@@ -143,6 +146,8 @@ pub(crate) async fn request_validation(
     kind: ChallengeKind,
 ) -> Result<(), AcmeError> {
     let mut authorizations = order.authorizations();
+    // `challenge` has already fetched the authorization and reported any error. `order` keeps the
+    // result, so this sends no request.
     let Some(Ok(mut authorization)) = authorizations.next().await else {
         return Ok(());
     };

@@ -139,6 +139,7 @@ struct Holder {
 impl Holder {
     async fn run(self, mut values: watch::Receiver<Option<Vec<u8>>>) {
         let mut session = None;
+        // The value that the last round has confirmed in the KV store, or `None` after a failure.
         let mut written_value = None;
         let mut failures = 0_u32;
         loop {
@@ -159,8 +160,8 @@ impl Holder {
 
             let is_written = session.is_some() && written_value.as_ref() == Some(&value);
             let error = self.hold(&mut session, &value, is_written).await.err();
-            let is_current = error.is_none();
-            if is_current {
+            let has_succeeded = error.is_none();
+            if has_succeeded {
                 written_value = Some(value);
                 failures = 0;
             } else {
@@ -172,11 +173,11 @@ impl Holder {
             });
             self.publish(KeyStatus {
                 session: session.clone(),
-                is_current,
+                is_current: has_succeeded,
                 error: reported_error,
             });
 
-            let pause = if is_current {
+            let pause = if has_succeeded {
                 RENEWAL_PAUSE
             } else {
                 self.retry_pause(failures)
@@ -200,7 +201,7 @@ impl Holder {
 
     /// Makes sure that this task has a live Consul session, and that a KV key locked by that
     /// session contains `value`. `is_written` is true if `value` has already been written with the
-    /// current session.
+    /// current session. The key is then written again only if the session or the key is lost.
     async fn hold(
         &self,
         session: &mut Option<String>,
@@ -210,6 +211,8 @@ impl Holder {
         let id = match session.clone() {
             Some(id) if self.renew(&id).await? => id,
             _ => {
+                // Forget the lost session first, in case no new one can be created. The key is
+                // named after its session, so a new session needs a new write.
                 *session = None;
                 is_written = false;
                 session.insert(self.create().await?).clone()

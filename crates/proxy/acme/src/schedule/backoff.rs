@@ -62,7 +62,8 @@ pub(crate) struct NameRecord {
     /// progress. A refusal resets this count.
     pub outages: usize,
     pub last_attempt_ms: u64,
-    /// The time at which the pause after the last attempt ends.
+    /// The point in time at which the pause after the last attempt ends, in milliseconds since
+    /// 1970.
     pub retry_ms: u64,
     /// The error of the last failed attempt, for display to operators. It stays empty until a
     /// failure causes a pause longer than `QUICK_PAUSE_MS_MAX`.
@@ -78,6 +79,8 @@ impl NameRecord {
     /// `age_ms` is how long this `NameRecord` is known to have been unchanged. With it, the pause
     /// after a failure ends on time even if `retry_ms` was set by a machine whose clock was ahead.
     pub fn due_ms(&self, age_ms: u64, now_ms: u64) -> u64 {
+        // Both times come from the same clock, so their difference is right even if that clock was
+        // wrong. The pause ends at `retry_ms`, or once it has been seen to last that long.
         let pause_length_ms = self.retry_ms.saturating_sub(self.last_attempt_ms);
         let remaining_ms = pause_length_ms.saturating_sub(age_ms);
         let pause_end_ms = self.retry_ms.min(now_ms.saturating_add(remaining_ms));
@@ -125,6 +128,7 @@ impl NameRecord {
         let mut pause_ms = backoff_ms.max(attempt.retry_after_ms);
         if let AcmeError::Validation { challenge, .. } = error {
             let allowed_at_ms = self.validations.add(&attempt, self.refusals, now_ms);
+            // `add` never returns a time before `now_ms`.
             pause_ms = pause_ms.max(allowed_at_ms - now_ms);
             self.challenge = Some(match challenge {
                 ChallengeKind::Http01 => ChallengeKind::TlsAlpn01,

@@ -33,8 +33,8 @@ const LATE_VISIT_PAUSE_MS: u64 = HOUR_MS;
 /// Once the CA has refused more certificate orders than this for a host name, clients' TLS
 /// handshakes stop triggering retries. At one retry per hour, that happens after about a month.
 ///
-/// This keeps the name well below the 1,152 consecutive failures at which the CA blocks it. The CA
-/// forgives only one of those failures per day.
+/// This keeps the name well below a second limit of the CA, which blocks a name after 1,152
+/// consecutive failures. Unlike the hourly limit, that one forgives only one failure per day.
 const VISIT_REFUSALS_MAX: usize = 840;
 /// The ports at which the CA validates, each with its challenge.
 const VALIDATION_PORTS: [(u16, ChallengeKind); 2] =
@@ -107,8 +107,8 @@ impl FailedValidations {
     }
 
     /// Records a failed validation, and returns the time at which the CA allows the next one.
-    /// `refusals` is the number of orders that the CA has refused for this host name, including the
-    /// current one.
+    /// `refusals` is `NameRecord::refusals`: the name's failed validations, including this one,
+    /// plus the orders that the CA has refused for other reasons.
     pub fn add(&mut self, attempt: &AttemptContext<'_>, refusals: usize, now_ms: u64) -> u64 {
         // Compute how long the earlier failures still count against the CA's rate limit. Cap that
         // time, because a machine whose clock was far ahead may have set `forgiven_at_ms`.
@@ -126,9 +126,15 @@ impl FailedValidations {
         // that retries triggered by clients cannot use them all up.
         let has_untried_port = self.ports.len() < VALIDATION_PORTS.len();
         let reserved_failures = u64::from(has_untried_port);
-        let room_at_ms = now_ms + wait_for_room_ms(debt_ms, next_failure + reserved_failures);
-        let visit_at_ms = visit_pause_ms(debt_ms, refusals)
-            .map(|pause_ms| (now_ms + pause_ms).max(allowed_at_ms).max(room_at_ms));
+        let reserve_kept_at_ms =
+            now_ms + wait_for_room_ms(debt_ms, next_failure + reserved_failures);
+        // A retry after a port has opened waits only for `allowed_at_ms`. A retry that a client
+        // triggers must also keep the reserve, and wait for its own pause.
+        let visit_at_ms = visit_pause_ms(debt_ms, refusals).map(|pause_ms| {
+            (now_ms + pause_ms)
+                .max(allowed_at_ms)
+                .max(reserve_kept_at_ms)
+        });
         self.last = Some(LastFailure {
             allowed_at_ms,
             visit_at_ms,
@@ -155,6 +161,7 @@ impl FailedValidations {
             return Some(EarlyRetry {
                 at_ms: last.allowed_at_ms,
                 challenge: Some(challenge),
+                // The CA has never tried this port, so the retry gets a first order's quota.
                 order_kind: OrderKind::First,
             });
         }
@@ -162,8 +169,8 @@ impl FailedValidations {
             return None;
         }
         // A client has reached the HTTPS port, so the CA probably can too. Therefore prefer the
-        // TLS-ALPN-01 challenge, which uses that port. If the previous order already skipped the
-        // backoff and still failed, use `None`, which alternates between the challenge types.
+        // TLS-ALPN-01 challenge, which uses that port. If an early retry has just failed, such a
+        // hint has proved wrong. `None` then alternates between the challenge types.
         let challenge = if last.was_early {
             None
         } else {

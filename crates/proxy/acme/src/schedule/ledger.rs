@@ -21,8 +21,8 @@ pub(super) const ORDERS_MAX: usize = 250;
 /// Retries stop at lower limits, so that failing names cannot block new ones.
 pub(super) const FIRST_ORDERS_MAX: usize = 200;
 /// A client's TLS handshake can trigger a retry of a failed certificate order, but only while the
-/// account has placed fewer orders than this in the last three hours. That leaves room for more
-/// promising retries, such as after a load balancer has opened port 80 or 443.
+/// account has placed fewer orders than this in the last three hours. That leaves room for the more
+/// promising retry after port 80 or 443 has opened, which counts as `OrderKind::First`.
 pub(super) const CLIENT_RETRY_ORDERS_MAX: usize = 150;
 /// A refused certificate order is retried on its regular schedule only while the account has placed
 /// fewer orders than this in the last three hours. These retries are the least important orders, so
@@ -37,7 +37,7 @@ const PAUSE_MS_MAX: u64 = HOUR_MS;
 pub(crate) enum OrderKind {
     /// An order that replaces an existing or lost certificate.
     Renewal,
-    /// The order for a host name's first certificate.
+    /// The order for a host name's first certificate, or a retry after port 80 or 443 has opened.
     First,
     /// A repeated order for a host name whose earlier orders the CA has all refused.
     Retry,

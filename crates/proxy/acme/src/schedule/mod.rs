@@ -161,6 +161,9 @@ fn plan_orders<'a>(plan: &mut Plan<'a>, input: &PlanInput<'a>, now_ms: u64) {
 }
 
 /// Adds the deletion of the KV keys of host names that need no certificate anymore.
+///
+/// The wall clock sets the time of a deletion, but it may be wrong. So the certificate must also
+/// have expired by the CA's clock, and the record must have been seen unchanged for a day.
 fn plan_deletions<'a>(plan: &mut Plan<'a>, input: &PlanInput<'a>, now_ms: u64) {
     let PlanInput {
         wanted,
@@ -175,6 +178,7 @@ fn plan_deletions<'a>(plan: &mut Plan<'a>, input: &PlanInput<'a>, now_ms: u64) {
         let is_abandoned =
             has_expired && observations.ages.age_ms(name) >= UNCHANGED_BEFORE_DELETION_MS;
         let is_in_use = wanted.contains(name) || snapshot.orders.contains_key(name);
+        // Certificates are ordered only for DNS names, so a record with another name is left alone.
         if is_abandoned && !is_in_use && is_dns_name(name) {
             plan.add(Step::Forget, name, deletion_time_ms(&record.value), now_ms);
         }
@@ -187,9 +191,11 @@ fn deletion_time_ms(record: &NameRecord) -> u64 {
         Some(issued) => issued.not_after_ms,
         None => record.retry_ms,
     };
-    let kept_days = match record.order_kind() {
-        OrderKind::Renewal => KEPT_DAYS,
-        OrderKind::First | OrderKind::Retry | OrderKind::RetryForClient => FAILED_KEPT_DAYS,
+    let has_had_certificate = record.order_kind() == OrderKind::Renewal;
+    let kept_days = if has_had_certificate {
+        KEPT_DAYS
+    } else {
+        FAILED_KEPT_DAYS
     };
     let unused_since_ms = end_ms.max(record.last_attempt_ms);
     unused_since_ms.saturating_add(kept_days * DAY_MS)

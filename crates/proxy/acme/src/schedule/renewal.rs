@@ -52,13 +52,13 @@ impl IssuedCertificate {
             start: not_before_ms,
             end: not_after_ms,
         } = validity_ms;
-        // Some CAs backdate even a short-lived certificate by an hour. The backdated time does not
-        // count as part of the lifetime.
+        // Some CAs backdate even a short-lived certificate by an hour. So the lifetime of a fresh
+        // certificate counts from now, and not from its stated start.
         let remaining_ms = not_after_ms.saturating_sub(now_ms);
         let stated_life_ms = not_after_ms.saturating_sub(not_before_ms);
         let elapsed_ms = stated_life_ms.saturating_sub(remaining_ms);
-        let is_backdated = remaining_ms > 0 && elapsed_ms <= BACKDATING_MS_MAX;
-        let life_ms = if is_backdated {
+        let is_fresh = remaining_ms > 0 && elapsed_ms <= BACKDATING_MS_MAX;
+        let life_ms = if is_fresh {
             stated_life_ms.min(remaining_ms)
         } else {
             stated_life_ms
@@ -83,6 +83,7 @@ impl IssuedCertificate {
         if self.received_ms <= now_ms {
             return self.renew_ms;
         }
+        // `received_ms` is wrong here, so only the stated lifetime is known.
         let life_ms = self.not_after_ms.saturating_sub(self.not_before_ms);
         self.renew_ms.min(self.not_after_ms - life_ms / 3)
     }
@@ -90,6 +91,7 @@ impl IssuedCertificate {
     /// Returns true once half of the time between the planned renewal and the expiry has passed.
     pub fn is_overdue(&self, now_ms: u64) -> bool {
         let halfway_ms = self.renew_ms.midpoint(self.not_after_ms);
+        // A wrong clock can have put `renew_ms` after the expiry, which is overdue in any case.
         now_ms >= halfway_ms.min(self.not_after_ms)
     }
 
@@ -105,6 +107,7 @@ impl IssuedCertificate {
             return;
         }
         let offset_ms = u64::from(short_hash(&self.serial)) % window_length_ms;
+        // The stated lifetime includes any backdating, which is precise enough for these bounds.
         let tenth_of_life_ms = self.not_after_ms.saturating_sub(self.not_before_ms) / 10;
         let latest_ms = self.not_after_ms - tenth_of_life_ms;
         let earliest_ms = self

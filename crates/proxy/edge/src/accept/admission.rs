@@ -136,6 +136,7 @@ impl NewConnection<'_> {
                 .unwrap_or(self.addresses);
         }
         let listener = &self.port.listener;
+        // `has_tls` requires TLS, and `is_tcp` rules out HTTP. All four combinations exist.
         if listener.has_tls {
             // The future is boxed, so that plain connections do not need the memory of a handshake.
             Box::pin(self.admit_with_tls(NO_PLAIN_ROUTE)).await
@@ -172,8 +173,8 @@ impl NewConnection<'_> {
         let listener_name = &self.port.listener.name;
         let routing = &self.port.shared.routing;
         // To detect TLS, we must wait for the client's first byte. That delays protocols in which
-        // the server speaks first. So if a plain TCP route matches, ignore the TLS routes that come
-        // from service tags and name no listener.
+        // the server speaks first. So if a plain TCP route matches, only the listener's *own* TLS
+        // routes count: all except those that come from service tags and name no listener.
         let expects_tls = if has_plain_route {
             routing.load().table.has_own_tls_routes(listener_name)
         } else {
@@ -244,7 +245,8 @@ impl NewConnection<'_> {
                 self.start.refuse(&UNRECOGNIZED_NAME).await?;
                 Err(Rejection::NoRoute)
             }
-            entry => self.decrypt(hello, &server_name, entry).await,
+            // What remains is a TCP route that the balancer decrypts, or HTTPS without a TCP route.
+            entry => self.terminate_tls(hello, &server_name, entry).await,
         }
     }
 
@@ -257,7 +259,8 @@ impl NewConnection<'_> {
             .challenge_certificate(hello.server_name()?)
     }
 
-    /// Looks up the connection's TCP route.
+    /// Looks up the connection's TCP route. `server_name` is `None` for a client without TLS, and
+    /// empty for a handshake that names no server.
     ///
     /// At startup, the routes in service tags may not have been read from the catalog yet. This
     /// function may then wait for them for a limited time, unless a route from the configuration
@@ -280,10 +283,13 @@ impl NewConnection<'_> {
         let from_settings =
             find().filter(|entry| matches!(entry.route.origin, Origin::Settings { .. }));
         let is_tls_host = |name| shared.routing.load().table.tls_host(name).is_some();
+        // The handshake for a known HTTPS host need not wait, because each request on the
+        // connection waits for its own route.
         let is_for_https = !listener.is_tcp && server_name.is_some_and(is_tls_host);
         if from_settings.is_some() || is_for_https {
             return from_settings;
         }
+        // This is false if the wait times out, or if an earlier wait has.
         let is_complete = shared.completion().await;
         if is_complete { find() } else { None }
     }
@@ -306,7 +312,7 @@ impl NewConnection<'_> {
 
     /// Completes the TLS handshake. The decrypted connection goes to the TCP route `entry`, or
     /// carries HTTP requests if there is no such route.
-    async fn decrypt(
+    async fn terminate_tls(
         self,
         hello: Box<Hello>,
         server_name: &str,
@@ -321,15 +327,14 @@ impl NewConnection<'_> {
         port.shared.certificates.wait_for_issuer(server_name).await;
         let routing = port.shared.routing.load_full();
         let tls = routing.tls.as_ref().ok_or(Rejection::NoCertificate)?;
-        let with_client_auth = match &tls.with_client_auth {
-            Some(with_client_auth)
+        let (client_verifier, configs) = match &tls.with_client_auth {
+            Some((verifier, configs))
                 if asks_for_certificate(&routing, entry.as_deref(), server_name) =>
             {
-                Some(with_client_auth)
+                (Some(verifier), configs)
             }
-            _ => None,
+            _ => (None, &tls.without_client_auth),
         };
-        let configs = with_client_auth.map_or(&tls.without_client_auth, |(_, configs)| configs);
         let config = if entry.is_some() {
             &configs.tcp
         } else {
@@ -338,7 +343,6 @@ impl NewConnection<'_> {
 
         let mut stream = start.decrypt(hello, config.clone()).await?;
         let (_, tls_connection) = stream.get_ref();
-        let client_verifier = with_client_auth.map(|(verifier, _)| verifier);
         let handshake = Handshake::of(tls_connection, client_verifier);
         let is_authenticated = handshake.subject(&routing).is_some();
         let session = match entry {

@@ -3,6 +3,10 @@
 //! Backends that reach their instances in the same way share one *family*, which holds their
 //! settings and their connection pools. `Families` finds a family by its `FamilyKey`. It holds only
 //! weak references, so a family is dropped with its last backend.
+//!
+//! `FamilyKey::of` chooses the `Security`, and `build_tls` turns it into TLS settings, which
+//! `trust` caches. The handshake's server name is the first that exists of: the mesh's name for the
+//! service, `instance_server_name`, a name from a service tag, and the instance's own host.
 
 use std::collections::HashMap;
 use std::io;
@@ -52,7 +56,7 @@ struct FamilyKey {
     security: Security,
     /// The name to send in the TLS handshake and to expect in the instance's certificate. It is set
     /// only if the balancer has no `instance_server_name`.
-    server_name: Option<String>,
+    tagged_server_name: Option<String>,
     proxy_protocol: Option<ProxyProtocol>,
     /// True for a server outside the catalog, such as an authentication server. The load balancer's
     /// timeouts and TLS settings for service instances do not apply to it.
@@ -83,7 +87,7 @@ struct Selected {
 
 /// The TLS settings for connections to instances.
 struct InstanceTrust {
-    config: Arc<ClientConfig>,
+    tls: Arc<ClientConfig>,
     /// Supplies the server name for TLS handshakes. It is set only for a service in the mesh.
     server_name: Option<ServerNameSource>,
 }
@@ -172,6 +176,8 @@ impl Families {
         ok_or_log(BY_HOST, self.create_by_host())
     }
 
+    /// Builds a family outside the cache, because the caller needs the receiver that only
+    /// `Family::new` returns.
     fn create_by_host(&self) -> Result<(Arc<Backend>, mpsc::Receiver<Instances>), BackendError> {
         let Config {
             balancer,
@@ -180,7 +186,7 @@ impl Families {
         } = &*self.config;
         let family_key = FamilyKey::of(&BackendKey::of(BY_HOST), balancer);
         let trust = build_tls(&self.config, &family_key)?;
-        let tls = trust.map(|trust| trust.config);
+        let tls = trust.map(|trust| trust.tls);
         let (family, selected_services) = Family::new(balancer.clone(), tls, own_place.clone())?;
         let mut backend = Backend::member(&family, BY_HOST);
         backend.lifetimes = self.lifetimes(&family_key);
@@ -231,7 +237,7 @@ impl Families {
     ) -> Result<(Arc<Family>, Option<ServerNameSource>), BackendError> {
         let trust = self.trust(family_key)?;
         let (tls, server_name) = match trust {
-            Some(trust) => (Some(trust.config), trust.server_name),
+            Some(trust) => (Some(trust.tls), trust.server_name),
             None => (None, None),
         };
         let settings = family_key.settings(&self.config.balancer);
@@ -257,15 +263,15 @@ impl Families {
             Security::Tls { verifies } if !family_key.is_external => verifies,
             _ => return build_tls(&self.config, family_key),
         };
-        if let Some(config) = self.instance_tls.get(&verifies) {
+        if let Some(tls) = self.instance_tls.get(&verifies) {
             return Ok(Some(InstanceTrust {
-                config: config.clone(),
+                tls: tls.clone(),
                 server_name: None,
             }));
         }
         let trust = build_tls(&self.config, family_key)?;
         if let Some(trust) = &trust {
-            self.instance_tls.insert(verifies, trust.config.clone());
+            self.instance_tls.insert(verifies, trust.tls.clone());
         }
         Ok(trust)
     }
@@ -293,7 +299,7 @@ impl FamilyKey {
         let uses_tagged_name = has_tls && !key.is_mesh && balancer.instance_server_name.is_empty();
         FamilyKey {
             security,
-            server_name: if uses_tagged_name {
+            tagged_server_name: if uses_tagged_name {
                 tagged_name(key)
             } else {
                 None
@@ -332,7 +338,7 @@ impl FamilyKey {
             Protocol::Http
         };
         let name = self
-            .server_name
+            .tagged_server_name
             .as_ref()
             .unwrap_or(&balancer.instance_server_name);
         let instance_server_name = name.clone();
@@ -350,6 +356,8 @@ impl FamilyKey {
 /// Returns the TLS server name from Fabio's tag option `host=NAME`, which sets both the `Host`
 /// header and the name that the instance must have in TLS.
 fn tagged_name(key: &BackendKey) -> Option<String> {
+    // Only a route from service tags has a `Declared` subset. In a route from the configuration
+    // file, a fixed `Host` header does not change the TLS name.
     let (Subset::Declared(_), HostHeader::Fixed(fixed)) = (&key.subset, &key.host) else {
         return None;
     };
@@ -367,9 +375,9 @@ fn build_tls(
         Security::Plain => return Ok(None),
         Security::Mesh { ref service } => {
             let mesh = config.mesh.as_ref().ok_or(BackendError::NoIdentity)?;
-            let (config, server_name) = mesh(service, &config.balancer.datacenter)?;
+            let (tls, server_name) = mesh(service, &config.balancer.datacenter)?;
             return Ok(Some(InstanceTrust {
-                config,
+                tls,
                 server_name: Some(server_name),
             }));
         }
@@ -382,10 +390,12 @@ fn build_tls(
         // A resumed session would rely on an earlier certificate, which may have expired.
         tls.resumption = Resumption::disabled();
     }
+    // If the system's roots are unreadable, `client_config` returns the error together with
+    // settings that trust no server. Those are of no use to a backend.
     match roots_error {
         Some(error) => Err(error.into()),
         None => Ok(Some(InstanceTrust {
-            config: Arc::new(tls),
+            tls: Arc::new(tls),
             server_name: None,
         })),
     }

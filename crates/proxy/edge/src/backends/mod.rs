@@ -90,6 +90,13 @@ struct Followed {
     needed: watch::Sender<()>,
 }
 
+impl Followed {
+    /// True while a `CatalogWatch` runs the query, and so holds a receiver of `needed`.
+    fn is_running(&self) -> bool {
+        !self.needed.is_closed()
+    }
+}
+
 impl Backends {
     pub fn new(config: Arc<Config>) -> Backends {
         let mut backends = Backends {
@@ -110,6 +117,7 @@ impl Backends {
         backends
     }
 
+    /// Applies new settings. If they change how instances are reached, every backend is rebuilt.
     pub fn set_config(&mut self, config: Arc<Config>) {
         let earlier = self.families.set_config(config.clone());
         if config.reaches_instances_like(&earlier) {
@@ -121,6 +129,9 @@ impl Backends {
         }
         for ((key, is_tcp), slot) in &self.slots {
             let backend = self.families.backend(key, *is_tcp);
+            // The new backend starts with the old one's instances, so that requests need not wait.
+            // There are none before the first catalog result, and another datacenter's are of no
+            // use.
             if !is_new_datacenter
                 && let Some(backend) = &backend
                 && let Some(old_selection) = slot.selection()
@@ -161,6 +172,7 @@ impl Backends {
     }
 
     pub fn remove(&mut self, key: &BackendKey) {
+        // This marks the service as stale, and keeps the removed backends until the next `fill`.
         let removed = self.stale.entry(key.service.clone()).or_default();
         for is_tcp in [FOR_HTTP, FOR_TCP] {
             if let Some(slot) = self.slots.remove(&(key.clone(), is_tcp)) {
@@ -213,7 +225,7 @@ impl Backends {
             Some(rows) => self.declared.insert(service.to_owned(), rows),
             None => self.declared.remove(service),
         };
-        self.stale.entry(service.to_owned()).or_default();
+        self.mark_stale(service);
     }
 
     /// Marks the instance lists of this service's backends as outdated, so that the next
@@ -255,7 +267,7 @@ impl Backends {
     /// stops catalog queries as those backends require.
     pub fn fill(&mut self, table: &Table) {
         for (service, removed) in std::mem::take(&mut self.stale) {
-            self.follow_sources(&service);
+            self.update_queries(&service);
             self.fill_service(&service, &removed, table);
         }
     }
@@ -263,10 +275,8 @@ impl Backends {
     /// Returns the next catalog query that a backend needs and that is not running yet.
     pub fn poll_watch_request(&mut self, context: &mut Context<'_>) -> Poll<CatalogWatchRequest> {
         while let Some(source) = self.new_sources.pop_front() {
-            // Start each query only once. A running query holds a receiver of the channel `needed`,
-            // so a closed channel means that the query is not running.
             if let Some(followed) = self.followed.get(&source)
-                && followed.needed.is_closed()
+                && !followed.is_running()
             {
                 return CatalogWatchRequest::Backends {
                     source,
@@ -288,11 +298,12 @@ impl Backends {
     fn set_followed(&mut self, source: &Source, rows: Rows) {
         if let Some(followed) = self.followed.get_mut(source) {
             followed.rows = Some(rows);
-            self.stale.entry(source.service.clone()).or_default();
+            self.mark_stale(&source.service);
         }
     }
 
     fn slots_of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Arc<Slot>> {
+        // The keys sort by service first, and `BackendKey::of` gives a service's smallest key.
         let from_first = self
             .slots
             .iter_from(Bound::Included(&(BackendKey::of(service), FOR_HTTP)));
@@ -307,7 +318,7 @@ impl Backends {
 
     /// Queues any new catalog queries that the backends of `service` need, and stops the queries
     /// for `service` that no backend needs anymore.
-    fn follow_sources(&mut self, service: &str) {
+    fn update_queries(&mut self, service: &str) {
         let needed = self
             .slots_of(service)
             .filter_map(|slot| self.source_of(slot));
@@ -362,11 +373,14 @@ impl Backends {
         }
 
         let declared_rows = self.declared.get(service);
-        let by_backend = match declared_rows {
+        // The instances whose tags define a route to each backend.
+        let declaring_by_backend = match declared_rows {
             Some(rows) => rows.by_backend(service, table, &rows.declarations(service, table)),
             None => HashMap::new(),
         };
         for slot in self.slots_of(service) {
+            // A mesh backend from tags has both kinds of rows: its own query lists the sidecar
+            // proxies, and the tags say whose proxies it uses.
             let rows = match self.source_of(slot) {
                 Some(source) => self
                     .followed
@@ -377,11 +391,19 @@ impl Backends {
             let Some((backend, rows)) = slot.backend.load_full().zip(rows) else {
                 continue;
             };
-            let instances = by_backend.get(&slot.key).map_or(&[][..], Vec::as_slice);
+            let instances = declaring_by_backend
+                .get(&slot.key)
+                .map_or(&[][..], Vec::as_slice);
             let tagged = match declared_rows {
-                Some(among) if slot.is_declared() => Some(TaggedInstances { instances, among }),
+                Some(all_rows) if slot.is_declared() => Some(TaggedInstances {
+                    instances,
+                    among: all_rows,
+                }),
                 _ => None,
             };
+            // `follow` applies the new rows, and keeps what this backend has learned about each
+            // instance. `share` then joins each instance's counters with those of the other
+            // backends.
             let mut selection = rows.follow(&backend.selection(), &slot.key, tagged);
             selection.share(
                 shared_targets
@@ -396,6 +418,7 @@ impl Backends {
     /// `service = "*"`, where the host name of each request selects the service.
     fn renew_by_host(&mut self) {
         let (backend, named) = self.families.by_host().unzip();
+        // Keep using the known instances of each requested service until the catalog is read again.
         if let Some((new, earlier)) = backend.as_ref().zip(self.by_host.backend.load_full()) {
             new.family().inherit(earlier.family());
         }

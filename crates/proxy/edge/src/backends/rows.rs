@@ -20,7 +20,8 @@ use tribune_routes::table::{Registration, Table};
 #[derive(Default)]
 pub(crate) struct Rows {
     rows: Vec<SharedRow>,
-    /// The nodes that have left the cluster.
+    /// The nodes that have left the cluster. This has nothing to do with `left_out`, which lists
+    /// instances with unusable tags.
     pub left: BTreeSet<String>,
     /// True if the balancer's ACL token may not read the service's instances.
     is_hidden: bool,
@@ -31,6 +32,7 @@ pub(crate) struct Rows {
 #[derive(Clone, Debug, PartialEq)]
 pub struct SharedRow(Arc<TaggedRow>);
 
+/// The content of a `SharedRow`: the catalog's row, and its tags.
 #[derive(Debug, PartialEq)]
 struct TaggedRow {
     row: CheckServiceNode,
@@ -79,14 +81,15 @@ impl SharedRow {
             check.service_tags = Default::default();
             check.notes = Default::default();
             check.definition = Default::default();
-            // Keep only what the load balancer needs. From `output`, that is whether it is empty,
-            // which shows whether the check has run. From `modify_index`, it is whether the check
-            // has changed since its creation.
+            // The balancer only asks whether `output` is empty, which shows whether the check has
+            // run. So any text becomes the same placeholder.
             check.output = if check.output.is_empty() {
                 String::new()
             } else {
                 "…".to_owned()
             };
+            // The balancer only asks whether the check has changed since its creation. So any later
+            // index becomes `create_index + 1`.
             check.modify_index = check.modify_index.min(check.create_index.saturating_add(1));
         }
         SharedRow(Arc::new(TaggedRow { row, tags }))
@@ -95,6 +98,11 @@ impl SharedRow {
     /// Returns the catalog row, from which the service tags have been removed.
     pub fn row(&self) -> &CheckServiceNode {
         &self.0.row
+    }
+
+    /// `new` keeps no service metadata except the panic threshold.
+    fn has_panic_threshold(&self) -> bool {
+        self.row().service.meta.is_some()
     }
 }
 
@@ -184,17 +192,14 @@ impl Rows {
     ) -> HashMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
         let rows = self.tagged_rows().zip(declarations);
         let mut healthy_backends: HashSet<&BackendKey> = HashSet::new();
+        // `is_down` judges a set of tags, not one instance. It is true only if no healthy instance
+        // declares the same routes, with these tags or with others.
         for (tagged, keys) in rows.clone() {
             if !table.is_down(service, &tagged.tags) {
                 healthy_backends.extend(keys.iter());
             }
         }
-        // `SharedRow::new` removes all service metadata except the panic threshold, so any
-        // remaining `meta` means that a threshold is set.
-        let has_threshold = self
-            .rows
-            .iter()
-            .any(|shared| shared.row().service.meta.is_some());
+        let has_threshold = self.rows.iter().any(SharedRow::has_panic_threshold);
         // With a panic threshold, even critical instances may get requests. A mesh backend can get
         // its threshold from the registrations of sidecar proxies, which are not available here. To
         // be safe, assume that it has one.
@@ -235,6 +240,7 @@ impl Rows {
             .cloned()
             .collect_set();
         let mut selection = match key.port {
+            // `key.port` replaces the port of an instance. A sidecar proxy keeps its own port.
             Some(port) if !key.is_mesh => {
                 let mut rows: Vec<_> = rows.into_iter().cloned().collect();
                 for row in &mut rows {
@@ -256,6 +262,7 @@ impl Rows {
         key: &BackendKey,
         tagged: Option<TaggedInstances<'a>>,
     ) -> Vec<&'a CheckServiceNode> {
+        // For a mesh backend, these rows are the sidecar proxies.
         let own_rows = self.rows.iter().map(SharedRow::row);
         let Some(TaggedInstances { instances, .. }) = tagged else {
             return own_rows.collect();

@@ -141,13 +141,15 @@ impl Report {
     /// Lists an instance, or merges it into its entry if another backend has already listed it.
     fn add(&mut self, instance: BalancedInstance, family_address: usize, port: Option<u16>) {
         let name = (instance.node.clone(), instance.id.clone());
-        let position = *self.positions.entry(name).or_insert(self.instances.len());
+        let position_if_new = self.instances.len();
+        let position = *self.positions.entry(name).or_insert(position_if_new);
         let has_new_counters = self.counted.insert(CountersId {
             position,
             family_address,
             port,
         });
         let Some(listed) = self.instances.get_mut(position) else {
+            // The instance is new, so `position` is just past the end.
             self.instances.push(instance);
             return;
         };
@@ -162,6 +164,7 @@ impl Report {
         // ejection that ends last. If none has, report the instance as in use as long as at least
         // one backend uses it.
         let is_ejected_longer = instance.retry_in > listed.retry_in;
+        // `out` says why an instance gets no requests, and `retry_in` when its ejection ends.
         let gets_requests = instance.out.is_empty();
         let is_in_use = gets_requests && !is_ejected(listed);
         if is_ejected_longer || is_in_use {

@@ -70,7 +70,8 @@ impl ForwardAuth {
                 backends.slot(backend, is_tcp)
             }
             AuthServer::Url(_) => {
-                // `host` includes the port if the URL has one. Otherwise, add the scheme's port.
+                // `host` includes the port if the URL has one. Otherwise `port` returns the
+                // scheme's default, which is added.
                 let address = match url.port() {
                     Some(port) if !url.has_port() => format!("{}:{port}", url.host),
                     _ => url.host.to_owned(),
@@ -182,6 +183,7 @@ impl ForwardAuth {
         if PER_MESSAGE_HEADERS.contains(&name) {
             return false;
         }
+        // A listed name may itself contain `_`, so `are_alike` tries `is_spelling_of` both ways.
         if response_headers
             .iter()
             .any(|listed| are_alike(name, listed))
@@ -189,11 +191,13 @@ impl ForwardAuth {
             return true;
         }
         let matches_pattern = response_headers_pattern.as_ref().is_some_and(|pattern| {
+            // An application may read `x_user` as `X-User` or `x-user`, so try those spellings too.
             let conventional = capitalized(name);
             pattern.is_match(name)
                 || pattern.is_match(&conventional)
                 || pattern.is_match(conventional.to_lowercase())
         });
+        // A broad pattern must not remove the balancer's own headers. Only naming one does that.
         matches_pattern && !BALANCER_HEADERS.contains(&name)
     }
 

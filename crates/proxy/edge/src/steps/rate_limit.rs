@@ -26,11 +26,13 @@ pub(crate) struct RateLimit {
     /// Identifies this limit's token buckets in the shared table. It is a hash of the rate, the
     /// burst and `_counter.id`, so the buckets survive changes to the rest of the route.
     id: u64,
+    /// Keeps the counter alive, so that the next version of the route finds it and gets its id.
     _counter: Arc<Counter>,
     per: LimitKey,
     /// The time in which a bucket gains one token, which pays for one request.
     interval_ns: u64,
-    /// The time that it takes to refill a bucket from one remaining token to its full capacity.
+    /// The time that it takes to refill a bucket from one remaining token to its full capacity. A
+    /// bucket therefore has a token whenever it will be full within this time.
     tolerance_ns: u64,
 }
 
@@ -86,6 +88,7 @@ impl RateLimit {
     /// until it has a token again.
     fn take(&self, buckets: &Buckets, key: u64, now: Duration) -> Result<(), Duration> {
         let now_ns = whole_ns(now);
+        // Every key has a set, and no set is empty, so neither `else` below is ever taken.
         let Some(mut set) = buckets.set_of(key).map(lock) else {
             return Ok(());
         };
@@ -102,9 +105,10 @@ impl RateLimit {
         } else {
             now_ns
         };
-        let wait_ns = (full_at_ns - now_ns).saturating_sub(self.tolerance_ns);
-        if wait_ns > 0 {
-            return Err(Duration::from_nanos(wait_ns));
+        let until_full_ns = full_at_ns - now_ns;
+        let until_token_ns = until_full_ns.saturating_sub(self.tolerance_ns);
+        if until_token_ns > 0 {
+            return Err(Duration::from_nanos(until_token_ns));
         }
         *bucket = Bucket {
             key,

@@ -50,6 +50,8 @@ impl Handshake {
     /// reconnects, and reaches that route.
     pub fn check_host(&self, table: &Table, wanted: Connection<'_>) -> Result<(), Refusal> {
         let name = host::name(wanted.server_name.unwrap_or_default());
+        // A client that sends no server name would send none on a new connection either, so
+        // reconnecting could not lead it to another route.
         let is_other_host = !self.server_name.is_empty()
             && !host::name(&self.server_name).eq_ignore_ascii_case(name);
         if !is_other_host {
@@ -93,7 +95,7 @@ pub(crate) fn check_client(
     }
     match handshake {
         // Status 421 makes the client open a new connection, whose handshake will ask for a
-        // certificate.
+        // certificate. The server name decides that, so a client without one would gain nothing.
         Some(handshake)
             if !handshake.was_certificate_requested && !handshake.server_name.is_empty() =>
         {

@@ -1,7 +1,8 @@
 //! The settings for the TLS handshakes between an edge proxy and its clients.
 //!
-//! Loading has two steps. `PreparedTls::load` reads the files and may fail, while
-//! `ServerTls::activate` cannot fail, and puts the result into effect.
+//! Loading has two steps. `PreparedTls::load` reads the files and may fail. It builds a `Template`
+//! for handshakes with client certificates, and one for those without. `ServerTls::activate` cannot
+//! fail: it adds the certificate store, which turns each `Template` into `Configs`.
 //!
 //! Invariant: a session is resumed only under the client CAs that it began with.
 
@@ -118,12 +119,13 @@ impl ServerTls {
             return None;
         };
         store.use_files(files);
+        // Sessions without a client certificate depend on no client CA, so they always carry over.
         if let Some(earlier) = earlier {
             without_client_auth.resumption = earlier.without_client_auth.resumption.clone();
         }
         let with_client_auth = with_client_auth.map(|(verifier, template)| {
-            // If a reload leaves the client CAs unchanged, reuse the previous TLS configurations,
-            // so that clients can still resume their TLS sessions.
+            // Sessions with a client certificate carry over only if the client CAs are unchanged.
+            // The earlier configurations, which hold those sessions, are then reused as a whole.
             match earlier.and_then(|earlier| earlier.with_client_auth.clone()) {
                 Some((earlier_verifier, configs)) if earlier_verifier.is_like(&verifier) => {
                     (earlier_verifier, configs)

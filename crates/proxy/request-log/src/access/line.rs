@@ -21,7 +21,9 @@ pub(super) struct Line {
     bytes: Vec<u8>,
     /// The second and the format for which `time` was rendered, so that it can be reused.
     time_key: Option<(u64, Format)>,
-    /// The formatted time, together with the fixed text that surrounds it in a line.
+    /// The formatted time, together with the fixed text that surrounds it in a line. That text ends
+    /// inside a quoted string, which `combined` or `json` closes. In JSON it also opens the object,
+    /// which `format` closes.
     time: String,
 }
 
@@ -196,6 +198,8 @@ impl Output<'_> {
 
     /// Appends a URL like `text`, but hides the values of parameters that look like secrets.
     fn url(&mut self, url: &[u8]) {
+        // Truncate first, so that the limit applies to the whole URL. Each piece is then short
+        // enough already, and `text` only escapes it.
         redact(truncate(url), &mut |piece| self.text(piece));
     }
 

@@ -29,7 +29,8 @@ pub(super) struct Exporter {
     /// The `service.name` of the spans, unless the settings contain one.
     default_name: Arc<Mutex<String>>,
     /// The spans that are being sent to the collector. Between attempts to send, the batch is empty
-    /// unless it awaits a retry.
+    /// unless it awaits a retry. A `count` of 0 marks it as empty, and `Shard::take` clears the
+    /// rest.
     batch: Batch,
     /// The number of failed attempts since the collector last accepted or rejected a batch.
     failures: u32,
@@ -84,6 +85,7 @@ impl Exporter {
         match backoff {
             Some(time) => NextRound::AfterBackoff(time),
             None if self.losses.is_empty() => NextRound::OnDemand,
+            // The warning about these losses is not due yet, and only a later round can log it.
             None => NextRound::Soon,
         }
     }

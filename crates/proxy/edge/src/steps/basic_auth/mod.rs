@@ -42,10 +42,10 @@ pub(crate) struct BasicAuth {
     /// The header in which the instance gets the name of the accepted user.
     pub user_header: Option<HeaderName>,
     /// Limits how many of this route's requests may wait for their password to be hashed.
-    waiting: Semaphore,
+    waiting_places: Semaphore,
     /// Lets only one of this route's requests at a time wait for or use a password hashing thread,
     /// so that one busy route cannot starve the others.
-    turn: Arc<Semaphore>,
+    route_turn: Arc<Semaphore>,
     /// The service whose tags declare the route, or `None` for a route from the settings.
     service: Option<String>,
 }
@@ -56,7 +56,7 @@ pub(crate) struct Hashers {
     /// One semaphore for each service, which limits all routes of that service to one password hash
     /// at a time. The references are weak, so a semaphore is freed when no request holds or awaits
     /// it.
-    turns: Mutex<HashMap<String, Weak<Semaphore>>>,
+    service_turns: Mutex<HashMap<String, Weak<Semaphore>>>,
 }
 
 struct Credentials {
@@ -77,8 +77,8 @@ impl BasicAuth {
             challenge,
             removes_header: auth.removes_header,
             user_header: auth.user_header.as_ref().and_then(|name| name.parse().ok()),
-            waiting: Semaphore::new(WAITING_LOGINS_MAX),
-            turn: Arc::new(Semaphore::new(1)),
+            waiting_places: Semaphore::new(WAITING_LOGINS_MAX),
+            route_turn: Arc::new(Semaphore::new(1)),
             service: origin.service().map(String::from),
         }
     }
@@ -113,6 +113,8 @@ impl BasicAuth {
             }
         };
         let too_many_logins = || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "too many logins");
+        // The quick check decides only for a cheap hash, or for the password that was last
+        // accepted.
         let is_valid = match hash.verify_quickly(&password) {
             Some(is_valid) => is_valid,
             None => timeout(LOGIN_TIME_MAX, self.verify_slowly(hash, password, hashers))
@@ -138,15 +140,16 @@ impl BasicAuth {
         Ok(())
     }
 
-    /// Verifies a password on a hashing thread. Returns `None` if too many requests are waiting.
+    /// Verifies a password on a hashing thread. Returns `None` if too many requests are waiting, or
+    /// if the hashing task has not finished, as when the runtime shuts down.
     async fn verify_slowly(
         &self,
         hash: Arc<PasswordHash>,
         password: Vec<u8>,
         hashers: &Hashers,
     ) -> Option<bool> {
-        let _waiting = self.waiting.try_acquire().ok()?;
-        let route_turn = self.turn.clone().acquire_owned().await.ok()?;
+        let _place = self.waiting_places.try_acquire().ok()?;
+        let route_turn = self.route_turn.clone().acquire_owned().await.ok()?;
         // While this request waited for the semaphore, another one may have verified and cached the
         // same password. That is common, because a browser sends many requests at once.
         if let Some(is_valid) = hash.verify_quickly(&password) {
@@ -181,7 +184,7 @@ impl Hashers {
     /// Returns the semaphore that limits the routes of `service` to one password hash at a time,
     /// and creates it if necessary.
     fn turn_of(&self, service: &str) -> Arc<Semaphore> {
-        let mut turns = lock(&self.turns);
+        let mut turns = lock(&self.service_turns);
         if let Some(turn) = turns.get(service).and_then(Weak::upgrade) {
             return turn;
         }
@@ -198,7 +201,7 @@ impl Default for Hashers {
         let threads = Arc::new(Semaphore::new(cores.div_ceil(CORES_PER_HASHER)));
         Hashers {
             threads,
-            turns: Mutex::default(),
+            service_turns: Mutex::default(),
         }
     }
 }
@@ -262,7 +265,7 @@ mod tests {
     async fn the_routes_of_one_service_share_one_turn() {
         let hashers = Hashers {
             threads: Arc::new(Semaphore::new(1)),
-            turns: Mutex::default(),
+            service_turns: Mutex::default(),
         };
         let route = |service: &str| {
             let origin = Origin::Settings { position: 0 };

@@ -20,7 +20,8 @@ use crate::lock;
 #[derive(Default)]
 pub(super) struct Users(SortedMap<String, Arc<PasswordHash>>);
 
-/// The `htpasswd` files that routes use, by path.
+/// The registry of all `htpasswd` files that routes use. Routes with the same path share one
+/// `UsersFile`.
 #[derive(Default)]
 pub(crate) struct UserFiles(SortedMap<String, Weak<UsersFile>>);
 
@@ -128,15 +129,17 @@ impl UsersFile {
     fn read_again(&self) {
         let path = &self.path;
         let mut last_text = lock(&self.last_text);
+        let was_empty = last_text.as_deref() == Some("");
         let content = match read(path) {
             // `htpasswd` truncates the file before it writes, so a file that has just become empty
             // is read once more after a short pause.
-            Ok(text) if text.is_empty() && last_text.as_ref() != Some(&text) => {
+            Ok(text) if text.is_empty() && !was_empty => {
                 std::thread::sleep(REWRITE_TIME);
                 read(path)
             }
             other => other,
         };
+        // A second failed read in a row also counts as unchanged, so its error is not logged again.
         let is_unchanged = content.as_ref().ok() == last_text.as_ref();
         if is_unchanged {
             return;
