@@ -1,13 +1,13 @@
 //! Divides one datacenter's Raft log into *epochs*, so that other datacenters can identify its
-//! writes by epoch and index.
+//! writes by epoch and index. Each election, restore or recovery begins a new epoch.
 //!
 //! An index alone is not enough: servers that start from older images of their disks reuse indexes
 //! without knowing it. However, they elect a leader first. So every leader begins an epoch with a
 //! random id, and a lost write never has the same epoch and index as a later one.
 //!
-//! The epochs between two restores or recoveries form an *era*, which is part of each epoch's id.
-//! The oldest epochs of an era are merged ("folded") into one, so that the list of epochs does not
-//! grow with every election.
+//! The epochs between two restores or recoveries form an *era*. An epoch's id has the era in its
+//! low 32 bits. Ids name no datacenter: they differ between datacenters because they are random.
+//! The oldest epochs of an era are *folded* into one, so that the list of epochs stays short.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,8 +25,8 @@ pub const LEADER_EPOCHS_MAX: usize = 128;
 /// The value of `EpochIndex::epoch` for a write whose datacenter of origin is unknown.
 pub const UNKNOWN_EPOCH: u64 = 0;
 
-/// Divides a datacenter's Raft log into stretches, called epochs. Each election, restore or
-/// recovery begins a new one. The list has the id and first index of each, oldest first.
+/// The epochs of a datacenter's log, oldest first. Each element identifies the first log entry of
+/// its epoch, so it holds the epoch's id and first index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Epochs(pub(super) Vec<EpochIndex>);
@@ -36,9 +36,7 @@ impl Epochs {
         self.0.push(EpochIndex { epoch, index });
     }
 
-    /// Returns a globally unique id for this datacenter's write at `index`. The id consists of the
-    /// index and the epoch of the write. A new epoch begins with each election, restore or
-    /// recovery.
+    /// Returns the globally unique id of this datacenter's write at `index`.
     pub(super) fn write_at(&self, index: Index) -> EpochIndex {
         let start = self.0.iter().rfind(|start| start.index <= index);
         EpochIndex {
@@ -47,8 +45,7 @@ impl Epochs {
         }
     }
 
-    /// Returns the ids of all epochs (stretches of the log between elections, restores or
-    /// recoveries) from `index` on, newest first. This includes the epoch that contains `index`.
+    /// Returns the ids of the epoch that contains `index` and of all later ones, newest first.
     pub(super) fn since(&self, index: Index) -> impl Iterator<Item = u64> {
         let first = self
             .0
@@ -58,7 +55,7 @@ impl Epochs {
         self.0.iter().skip(first).rev().map(|start| start.epoch)
     }
 
-    /// The index at which the last election, restore or recovery began a new stretch of the log.
+    /// The first index of the newest epoch.
     pub(super) fn present_start(&self) -> Index {
         self.0.last().map_or(Index(0), |start| start.index)
     }
@@ -70,8 +67,8 @@ impl Epochs {
         present_era == Some(position.era()) && self.write_at(position.index) == position
     }
 
-    /// Returns one id for the creation of the cluster, and one for each later restore or recovery.
-    /// Each is the id of the stretch of the log (the epoch) that began with that event.
+    /// Returns the ids of the epochs that began with the cluster's creation, a restore or a
+    /// recovery.
     pub(super) fn first_of_each_era(&self) -> Vec<u64> {
         let mut epochs: Vec<u64> = self.0.iter().map(|start| start.epoch).collect();
         epochs.dedup_by_key(|epoch| Era::of(*epoch));
@@ -88,8 +85,7 @@ impl Epochs {
     /// are left out. Otherwise, two datacenters that have replicated the same writes could receive
     /// different vectors.
     pub(super) fn knowledge(&self, last: Index) -> VersionVector {
-        // `self.0` divides the log into ranges, and stores the first index of each. A range ends
-        // just before the next one starts, and the newest range ends at `last`.
+        // An epoch ends just before the next one starts, and the newest ends at `last`.
         let end_indexes = self
             .0
             .iter()
@@ -99,6 +95,8 @@ impl Epochs {
         let mut vector = VersionVector::default();
         let mut previous_era = None;
         for (start, end) in self.0.iter().zip(end_indexes) {
+            // The vector names every era, because a common era shows that two datacenters are
+            // related. If the era starts after `last`, its entry covers none of its writes.
             let begins_era = previous_era != Some(start.era());
             if begins_era || start.index <= last {
                 vector.0.insert(start.epoch, end.min(last));
@@ -114,8 +112,11 @@ impl Epochs {
     /// get a shared id, to save space.
     pub(super) fn begin_for_leader(&mut self, random: u64, first_index: Index) {
         let Some(present) = self.0.last().copied() else {
+            // The cluster does not track its writes yet, so there is no era to continue.
             return;
         };
+        // `first_index` was read before the command entered the log, and another epoch may have
+        // begun since. Taking the higher index keeps the list sorted.
         self.begin(
             present.era().leader_epoch(random),
             first_index.max(present.index),
@@ -124,7 +125,7 @@ impl Epochs {
         if leader_epochs.len() > LEADER_EPOCHS_MAX
             && let Some(oldest) = leader_epochs.first()
         {
-            self.merge_with_older(*oldest);
+            self.fold(*oldest);
         }
     }
 
@@ -134,22 +135,20 @@ impl Epochs {
         let mut leader_epochs = Vec::new();
         for (previous, start) in self.0.iter().zip(self.0.iter().skip(1)) {
             let begins_era = previous.era() != start.era();
-            let is_merged = start.epoch == start.era().folded_epoch();
-            if !begins_era && !is_merged {
+            let is_folded = start.epoch == start.era().folded_epoch();
+            if !begins_era && !is_folded {
                 leader_epochs.push(*start);
             }
         }
         leader_epochs
     }
 
-    /// Saves space by forgetting the id that an old Raft leader gave to its log entries. `oldest`
-    /// holds that id and the leader's first index. The entries get the id that all old leaders
-    /// share instead. Each restore or recovery begins a new shared id.
-    fn merge_with_older(&mut self, oldest: EpochIndex) {
+    /// Replaces the id of the epoch `oldest` with the one that all old leaders of its era share.
+    fn fold(&mut self, oldest: EpochIndex) {
         if let Some(start) = self.0.iter_mut().find(|start| **start == oldest) {
             start.epoch = oldest.era().folded_epoch();
         }
-        // Join adjacent ranges of the log that have the same id.
+        // Join adjacent epochs that now have the same id.
         self.0.dedup_by_key(|start| start.epoch);
     }
 }

@@ -5,6 +5,10 @@
 //! A *stream* copies one *scope* (the ACL rows, the configuration entries, or the keys under a
 //! prefix) from a source datacenter. A *conflict* is a recorded difference between a local row and
 //! its source, which an operator settles. A row that is *only here* was never at the source.
+//!
+//! A stream is *guarded* if its rows are read-only. A stream from an older version of Tribune
+//! usually is not, because it stores its rows with ordinary writes. Wherever a function returns an
+//! `Option<Outcome>`, `None` allows the command.
 
 use super::{CopiedRow, CopyCommand, CopyScope, CopyTables, RowFamily, RowId};
 use crate::acl::AclCommand;
@@ -101,6 +105,7 @@ fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome
         return None;
     };
     let mut ids = put.iter().map(CopiedRow::id).chain(delete.iter().cloned());
+    // Unguarded streams count too. They need ordinary writes to store rows, but never `Adopt`.
     let stream_of = |id: RowId| copies.streams.iter().find(|(scope, _)| scope.has(&id));
     let (scope, stream) = ids.find_map(stream_of)?;
     let source = stream.settings.source.clone();
@@ -203,13 +208,12 @@ impl CopiedPrefix<'_> {
     /// Returns true if a recursive delete of `tree` is allowed, given that `tree` overlaps the
     /// replicated prefix. Within that prefix, only keys that the other datacenter never had may be
     /// deleted.
-    ///
-    /// If `tree` lies inside the prefix and has no keys, the result is false.
     fn may_delete_overlapping_tree(&self, kv: &KvTables, tree: &Key) -> bool {
         // Of two overlapping prefixes, the longer one sorts last.
         let longer_prefix = tree.max(self.prefix);
         let mut rows = kv.under(longer_prefix).peekable();
         let is_empty = rows.peek().is_none();
+        // Inside the prefix, deleting nothing is refused, just as it is for a single absent key.
         if is_empty && self.contains(&tree.0) {
             return false;
         }

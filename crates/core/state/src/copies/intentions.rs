@@ -71,7 +71,9 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     // incomplete.
     let copies = Arc::make_mut(&mut writer.tables.copies);
     let recent_changes = &mut copies.lines.of_mut(RowFamily::Entries).log;
+    // A datacenter whose position is below `floor` cannot use the list.
     recent_changes.floor = writer.index;
+    // `last` is our newest own write. Our version vector ends there, and must include the deletion.
     recent_changes.last = writer.index;
     writer.events.push(Event::Copies);
     true
@@ -80,7 +82,9 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
 /// Forgets the recorded deletion of each intention that has since been created again.
 ///
 /// Call this before restoring a backup. A restore sends all recorded deletions to the other
-/// datacenters once more, so an outdated record would delete a valid intention there.
+/// datacenters once more, so an outdated record would delete a valid intention there. `restore`
+/// cannot catch this, because it sees only the backup's intentions, which may lack the recreated
+/// one.
 pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
     for id in recreated_intentions(writer) {
         Arc::make_mut(&mut writer.tables.copies)
@@ -95,13 +99,13 @@ pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
 /// index, unless the backup has brought it back. Otherwise, a secondary datacenter that has missed
 /// the original deletion would keep the intention.
 pub(super) fn restore(writer: &mut Writer<'_>, repeats_deletions: bool) {
-    let recreated = recreated_intentions(writer);
+    let in_backup = recreated_intentions(writer);
     let deleted = std::mem::take(&mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions);
     if !repeats_deletions {
         return;
     }
     for id in deleted.keys() {
-        if !recreated.contains(id) {
+        if !in_backup.contains(id) {
             let is_own = true;
             note_deletion(writer, id, is_own);
         }

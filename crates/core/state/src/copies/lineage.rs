@@ -6,6 +6,7 @@
 //!
 //! An era is all epochs between two restores or recoveries. To save space, the old epochs of an era
 //! are merged ("folded") under one id. An epoch id has the era in its low 32 bits.
+//! A scope is a set of rows, such as one key prefix. Its family is the kind of row, such as keys.
 //!
 //! Source: Preguiça et al., "Dotted Version Vectors" (2010).
 
@@ -16,9 +17,8 @@ use tribune_sorted::{SortedMap, SortedSet};
 use super::{CopyScope, RowFamily, RowId};
 use crate::Index;
 
-/// Identifies one write across all datacenters, by its index and the id of the stretch of the Raft
-/// log (the epoch) that contains it. A datacenter also uses this type to record how far it has
-/// replicated from another one.
+/// Identifies one write across all datacenters. As a position, it names the last write that a
+/// datacenter has replicated from another one.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
@@ -76,7 +76,8 @@ pub struct RowVersion {
     /// row. It is zero if that has never happened. Later versions of the row inherit it.
     ///
     /// The rejected write still enters the datacenter's version vector, as if it had been applied.
-    /// This number warns other datacenters that the row does not include that write.
+    /// So other datacenters would take the row for a later edit of that write. To prevent that,
+    /// `is_other_branch` in the crate `federation` compares this number with their own row's.
     pub branch: u64,
 }
 
@@ -96,9 +97,8 @@ impl VersionVector {
     fn has(&self, write: EpochIndex) -> bool {
         let folded_epoch = write.era().folded_epoch();
         if write.epoch == folded_epoch {
-            // The write is so old that it is no longer known which Raft leader made it. So accept
-            // any leader that has reached the write's index, provided that no restore or recovery
-            // lies between that leader and the write.
+            // The write's leader is no longer known, so accept any leader of the same era. This is
+            // inexact: the loss of such an old write goes unnoticed, which ADR 34 accepts.
             return self
                 .last_writes()
                 .any(|last| last.era() == write.era() && last.index >= write.index);
@@ -154,6 +154,8 @@ impl Lineage {
 
     /// Returns the epoch ids of the writes that `self` has seen and `other` has not. A write counts
     /// as seen if any of the version vectors in `other` includes it.
+    ///
+    /// Scopes are ignored, so both sides must already be limited to the same rows, as by `within`.
     pub fn epochs_beyond<'a>(&'a self, other: &'a Lineage) -> impl Iterator<Item = u64> {
         let last_writes = self.0.values().flat_map(VersionVector::last_writes);
         last_writes
@@ -171,7 +173,8 @@ impl Lineage {
 
     /// True if every write in `other` is included in at least one of the version vectors of `self`.
     pub(super) fn covers(&self, other: &Lineage) -> bool {
-        other.epochs_beyond(self).next().is_none()
+        let mut unseen_by_self = other.epochs_beyond(self);
+        unseen_by_self.next().is_none()
     }
 
     /// True if the replication of ACL tokens lags behind that of policies and roles. This happens
@@ -180,10 +183,12 @@ impl Lineage {
         let Some(policies) = self.0.get(&CopyScope::Policies) else {
             return false;
         };
-        let tokens = self.0.get(&CopyScope::Access);
+        // `Access` covers policies, roles and tokens. So a write that only `Policies` has seen was
+        // replicated without the tokens.
+        let with_tokens = self.0.get(&CopyScope::Access);
         policies
             .last_writes()
-            .any(|write| tokens.is_none_or(|tokens| !tokens.has(write)))
+            .any(|write| with_tokens.is_none_or(|vector| !vector.has(write)))
     }
 
     /// Returns the version vectors that apply to the rows in `wanted`, and leaves out the rest.

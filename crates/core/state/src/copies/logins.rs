@@ -1,12 +1,13 @@
 //! Revokes the global tokens of an auth method when that method is deleted.
 //!
 //! An auth method stays in its datacenter, but its global tokens belong to whichever datacenter is
-//! the primary now. A token stores only its method's name, so the issuer is found from the log
-//! position of the token's creation. That position includes an era: a stretch of one datacenter's
-//! log between two restores or recoveries. The datacenter that has this era issued the token.
+//! the primary now. A token stores only its method's name, so the issuer is found from the write
+//! that created it. Each write has an epoch id, whose low bits name an era: one datacenter's log
+//! between two restores or recoveries. The datacenter that has this era issued the token.
 //!
 //! A secondary that removes such a token records a conflict, which is a known difference from the
 //! primary. These conflicts are its queue of the revocations that the primary must still make.
+//! This needs `LEVEL_EXPIRY`, the log format that introduced these revocations among other rules.
 
 use std::sync::Arc;
 
@@ -34,10 +35,8 @@ fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     // A token counts as issued here if this datacenter's log includes its creation. But a secondary
     // that was restored from the primary's backup also inherits the primary's log history. So first
     // rule out that the primary issued `token`.
-    let position_in_primary = copies
-        .streams
-        .get(&CopyScope::Access)
-        .and_then(|stream| stream.cursor);
+    let acl_replication = copies.streams.get(&CopyScope::Access);
+    let position_in_primary = acl_replication.and_then(|stream| stream.cursor);
     if position_in_primary.is_some_and(|position| position.era() == created.era()) {
         return false;
     }
@@ -67,9 +66,9 @@ pub fn method_was_deleted_here(copies: &CopyTables, token: &VersionedRow) -> boo
     let Some(deleted_ms) = copies.deleted_methods.get(&details.method.to_lowercase()) else {
         return false;
     };
-    // The timestamps alone can mislead: if the clock was ahead at the login, the token looks newer
-    // than the deletion of its auth method. In that case, the token is still on the list of revoked
-    // tokens.
+    // A token that is newer than the deletion normally comes from a recreated method. But a clock
+    // that was ahead at the login also makes it look newer. So a token that was revoked here counts
+    // as older too.
     let predates_deletion =
         details.created_ms <= *deleted_ms || copies.was_revoked(&token.row.id());
     predates_deletion && was_issued_here(copies, token)
@@ -98,6 +97,7 @@ pub(crate) fn note_deleted_method(writer: &mut Writer<'_>, method: &str) {
 ///
 /// Returns the accessor ids of those tokens. The caller must delete them locally.
 pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<String> {
+    // `guarded` finds a source only if the ACL objects are read-only copies of the primary's.
     let is_secondary = writer.tables.copies.guarded(&CopyScope::Access).is_some();
     if !is_secondary || ignores_deleted_methods(writer) {
         return Vec::new();
@@ -144,7 +144,8 @@ fn remember_deletion(writer: &mut Writer<'_>, method: &str) {
 /// Call this after `row`, which only a secondary datacenter had, has been stored in the primary.
 ///
 /// If the row is a token that an auth method has issued, this marks its datacenter of origin as
-/// unknown. Otherwise, the token would seem to come from one of the primary's own auth methods.
+/// unknown. Every datacenter then counts the token as its own, so the real issuer can still revoke
+/// it. Otherwise, only the primary would count as its issuer.
 pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
     let is_login = matches!(row, CopiedRow::Acl(token) if is_login_token(token));
     if !is_login || writer.tables.system.level < LEVEL_EXPIRY {
@@ -158,6 +159,7 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
             index,
         },
         changed: copies.own_write(RowFamily::Access, index),
+        // Zero means that the row has never been kept against a replicated write.
         branch: 0,
     };
     copies.versions.insert(row.id(), (version, index));
@@ -182,6 +184,7 @@ pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVe
                 created: version_before.created,
                 ..restored
             };
+            // A stored version applies only if neither index of the row is above `stored_at`.
             let stored_at = row.modify_index.max(row.create_index);
             copies.versions.insert(id, (version, stored_at));
         }

@@ -2,7 +2,8 @@
 //!
 //! The source is the datacenter that is replicated. An epoch is a stretch of one cluster's log, and
 //! each election, restore or recovery begins a new one. An `EpochIndex` identifies a write by its
-//! epoch and index. An era consists of the epochs between two restores or recoveries.
+//! epoch and index. An era consists of the epochs between two restores or recoveries. The low
+//! 32 bits of an epoch's id name its era.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -49,8 +50,9 @@ pub struct SourceHead {
     pub position: EpochIndex,
     /// Version vectors that summarize which writes the sender of this reply has made or replicated.
     pub lineage: Lineage,
-    /// Ids that identify the history of the cluster that sent this reply. The first id dates from
-    /// the cluster's creation. Each restore or recovery adds another.
+    /// The id of the first epoch of each of the sender's own eras. The first dates from the
+    /// cluster's creation, and each restore or recovery adds one. Unlike `lineage`, this omits
+    /// elections and other datacenters.
     pub epochs: Vec<u64>,
     /// Ids that identify the cluster that sent this reply, such as its cluster id or the ids of its
     /// CA roots. Older versions of Tribune used these ids to recognize the cluster that they
@@ -96,7 +98,7 @@ pub struct SourceChanges {
     /// client may have asked to delete it anyway, and the receiver may still have it.
     pub deleted: Vec<(RowId, EpochIndex)>,
     /// The intentions that were deleted recently. Only a reply with all rows (`is_complete`) lists
-    /// them. In a reply with only the changed rows, this is empty.
+    /// them. A deletion that changes no entry therefore forces such a reply.
     pub deleted_intentions: Vec<(IntentionId, EpochIndex)>,
     /// The keys and prefixes whose old values were recently purged, each with the purging write.
     pub purges: Vec<(KeyOrPrefix, EpochIndex)>,

@@ -5,7 +5,8 @@
 //! epoch is a stretch of the log that begins with an election, a restore or a recovery. Rows belong
 //! to a *family* (KV keys, ACL objects or configuration entries). Each family has a *line*, which
 //! records its epochs and its recently changed rows. Every answer starts with a *head*, which holds
-//! this datacenter's own position and says where its data comes from.
+//! this datacenter's own position, the writes that it has seen (its *lineage*), and its sources.
+//! An *era* is all epochs between two restores or recoveries.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use super::{
 };
 use crate::acl::{AclKind, Denial, Details, Resource};
 use crate::config_entry::{self, EntryQuery};
-use crate::feed::{FeedTopic, Position, Row};
+use crate::feed::{FeedTopic, Position as FeedPosition, Row};
 use crate::history::KeyOrPrefix;
 use crate::secret::HIDDEN;
 use crate::{Body, Index, Key, Permissions, View};
@@ -54,6 +55,8 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
     // Another server may have given the asking datacenter newer data than this server has applied
     // yet. In that case, the blocking query must keep waiting.
     let is_behind = after.is_some_and(|after| after.index > head.position.index);
+    // `None` means that the changes cannot be listed: the position is unusable, lies ahead of this
+    // server, or is older than the remembered changes. The reply then falls back to all rows.
     let changed_ids = match after {
         Some(after) if !is_behind => changed_rows(view, &query.scope, after.index),
         _ => None,
@@ -64,6 +67,8 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
         }
         _ => true,
     };
+    // The index alone decides whether the query waits. A server that is behind still builds a reply
+    // with `has_news`, but the unchanged index holds it back until the wait ends.
     let index = if has_news && !is_behind {
         head.position.index.max(next_index)
     } else {
@@ -116,6 +121,8 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
     // entry. The last entry may be a new leader's empty entry, which has no stable id yet: the
     // leader assigns that id with its next command, `BeginEpoch`.
     let last_write = match family {
+        // `line.log` does not list keys, so the KV table gives their last write. Erasing old values
+        // (`erased_at`) changes no key, but is replicated too.
         RowFamily::Keys => line
             .log
             .last
@@ -124,7 +131,10 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
         RowFamily::Access | RowFamily::Entries => line.log.last,
     };
     let position_index = match family {
+        // Changed keys come from the feed's journal, so the position must keep up with the log.
         RowFamily::Keys => view.index(),
+        // Here any move of the position counts as news, so unrelated writes must not move it.
+        // `log.floor` rises with changes that the log does not list, such as replicated ones.
         RowFamily::Access | RowFamily::Entries => {
             let epoch_start = line.epochs.present_start();
             last_write
@@ -189,6 +199,7 @@ fn has_position_moved(
             // (`turned`), send a newer position, so that the other datacenter's position never
             // falls out of the buffer.
             let subscribers_woken_at = view.journal().turned;
+            // `reconciled_at` is the last change of the primary or of what this datacenter copies.
             let replication_changed_at = view.copies().reconciled_at;
             subscribers_woken_at.max(replication_changed_at) > since.index
         }
@@ -218,7 +229,7 @@ fn changed_rows(view: &View, scope: &CopyScope, since: Index) -> Option<SortedMa
 /// recent changes does not reach that far back.
 fn changed_keys(view: &View, prefix: &Key, since: Index) -> Option<SortedMap<RowId, Index>> {
     let journal = view.journal();
-    let position = Position::at(since);
+    let position = FeedPosition::at(since);
     if !journal.reaches(position, view.index()) {
         return None;
     }
@@ -227,6 +238,8 @@ fn changed_keys(view: &View, prefix: &Key, since: Index) -> Option<SortedMap<Row
         if let Some(Row::Key(row)) = change.after.as_ref().or(change.before.as_ref())
             && row.key().starts_with(&prefix.0)
         {
+            // The journal yields the newest change first, so the first index of a key is its last
+            // change.
             ids.entry(RowId::Key(row.key_owned()))
                 .or_insert(change.index);
         }

@@ -49,12 +49,14 @@ pub(crate) enum CopyRecord {
     Ownership {
         ownership: Option<Ownership>,
         configured: SortedMap<u64, String>,
+        /// `CopyTables::reconciled_at`: when the primary or the set of streams last changed.
         index: Index,
     },
     DeletedIntention(IntentionId, Deletion),
     /// A token that was deleted in this datacenter, and the index of the deletion.
     Revoked(RowId, Index),
-    /// The index of the last command that purged or limited the history of keys.
+    /// The index of the last command that purged or limited the history of keys. Unlike `Purge`, it
+    /// names no keys, and also covers changes of the limits.
     Erased(Index),
     /// When an auth method was last deleted, in milliseconds since 1970.
     DeletedMethod {
@@ -73,11 +75,14 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
     }
 
     let change_logs = RowFamily::ALL.into_iter().flat_map(|family| {
+        // `lines` holds the list of recently changed rows for each kind of row.
         let log = &tables.lines.of(family).log;
         let changed = log
             .rows
             .after(BEFORE_FIRST_INDEX)
             .map(|(index, id)| CopyRecord::Changed(id.clone(), *index));
+        // `Log` comes last. Loading a `Changed` can raise `floor` and `last`, and `Log` then sets
+        // the saved values.
         changed.chain([CopyRecord::Log {
             family,
             floor: log.floor,

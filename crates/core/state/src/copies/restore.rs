@@ -6,6 +6,8 @@
 //! For each family of rows, such as keys, `lines` holds this datacenter's own epochs and recent
 //! changes. `learned` says which writes of other datacenters it has seen, `versions` which write
 //! each replicated row came from, and `streams` how far each replication has got.
+//! Invariant: epochs, `learned` and `versions` describe the rows, so they come from the backup too.
+//! Conflicts and the progress of streams describe the replaced rows, so they are discarded.
 
 use std::sync::Arc;
 
@@ -36,8 +38,8 @@ pub(crate) fn restore(
 
     let line = tables.lines.of_mut(family);
     line.epochs = backup.lines.of(family).epochs.clone();
-    // The backup does not record where its writes came from, so attribute them to a new id that no
-    // other datacenter has seen.
+    // A backup without epochs does not say where its writes came from. Attribute them to a new
+    // epoch that no other datacenter has seen. It starts at 0, so that it contains them all.
     if line.epochs.0.is_empty() {
         // The writes in the backup need a random id that differs from `restore_id`, the id for new
         // writes. Inverting the bits gives one.
@@ -49,9 +51,12 @@ pub(crate) fn restore(
     // Clear the list of recently changed rows, because it describes the state before the restore.
     // Other datacenters then fetch all rows again.
     line.log = ChangeLog::default();
+    // The list is complete only after `floor`. `last` is this datacenter's last own write.
     line.log.floor = index;
     line.log.last = index;
 
+    // A family is replicated in parts (scopes), such as key prefixes. `family.scope()` spans all of
+    // them, so both calls concern the same rows.
     tables.learned.forget(family);
     tables
         .learned
@@ -76,6 +81,7 @@ pub(crate) fn restore(
         }
     }
     if family == RowFamily::Access {
+        // The backup may not say which datacenter issued each login token, so keep what we knew.
         logins::keep_issuers(writer, &versions_before);
     }
 
@@ -84,6 +90,8 @@ pub(crate) fn restore(
     // this datacenter replicates the rows from another one.
     let repeats_deletions = writer.tables.system.level >= LEVEL_DELETIONS
         && !writer.tables.copies.streams.contains_key(&family.scope());
+    // Only ACL objects and entries repeat deletions. Each has at most one stream, for the whole
+    // family, so the one lookup above is enough. Entries repeat their deleted intentions.
     match family {
         RowFamily::Access if repeats_deletions => repeat_revocations(writer),
         RowFamily::Entries => intentions::restore(writer, repeats_deletions),
@@ -123,6 +131,8 @@ pub(crate) fn recover(tables: &mut CopyTables, epoch: u64, last: Index, next: In
     for family in RowFamily::ALL {
         let line = tables.lines.of_mut(family);
         line.epochs.begin(epoch, Index(last.0 + 1));
+        // The listed changes are still true, because a recovery keeps this server's rows. Raising
+        // `floor` just makes datacenters with an older position fetch all rows.
         line.log.floor = next;
         line.log.last = next;
     }

@@ -47,8 +47,10 @@ impl RowFamily {
 pub enum CopyScope {
     /// ACL policies, roles and global tokens.
     Access,
-    /// ACL policies and roles, but no tokens. This is what a datacenter replicates in full while
-    /// token replication is off.
+    /// The part of `Access` without the tokens. A datacenter replicates only this part while token
+    /// replication is off.
+    ///
+    /// It must stay after `Access`, because `shared_with` takes the later variant as the narrower.
     Policies,
     /// The configuration entries of the mesh.
     Entries,
@@ -193,10 +195,10 @@ pub struct IntentionId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Deletion {
     pub index: Index,
-    /// True if the deletion was made in this datacenter, and false if it was replicated from
-    /// another one.
+    /// True if the deletion is identified by this datacenter's write at `index`. That holds for a
+    /// deletion that was made here.
     ///
-    /// A deletion that was replicated from an unrelated cluster counts as made here, because the
-    /// writes of that cluster are not tracked in our version vectors.
+    /// It also holds for one that was replicated from an unrelated cluster. Our version vectors do
+    /// not track that cluster, so only the local write can identify the deletion.
     pub is_own: bool,
 }

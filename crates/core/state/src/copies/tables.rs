@@ -1,11 +1,13 @@
 //! The state of replication between datacenters: what this one copies from others, how far that has
 //! got, and where its rows (ACL objects, configuration entries and keys) differ from theirs.
 //!
-//! - A stream is the replication of one set of rows, a `CopyScope`, from one source datacenter.
+//! - A `RowFamily` is one of those three kinds. A `CopyScope` is all or part of one family.
+//! - A stream is the replication of one `CopyScope` from one source datacenter.
 //! - An epoch is a stretch of one cluster's log. Each election, restore or recovery begins a new
 //!   one. An epoch and an index together identify a write across all datacenters.
-//! - A `Lineage` is a set of version vectors: the last index seen in each epoch. It shows whether a
-//!   datacenter knows a write, and so tells an outdated row from one changed on both sides.
+//! - A `Line` holds this datacenter's own epochs and recent changes for one family.
+//! - A `Lineage` is a set of known writes, stored as the last index seen in each epoch. `written`
+//!   has our own writes, `learned` the replicated ones, and `seen` both.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -148,8 +150,8 @@ impl Stream {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Conflict {
     pub kind: ConflictKind,
-    /// The version of the row that is not in use locally. Usually that is the other datacenter's
-    /// version. If replication has overwritten the local row, it is the old local version.
+    /// The version of the row that is not in use locally. For `ConflictKind::Replaced`, that is the
+    /// overwritten local row. Otherwise it is the other datacenter's row.
     pub other: Option<VersionedRow>,
 }
 
@@ -192,6 +194,7 @@ impl CopyTables {
     /// True once the cluster tracks which writes it has made and which it has replicated from other
     /// datacenters. Tracking starts when all its servers support it.
     pub fn has_begun(&self) -> bool {
+        // Tracking starts for all families at once, so any one of them will do.
         let Epochs(epochs) = &self.lines.of(RowFamily::Keys).epochs;
         !epochs.is_empty()
     }
@@ -242,6 +245,8 @@ impl CopyTables {
     /// True if this datacenter may lack some of the primary datacenter's ACL tokens, because token
     /// replication was off for a time. The result stays true until replication has fetched all ACL
     /// objects again.
+    ///
+    /// This is about the past. The present setting is `StreamSettings::lacks_tokens`.
     pub fn has_skipped_tokens(&self) -> bool {
         let stream = self.streams.get(&CopyScope::Access);
         stream.is_some_and(|stream| stream.cursor.is_none()) && self.learned.skips_tokens()
@@ -259,6 +264,7 @@ impl CopyTables {
             .ownership()
             .is_some_and(|ownership| ownership.claim.is_some());
         let is_guarded_by_promotion = was_any_promoted && scope.family() != RowFamily::Keys;
+        // Older versions send no version vectors, so nothing is ever learned from them.
         if is_guarded_by_promotion || self.has_learned(scope) {
             Some(stream)
         } else {
@@ -293,6 +299,8 @@ impl CopyTables {
     /// Returns the ids of the stretches of this datacenter's log from `index` on, newest first.
     /// Each election, restore or recovery begins a new stretch, called an epoch.
     pub(crate) fn epochs_since(&self, index: Index) -> impl Iterator<Item = u64> {
+        // The keys get a new epoch with every election, recovery and full restore. The only other
+        // epochs come from restoring ACL objects alone, which the feed does not carry.
         self.lines.of(RowFamily::Keys).epochs.since(index)
     }
 
@@ -310,6 +318,7 @@ impl CopyTables {
         let mut version = RowVersion {
             created: epochs.write_at(row.create_index()),
             changed: epochs.write_at(row.modify_index()),
+            // Zero means that the row has never been kept against a replicated write.
             branch: 0,
         };
         if let Some((source_version, copied_at)) = self.versions.get(&id) {
@@ -337,6 +346,8 @@ impl CopyTables {
                 let write = self.own_write(RowFamily::Entries, deletion.index);
                 !source.knows(&RowId::Entry(id.entry.clone()), write)
             } else {
+                // The id of a replicated deletion is not stored. So the source is sure to know it
+                // only if it has seen every write that we have replicated.
                 !source.covers(&self.learned.within(&CopyScope::Entries))
             }
         })

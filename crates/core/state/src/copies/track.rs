@@ -3,6 +3,10 @@
 //! If this datacenter owns a row, the change goes into the *change log*, which other datacenters
 //! fetch. If the row is replicated from another datacenter, then its *stream* (the replication of
 //! one set of rows) no longer matches its source, and must compare all rows again.
+//!
+//! "Copied" and "replicated" mean the same. `versions` holds the write that each copied row came
+//! from. `lines` holds a change log and the *epochs* (ids for stretches of the Raft log) for each
+//! kind of row.
 
 use std::sync::Arc;
 
@@ -21,7 +25,7 @@ const PURGES_MAX: usize = 1024;
 /// made. Call this after applying each log entry.
 pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcome) {
     if !writer.tables.copies.has_begun() {
-        begin_lineage(writer);
+        begin_tracking(writer);
         return;
     }
 
@@ -38,20 +42,21 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
         Arc::make_mut(&mut writer.tables.copies).erased_at = writer.index;
     }
 
-    // Decide whether to add this command's changes to the list that other datacenters fetch.
-    // Changes that came from another datacenter are left out, because the replication code tracks
-    // them itself. Removals of expired tokens are left out, because each datacenter removes those
-    // on its own.
+    // Each datacenter removes expired tokens on its own, so that is neither a change to pass on nor
+    // a revocation.
     let removes_expired = matches!(command, Command::Acl(AclCommand::RemoveExpired));
-    let is_for_change_log = match command {
+    let is_local_change = match command {
+        // Replication tracks its own changes. `Adopt` is the exception: it turns a secondary
+        // datacenter's rows into local writes.
         Command::Copies(command) => matches!(**command, CopyCommand::Adopt { .. }),
         _ => !removes_expired,
     };
-    for id in changed_rows(writer, command) {
+    for id in take_changed_rows(writer, command) {
         let is_gone = find_row(writer.tables, &id).is_none();
         let tables = Arc::make_mut(&mut writer.tables.copies);
         if is_gone {
             tables.versions.remove(&id);
+            // If the source never had the row, both sides now agree. Other conflicts remain.
             if tables.is_only_here(&id) {
                 tables.conflicts.remove(&id);
             }
@@ -60,7 +65,7 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
             let deleted_at = is_gone.then_some(writer.index);
             note_revocation(tables, &id, deleted_at);
         }
-        if is_for_change_log {
+        if is_local_change {
             let wakes_copies = log_change(tables, id, writer.index);
             if wakes_copies {
                 writer.events.push(Event::Copies);
@@ -71,7 +76,7 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
 
 /// Starts to track this datacenter's writes for replication, once all servers support that. All
 /// earlier writes get one common id, which is derived from the cluster id.
-fn begin_lineage(writer: &mut Writer<'_>) {
+fn begin_tracking(writer: &mut Writer<'_>) {
     let system = &writer.tables.system;
     if system.level < LEVEL_COPIES || system.cluster_id.is_nil() {
         return;
@@ -79,19 +84,21 @@ fn begin_lineage(writer: &mut Writer<'_>) {
     // The id of the first epoch is the lower half of the cluster's id.
     let (_, epoch) = system.cluster_id.as_u64_pair();
     for family in RowFamily::ALL {
-        let lineage = Arc::make_mut(&mut writer.tables.copies)
+        let line = Arc::make_mut(&mut writer.tables.copies)
             .lines
             .of_mut(family);
-        lineage.epochs.begin(epoch, Index(0));
-        lineage.log.floor = writer.index;
-        lineage.log.last = writer.index;
+        line.epochs.begin(epoch, Index(0));
+        line.log.floor = writer.index;
+        line.log.last = writer.index;
     }
     writer.events.push(Event::Copies);
 }
 
 /// Returns the rows that `command` has changed and that matter for replication: global ACL objects,
 /// configuration entries, and keys that are or were replicated from another datacenter.
-fn changed_rows(writer: &mut Writer<'_>, command: &Command) -> Vec<RowId> {
+///
+/// This empties `writer.global_rows`, where the ACL code collects its changes.
+fn take_changed_rows(writer: &mut Writer<'_>, command: &Command) -> Vec<RowId> {
     let mut ids = std::mem::take(&mut writer.global_rows);
     if matches!(command, Command::Entries(_) | Command::Copies(_)) {
         for event in writer.events.iter() {
@@ -147,6 +154,7 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     }
     let is_revocation = tables.was_revoked(&id);
     let log = &mut tables.lines.of_mut(family).log;
+    // Each branch below sets `floor` or `last` to `index`, which marks this Raft entry as seen.
     let is_first_of_entry = log.last.max(log.floor) != index;
     if is_copied && !is_revocation {
         // A row that we replicate from another datacenter was changed locally. Do not list it as
@@ -154,6 +162,8 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
         // replicates from us fetches all rows again.
         log.floor = index;
     } else {
+        // A deleted token is listed even if it was copied, because other datacenters learn of
+        // deletions from this list.
         log.add(id, index);
     }
     is_first_of_entry

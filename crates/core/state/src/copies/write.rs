@@ -3,10 +3,11 @@
 //!
 //! - A *stream* replicates one set of rows (a `CopyScope`) from another datacenter, its source. Its
 //!   *cursor* is the point in the source's log that it has reached.
-//! - A *plan* is a list of changes that brings the local rows up to date with the source. It is
-//!   stored in *parts*, one per log entry.
+//! - A *plan* is a list of changes from the source. It is stored in *parts*, one per log entry.
 //! - An *epoch* is a stretch of one cluster's log. A *lineage* holds the last index that a
-//!   datacenter has seen in each epoch, and so says which writes it knows.
+//!   datacenter has seen in each epoch. Old epochs are *folded* into one to save space.
+//! - `lines` has a `log` for each kind of row, for those who copy from us. Its `rows` are our own
+//!   changes, and `last` is the newest. Whoever has not reached its `floor` must fetch all rows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -208,9 +209,10 @@ fn set_ownership(writer: &mut Writer<'_>, update: &OwnershipUpdate) -> bool {
     }
     let index = writer.index;
     let tables = copy_tables(writer);
-    let old_setting = tables.ownership.as_ref().map(|old| &old.configured);
-    let new_setting = update.ownership.as_ref().map(|new| &new.configured);
-    if old_setting != new_setting {
+    let old_cluster_setting = tables.ownership.as_ref().map(|old| &old.configured);
+    let new_cluster_setting = update.ownership.as_ref().map(|new| &new.configured);
+    if old_cluster_setting != new_cluster_setting {
+        // The cluster has a new `primary_datacenter`, so forget what each server has reported.
         tables.configured.clear();
     }
     tables.ownership.clone_from(&update.ownership);
@@ -329,6 +331,7 @@ fn apply_changes<'a>(
     let index = writer.index;
     let learned = progress.and_then(|progress| progress.learned.as_ref());
     if let Some(stream) = copy_tables(writer).streams.get_mut(scope) {
+        // The old cursor does not describe the changed rows. Only a plan's last part has a new one.
         stream.lose_cursor(index);
         if let Some(progress) = progress {
             stream.cursor = progress.cursor;
@@ -343,12 +346,7 @@ fn apply_changes<'a>(
         change_row(writer, change);
     }
 
-    // Flag the ACL tables as replicated only if the other datacenter's version vector is not empty.
-    // The flag together with an empty vector means "replicated by an older version of Tribune". Our
-    // own ACL objects would then be mistaken for replicated ones.
-    let needs_lineage = writer.tables.system.level >= LEVEL_DELETIONS;
-    let may_mark = learned.is_some_and(|lineage| !needs_lineage || !lineage.is_empty());
-    if *scope == CopyScope::Access && may_mark {
+    if *scope == CopyScope::Access && may_mark_acl_as_copy(writer, learned) {
         acl::mark_as_copy(writer);
     }
 
@@ -362,6 +360,7 @@ fn apply_changes<'a>(
         tables.learned.forget_folded_epochs();
     }
 
+    // Those who copy keys from us read the feed's journal, which includes replicated changes.
     if scope.family() == RowFamily::Keys {
         return;
     }
@@ -372,6 +371,17 @@ fn apply_changes<'a>(
         tables.lines.of_mut(scope.family()).log.floor = index;
         writer.events.push(Event::Copies);
     }
+}
+
+/// True if the ACL tables may be marked as replicated. `learned` says which writes the source has
+/// seen. It is `None` before a plan's last part, and if the source is an unrelated cluster.
+fn may_mark_acl_as_copy(writer: &Writer<'_>, learned: Option<&Lineage>) -> bool {
+    let Some(learned) = learned else {
+        return false;
+    };
+    // A mark without any learned writes means "replicated by an older version of Tribune". Our own
+    // ACL objects would then pass for copies. Older log formats set the mark regardless.
+    !learned.is_empty() || writer.tables.system.level < LEVEL_DELETIONS
 }
 
 /// Stores a token that was fetched from the primary datacenter. Returns false, and stores nothing,
@@ -417,6 +427,7 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
             };
             return;
         }
+        // The local row stays as it is, and only gets a new version.
         RowChange::Confirm(id, version) => (id.clone(), Some(*version)),
         RowChange::Put(row, version) => {
             put(writer, row);
@@ -424,6 +435,7 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
         }
         RowChange::Merge(row, version) => {
             put(writer, row);
+            // The merged content exists nowhere else, so this log entry counts as its last change.
             let changed = writer.tables.copies.own_write(row.id().family(), index);
             let merged = RowVersion {
                 changed,
@@ -520,13 +532,14 @@ fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
     // Our version vectors do not track the writes of an unrelated cluster. If we replicate from
     // one, record the intentions that it deletes as if they had been deleted in this datacenter.
     let stream = writer.tables.copies.streams.get(&CopyScope::Entries);
-    let is_own = stream.is_some_and(|stream| stream.is_foreign);
+    // `adopt` runs without a stream. Its deletions count as another datacenter's.
+    let counts_as_own = stream.is_some_and(|stream| stream.is_foreign);
     super::write_entries(
         writer,
         &EntryCommand {
             checked_at,
             ..command
         },
-        is_own,
+        counts_as_own,
     );
 }

@@ -53,6 +53,8 @@ pub(crate) struct FeedJournal {
     pub reaped: Index,
     /// The size in bytes of the changes that were recorded since all subscribers were last woken.
     bytes_since_turn: usize,
+    /// The keys that were recently deleted because their session ended. They are not part of the
+    /// feed, and are read by `HistoryQuery::SessionDeletions`.
     pub session_deletions: RecentDeletions,
 }
 
@@ -74,6 +76,7 @@ struct Page {
 impl Page {
     fn push(&mut self, mut slot: Slot, bytes: usize) {
         self.set_bit(slot.class);
+        // The second attempt always succeeds, because a new array has a free position at `len`.
         while let Some(refused) = self.try_fill_next(slot) {
             self.copy_to_own_array();
             slot = refused;
@@ -285,6 +288,8 @@ impl FeedJournal {
 
     /// Forgets all changes up to `index`, and makes the blocking queries of all subscribers return.
     pub fn clear(&mut self, index: Index) {
+        // `session_deletions` is not part of the feed, so it stays. `reaped` can go: it matters
+        // only to subscribers at older positions, which the journal no longer serves.
         let session_deletions = std::mem::take(&mut self.session_deletions);
         *self = FeedJournal {
             complete_after: Some(index),
@@ -336,8 +341,12 @@ impl FeedJournal {
         let slot_classes: Vec<_> = topics.iter().map(RowClass::of_topic).collect();
         // Two `move` closures below need this list, so each gets its own copy.
         let page_classes = slot_classes.clone();
+        // A position can lie between two changes of one index. This test admits all changes of that
+        // index, and the last filter below removes those that the subscriber already has.
         let is_new = move |slot: &Slot| slot.change.index > position.whole_index();
 
+        // First skip whole pages that are too old or have no wanted row. Then apply the same two
+        // tests to each change in the remaining pages.
         let pages = once(&self.last_page)
             .chain(self.full_pages.newest_first())
             .take_while(move |page| page.newest_first().next().is_none_or(is_new))

@@ -43,8 +43,8 @@ pub struct FeedQuery {
     pub topics: Vec<FeedTopic>,
     /// How far the subscriber has already received changes, or `None` to ask for all current rows.
     pub after: Option<Position>,
-    /// True if the subscriber is a client agent that caches the data. `topics` then has a single
-    /// element.
+    /// True if the subscriber is a client agent that caches the data. Such a cache is called a
+    /// view. `topics` then has a single element.
     ///
     /// The reply to a cache differs in two ways. It includes the index to report to blocking
     /// queries ([`TopicIndex`]). And it omits the previous contents of an updated row, which a
@@ -221,6 +221,8 @@ impl Batch {
     /// subscriber has already received. `reader` is the subscriber's position in the stream of
     /// changes.
     pub fn rewinds(&self, reader: Position) -> bool {
+        // `TooOld` is sent both for lost writes and to a subscriber that is merely slow. Writes can
+        // have been lost only if the epoch has changed.
         match self.snapshot {
             Some((ResetCause::UnknownPosition, _)) => true,
             Some(_) => self.end.epoch != reader.epoch,
@@ -228,9 +230,11 @@ impl Batch {
         }
     }
 
-    /// True if the subscriber asked for changes after an index that the server has not reached. The
-    /// server then sends no data, and echoes the subscriber's position. Either the server lags or
-    /// the cluster has lost writes, and only the leader can tell which.
+    /// True if the subscriber asked for changes after an index that the server has not reached.
+    /// Either the server lags or the cluster has lost writes, and only the leader can tell which.
+    ///
+    /// The server signals this by returning the subscriber's own position in `end`, with a blocking
+    /// query index (`answer_index`) that is one higher.
     pub fn is_reader_ahead(&self, answer_index: Index) -> bool {
         self.snapshot.is_none() && answer_index > self.end.index
     }
@@ -239,24 +243,29 @@ impl Batch {
     /// second one. `from` is the position that the first subscriber asked to continue from.
     /// `reader` is the position that the second subscriber has reached.
     pub fn fit(&self, from: Position, reader: Position) -> BatchReuse {
-        let reader_has_first_change = self
-            .changes
-            .first()
-            .is_some_and(|first| reader.includes(first));
+        // The server answered this very position, so even a snapshot or a new epoch is valid.
+        if from == reader && from != self.end {
+            return BatchReuse::Next;
+        }
+
+        // The reader has every change up to this index, and perhaps some of the next one.
+        let received_through = reader.whole_index();
+        let cluster = |position: Position| position.scope.map(|scope| scope.cluster);
+        // Indexes compare only within one cluster. A different epoch is left to the test below,
+        // which catches it once a batch ends beyond the reader.
+        if self.end.index <= received_through && cluster(self.end) == cluster(reader) {
+            return BatchReuse::Known;
+        }
+
         let is_incompatible = self.end.scope != reader.scope
             || self.end.epoch != reader.epoch
             || self.snapshot.is_some();
-        let cluster = |position: Position| position.scope.map(|scope| scope.cluster);
-        let received_through = reader.whole_index();
-        let advances_reader = from == reader && from != self.end;
-        let reader_has_all_changes =
-            self.end.index <= received_through && cluster(self.end) == cluster(reader);
-        let starts_after_reader = from.index > received_through;
-        if advances_reader {
-            BatchReuse::Next
-        } else if reader_has_all_changes {
-            BatchReuse::Known
-        } else if is_incompatible || starts_after_reader || reader_has_first_change {
+        let skips_changes = from.index > received_through;
+        let repeats_changes = self
+            .changes
+            .first()
+            .is_some_and(|first| reader.includes(first));
+        if is_incompatible || skips_changes || repeats_changes {
             BatchReuse::Gap
         } else {
             BatchReuse::Next

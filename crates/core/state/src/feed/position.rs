@@ -13,6 +13,9 @@ use super::Change;
 use crate::ids::Index;
 
 /// The point up to which a subscriber has received row changes, and from which it continues.
+///
+/// The derived order does not measure progress, because `place: None` sorts first. Use `includes`
+/// to compare a position with a change.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -28,7 +31,8 @@ pub struct Position {
     pub scope: Option<Scope>,
     /// A hash that changes with each election, restore or recovery of the cluster. The server uses
     /// it to detect that writes which the subscriber has received were later lost. It is
-    /// meaningless if `scope` is `None`.
+    /// meaningless if `scope` is `None`. It is not part of `Scope`, because an election alone does
+    /// not change which rows a subscriber gets.
     pub epoch: u16,
 }
 

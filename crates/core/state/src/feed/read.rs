@@ -3,9 +3,11 @@
 //! later changes from the journal, which stores the recent ones. If that is impossible, it is reset
 //! with a snapshot of all its rows.
 //!
-//! Invariant: the index of an answer is above that of the subscriber only if the subscriber should
-//! wake. An answer without changes has the index `turned` of the journal: the index at which all
-//! subscribers were last woken, so that idle ones do not fall behind the journal.
+//! An answer has two indexes. `Batch::end` says where the subscriber continues. The index beside
+//! the batch only controls blocking: it is above the subscriber's only if the subscriber should
+//! wake. Without changes it is `journal.turned`, the index at which all subscribers were last woken
+//! so that idle ones do not fall behind the journal.
+//! A `View` is the server's state. The flag `is_for_view` is unrelated: it marks an agent's cache.
 
 use std::sync::Arc;
 
@@ -23,7 +25,8 @@ use crate::view::View;
 use crate::watch::Topic;
 
 /// Answers a subscriber's request for row changes, and returns the reply with its index. Returns
-/// `None` if the subscriber needs all current rows, and those are too large for one reply.
+/// `None` if a snapshot is needed and a topic's query gives no rows, which the caller reports as
+/// too costly.
 pub(crate) fn answer(
     view: &View,
     query: &FeedQuery,
@@ -54,34 +57,34 @@ pub(crate) fn answer(
         ..Batch::default()
     };
 
-    let Some(after) = query.after else {
+    let Some(position) = query.after else {
         return read.snapshot(ResetCause::Start, batch);
     };
-    let waking_index = Index(after.index.0.saturating_add(1));
+    // The lowest index that ends the subscriber's blocking query.
+    let waking_index = Index(position.index.0.saturating_add(1));
 
-    // The subscriber has seen a higher index than this server has. This server may simply be
-    // lagging behind the leader, so let the subscriber keep its data instead of sending it older
-    // rows.
-    let may_be_same_cluster = after
+    // A subscriber that is ahead of this server keeps its data, because the server may just lag.
+    // The subscriber is still woken, so that it can ask the leader whether writes were lost.
+    let may_be_same_cluster = position
         .scope
         .is_some_and(|old_scope| old_scope.cluster == scope.cluster || cluster_id.is_nil());
-    if after.index > end.index && may_be_same_cluster {
+    if position.index > end.index && may_be_same_cluster {
         let unchanged = Batch {
-            end: after,
+            end: position,
             ..batch
         };
         return Some((waking_index, unchanged));
     }
 
-    let cause = match reason_to_reset(view, after, scope) {
+    let cause = match reason_to_reset(view, position, scope) {
         Some(cause) => cause,
-        None if view.journal().reaches(after, end.index) => {
-            return Some(read.changes(after, batch));
+        None if view.journal().reaches(position, end.index) => {
+            return Some(read.changes(position, batch));
         }
         // The subscriber is further behind than the server's buffer of recent changes reaches.
         // Normally it would need a full snapshot, but none of its data has changed in the meantime.
-        None if read.are_topics_unchanged(after.whole_index()) => {
-            let topic_index = read.view_topic().map(|topic| read.index(topic));
+        None if read.are_topics_unchanged(position.whole_index()) => {
+            let topic_index = read.cached_topic().map(|topic| read.index(topic));
             let unchanged = Batch {
                 topic_index,
                 ..batch
@@ -91,22 +94,23 @@ pub(crate) fn answer(
         None => ResetCause::TooOld,
     };
     let (index, batch) = read.snapshot(cause, batch)?;
+    // A reset must wake the subscriber, even if the cluster's index has gone backwards.
     Some((index.max(waking_index), batch))
 }
 
-/// Returns why the rows that a subscriber has at the position `after` cannot be trusted, or `None`
+/// Returns why the rows that a subscriber has at `position` cannot be trusted, or `None`
 /// if they can. `scope` identifies this cluster and the subscriber's present permissions.
-fn reason_to_reset(view: &View, after: Position, scope: Scope) -> Option<ResetCause> {
-    let Some(old_scope) = after.scope else {
+fn reason_to_reset(view: &View, position: Position, scope: Scope) -> Option<ResetCause> {
+    let Some(old_scope) = position.scope else {
         // The subscriber sent only an index, without a cluster id or permissions to compare. So
         // just check that the index is not in the future.
-        return (after.index > view.index()).then_some(ResetCause::UnknownPosition);
+        return (position.index > view.index()).then_some(ResetCause::UnknownPosition);
     };
     if old_scope.cluster != scope.cluster {
         Some(ResetCause::UnknownPosition)
     } else if old_scope.permissions != scope.permissions {
         Some(ResetCause::Permissions)
-    } else if !has_passed_through(view, after) {
+    } else if !has_passed_through(view, position) {
         Some(ResetCause::TooOld)
     } else {
         None
@@ -120,6 +124,7 @@ fn reason_to_reset(view: &View, after: Position, scope: Scope) -> Option<ResetCa
 /// gets its id only in the entry after the empty one. So the empty entry would be sent with the
 /// wrong id, and would later look like a lost write.
 fn settled_index(view: &View) -> Index {
+    // An entry without a command has no timestamp, and so interrupts the clock of running time.
     let is_last_empty = view
         .system()
         .age_clock
@@ -161,6 +166,7 @@ fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     view.copies()
         .epochs_since(since)
         .chain(implied_epoch)
+        // For the first epoch, `epoch ^ first_epoch` is zero, so the result is `first_hash`.
         .map(move |epoch| first_hash ^ xor_of_words(epoch ^ first_epoch))
 }
 
@@ -200,7 +206,7 @@ struct FeedRead<'a> {
 impl FeedRead<'_> {
     /// If the subscriber is a client agent's cache, returns the data that it caches, such as one
     /// service or key prefix. Returns `None` for all other subscribers.
-    fn view_topic(&self) -> Option<&FeedTopic> {
+    fn cached_topic(&self) -> Option<&FeedTopic> {
         if self.query.is_for_view {
             self.query.topics.first()
         } else {
@@ -208,6 +214,8 @@ impl FeedRead<'_> {
         }
     }
 
+    /// True if no topic has changed after `since`. Unlike `is_known_unchanged`, this works for
+    /// every topic, but may have to run the topic's query.
     fn are_topics_unchanged(&self, since: Index) -> bool {
         self.query
             .topics
@@ -245,18 +253,22 @@ impl FeedRead<'_> {
         Some((index, filled))
     }
 
-    /// Fills `batch` with the recent changes to the subscribed rows that come after `after`.
-    fn changes(&self, after: Position, batch: Batch) -> (Index, Batch) {
+    /// Fills `batch` with the recent changes to the subscribed rows that come after `position`.
+    fn changes(&self, position: Position, batch: Batch) -> (Index, Batch) {
         let topics = &self.query.topics;
-        let is_for_view = self.query.is_for_view;
+        let is_for_cache = self.query.is_for_view;
         let journal = self.view.journal();
-        let since = after.whole_index();
+        // The last index of which the subscriber has every change. One write can make several.
+        let since = position.whole_index();
 
-        // Return early if none of the subscribed data has changed after `since`. The exception is a
-        // client agent's cache after tombstones were reaped. Reaping can change the
-        // `X-Consul-Index` of a prefix without any write, and the cache must learn the new value.
-        let is_reaped = is_for_view && journal.reaped > since;
-        if !is_reaped && topics.iter().all(|topic| self.is_quiet(topic, since)) {
+        // Reaping tombstones changes no row, but can raise the `X-Consul-Index` of a prefix. A
+        // client agent's cache reports that index, so it must learn the new value.
+        let cache_missed_reaping = is_for_cache && journal.reaped > since;
+        if !cache_missed_reaping
+            && topics
+                .iter()
+                .all(|topic| self.is_known_unchanged(topic, since))
+        {
             return (journal.turned, batch);
         }
 
@@ -264,7 +276,7 @@ impl FeedRead<'_> {
         // Set if any subscribed row has changed, even one that the ACL token may not read.
         let mut has_changed = false;
         let mut changes = Vec::new();
-        for change in journal.after(after, topics) {
+        for change in journal.after(position, topics) {
             let old_row = change.before.as_ref().filter(|row| self.follows(row));
             let new_row = change.after.as_ref().filter(|row| self.follows(row));
             has_changed |= old_row.is_some() || new_row.is_some();
@@ -276,7 +288,7 @@ impl FeedRead<'_> {
             }
             // A client agent's cache simply overwrites an updated row, so it does not need the old
             // one. It needs the old row only for a deletion, to know what to remove.
-            if is_for_view && new_row.is_some() {
+            if is_for_cache && new_row.is_some() {
                 old_row = None;
             }
             let visible = Change {
@@ -291,7 +303,7 @@ impl FeedRead<'_> {
         // The loop collected the changes newest first, but the subscriber needs them oldest first.
         changes.reverse();
 
-        let topic_index = match self.view_topic() {
+        let topic_index = match self.cached_topic() {
             Some(topic) if has_changed || self.may_index_move_alone(topic, since) => {
                 Some(self.index(topic))
             }
@@ -317,9 +329,9 @@ impl FeedRead<'_> {
         self.query.topics.iter().any(|topic| topic.has(row))
     }
 
-    /// True if `topic` has certainly not changed after `since`. This is a cheap check that reads no
-    /// rows, so it may return false for unchanged data.
-    fn is_quiet(&self, topic: &FeedTopic, since: Index) -> bool {
+    /// True if the catalog's indexes show that `topic` has not changed after `since`. This cheap
+    /// check reads no rows, so it is always false for other data, such as keys.
+    fn is_known_unchanged(&self, topic: &FeedTopic, since: Index) -> bool {
         self.view
             .indexes(&topic.query())
             .is_some_and(|indexes| indexes.answer <= since)
@@ -390,7 +402,7 @@ impl FeedRead<'_> {
 }
 
 /// Converts the answer to a query into the `Row` values that are sent to subscribers. Returns
-/// `None` for a kind of answer that cannot be subscribed to.
+/// `None` if the answer is not a list of such rows, for example `CatalogBody::TooCostly`.
 pub(super) fn rows_of(body: Body) -> Option<Vec<Row>> {
     Some(match body {
         Body::Kv(KvBody::Rows(rows)) => rows.into_iter().map(Row::Key).collect(),

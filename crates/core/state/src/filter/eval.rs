@@ -4,9 +4,9 @@
 //! (a path such as `Meta.env`) and tests the value at their end. As soon as the result is known, it
 //! is returned as `Err(EarlyAnswer(result))`, which stops serde. That is not a failure.
 //!
-//! A test of an absent value, such as a key that a map lacks, is true only if it is negated. The
-//! exception is `matches`, which is then true whether or not it is negated. Consul does the same,
-//! and clients rely on it. A field that a row omits counts as the empty value of its type.
+//! A value can be missing in two ways. An *omitted* field counts as the empty value of its type. An
+//! *absent* value, such as a key that a map lacks, follows `result_if_not_found`.
+//! Negation is applied once, at the end of the path. Lists and maps on the way pass the result on.
 
 use std::fmt::Display;
 
@@ -110,27 +110,32 @@ impl<'a> ValueTest<'a> {
 
     /// Returns the result of this comparison when nothing was found: either the selected value does
     /// not exist, or a whole list or map was searched without a hit.
-    fn result_if_absent(self) -> bool {
+    fn result_if_not_found(self) -> bool {
+        // Some element of the list had to pass the test, negated or not, and none did.
         if matches!(self.steps, [Step::Each, ..]) {
             return false;
         }
         match self.condition {
+            // The operators `matches` and `not matches` both accept an absent value. Consul does
+            // the same, and clients rely on it.
             Condition::Check(Check::Matches(_)) => true,
+            // No element was found, so `is empty` holds.
             Condition::Check(Check::Empty) => !self.negated,
+            // Any other test fails, so only its negation holds.
             _ => self.negated,
         }
     }
 
     /// Returns the result of the test for a field that the row omits. Such a field counts as the
     /// empty value of its type.
-    fn result_if_omitted(self) -> bool {
+    fn result_for_omitted_field(self) -> bool {
         let first_collection_step = self
             .steps
             .iter()
             .find(|step| !matches!(step, Step::Field(_)));
         match first_collection_step {
             Some(Step::Each) => false,
-            Some(_) => self.result_if_absent(),
+            Some(_) => self.result_if_not_found(),
             None => self.result_for_empty_value(),
         }
     }
@@ -164,11 +169,11 @@ impl<'a> ValueTest<'a> {
         match step {
             Step::Field(name) => match json.get(name) {
                 Some(field) => next.evaluate_json(field),
-                None => self.result_if_omitted(),
+                None => self.result_for_omitted_field(),
             },
             Step::Key(key) => match json.get(key) {
                 Some(value) => next.evaluate_json(value),
-                None => self.result_if_absent(),
+                None => self.result_if_not_found(),
             },
             Step::Each => match json.as_array() {
                 Some(elements) => elements.iter().any(|element| next.evaluate_json(element)),
@@ -263,7 +268,8 @@ impl<'a> Serializer for ValueTest<'a> {
     }
 
     fn serialize_none(self) -> Result<bool, EarlyAnswer> {
-        Ok(self.result_if_absent())
+        // An explicit `None` is absent. A field that serde skips goes to `skip_field` instead.
+        Ok(self.result_if_not_found())
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<bool, EarlyAnswer> {
@@ -271,7 +277,8 @@ impl<'a> Serializer for ValueTest<'a> {
     }
 
     fn serialize_unit(self) -> Result<bool, EarlyAnswer> {
-        Ok(self.result_if_omitted())
+        // A JSON `null` arrives here. It counts like a field that the JSON leaves out.
+        Ok(self.result_for_omitted_field())
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
@@ -341,13 +348,12 @@ impl<'a> Container<'a> {
     /// if that element decides it.
     fn check_element<T: Serialize + ?Sized>(&self, element: &T) -> Result<(), EarlyAnswer> {
         let test = self.test;
-        match test.condition {
-            Condition::Check(Check::Empty) => Err(EarlyAnswer(test.negated)),
-            Condition::Check(Check::Contains(wanted)) if self.is_string(wanted, element) => {
-                Err(EarlyAnswer(!test.negated))
-            }
-            _ => Ok(()),
-        }
+        let holds = match test.condition {
+            Condition::Check(Check::Empty) => false,
+            Condition::Check(Check::Contains(wanted)) if self.is_string(wanted, element) => true,
+            _ => return Ok(()),
+        };
+        Err(EarlyAnswer(holds != test.negated))
     }
 
     /// Returns true if `value` serialises to exactly the string `wanted`.
@@ -368,6 +374,7 @@ impl ser::SerializeSeq for Container<'_> {
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), EarlyAnswer> {
         match self.test.steps {
+            // One passing element is enough. Its result already includes any negation.
             [Step::Each, rest @ ..] if self.test.evaluate_nested(rest, element) => {
                 Err(EarlyAnswer(true))
             }
@@ -377,7 +384,7 @@ impl ser::SerializeSeq for Container<'_> {
     }
 
     fn end(self) -> Result<bool, EarlyAnswer> {
-        Ok(self.test.result_if_absent())
+        Ok(self.test.result_if_not_found())
     }
 }
 
@@ -388,6 +395,7 @@ impl ser::SerializeMap for Container<'_> {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), EarlyAnswer> {
         match self.test.steps {
             [Step::Key(wanted), ..] => self.is_wanted_key = self.is_string(wanted, key),
+            // A compiled path enters a map only by `Step::Key`. So here the path ends at the map.
             _ => self.check_element(key)?,
         }
         Ok(())
@@ -403,7 +411,7 @@ impl ser::SerializeMap for Container<'_> {
     }
 
     fn end(self) -> Result<bool, EarlyAnswer> {
-        Ok(self.test.result_if_absent())
+        Ok(self.test.result_if_not_found())
     }
 }
 
@@ -436,14 +444,14 @@ impl ser::SerializeStruct for Container<'_> {
     fn skip_field(&mut self, name: &'static str) -> Result<(), EarlyAnswer> {
         match self.test.steps {
             [Step::Field(wanted), ..] if *wanted == name => {
-                Err(EarlyAnswer(self.test.result_if_omitted()))
+                Err(EarlyAnswer(self.test.result_for_omitted_field()))
             }
             _ => Ok(()),
         }
     }
 
     fn end(self) -> Result<bool, EarlyAnswer> {
-        Ok(self.test.result_if_omitted())
+        Ok(self.test.result_for_omitted_field())
     }
 }
 

@@ -50,6 +50,7 @@ impl<'a> Groups<'a> {
             let only_batch = 0;
             batches.insert(only_batch, captures(&regex, text));
         } else if let Ok(parsed) = ast::parse::Parser::new().parse(&source) {
+            // Parsing always succeeds, because `compile` has just accepted the same source.
             let Ok(()) = ast::visit(
                 &parsed,
                 OpeningCollector {
@@ -71,12 +72,14 @@ impl<'a> Groups<'a> {
     /// # Errors
     /// Fails if the expression is too large when compiled, which does not depend on the string.
     pub fn get(&mut self, number: usize) -> Result<&'a str, FilterError> {
-        // To limit memory use, capture groups are extracted `BATCH_GROUPS` at a time. The first
-        // batch starts at group 1, and also provides group 0, the whole match.
+        // Batch 0 holds groups 1 to `BATCH_GROUPS`, and so on. Each batch's list starts with the
+        // whole match, so group 0 is found in batch 0 too.
         let batch = number.saturating_sub(1) / BATCH_GROUPS;
         let groups_before_batch = batch * BATCH_GROUPS;
-        let batch_has_openings = groups_before_batch < self.openings.len();
-        if batch_has_openings && !self.batches.contains_key(&batch) {
+        // This is false for a batch beyond the last group. It is also false if there is only one
+        // batch, which `new` has already stored.
+        let is_lazy_batch = groups_before_batch < self.openings.len();
+        if is_lazy_batch && !self.batches.contains_key(&batch) {
             // Allow three times the size limit that `new` has checked. `source_for` makes most
             // groups non-capturing, and an alternation (`a|b`) without captures is compiled in a
             // different form, which may be larger.

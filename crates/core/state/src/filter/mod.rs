@@ -113,7 +113,8 @@ impl Filter {
     /// for `value.name`.
     ///
     /// ACL binding rules need this for a claim that is missing. The claim must be absent in the
-    /// test `name in value`, but `value.name` must read as empty.
+    /// test `name in value`, but `value.name` must read as empty. So for length 1 they supply the
+    /// real claims, and otherwise a copy in which each missing claim is an empty string.
     pub fn matches_by_depth<'a, R: Serialize + 'a>(
         &self,
         row: impl Fn(usize) -> &'a R,

@@ -66,6 +66,9 @@ pub(super) fn parse(text: &str) -> Result<Expression, FilterError> {
 
 /// A backtracking parser with one method for each rule of the grammar. A method that returns `None`
 /// may have consumed input, so its caller rewinds the scanner before it tries an alternative.
+///
+/// Rewinding does not undo `record_error`: an error in an abandoned alternative still rejects the
+/// filter. Its arguments are the position, the rule name that the message shows, and the text.
 struct Parser<'a> {
     scanner: Scanner<'a>,
     /// How deeply the current position is nested in parentheses and negations.
@@ -82,7 +85,7 @@ impl Parser<'_> {
     }
 
     fn and(&mut self) -> Option<Expression> {
-        self.list("and", Parser::not, Expression::And)
+        self.list("and", Parser::operand, Expression::And)
     }
 
     /// Parses one or more operands separated by `keyword`. Several operands are joined with
@@ -118,7 +121,7 @@ impl Parser<'_> {
     }
 
     /// Parses a negation, an expression in parentheses, or a single comparison.
-    fn not(&mut self) -> Option<Expression> {
+    fn operand(&mut self) -> Option<Expression> {
         if self.limit_error.is_some() {
             return None;
         }
@@ -134,7 +137,7 @@ impl Parser<'_> {
         let at = self.scanner.position();
         let mut found = None;
         if self.scanner.eat("not") && self.scanner.eat_whitespace() {
-            found = self.not().map(|inner| Expression::Not(Box::new(inner)));
+            found = self.operand().map(|inner| Expression::Not(Box::new(inner)));
         }
         if found.is_none() {
             self.scanner.rewind(at);

@@ -86,6 +86,8 @@ impl Pattern {
             .build()
             .parse(&source);
         let one_per_class = |_: &Class| 1;
+        // Parsing cannot fail, because the same source has just compiled. If it did, the highest
+        // cost would keep the pattern from running.
         let elements = parsed.map_or(u64::MAX, |parsed| count_elements(&parsed, one_per_class));
         Ok(Pattern { regex, elements })
     }
@@ -116,6 +118,9 @@ impl Pattern {
             .and_then(|source| regex_syntax::parse(&source).ok());
         let states = parsed.map_or(0, |parsed| count_elements(&parsed, states_of_class));
         let bytes = usize::try_from(states.saturating_mul(STATE_BYTES)).unwrap_or(usize::MAX);
+        // `new` limits both the compiled size and the matching cache to `FILTER_REGEX_BYTES_MAX`.
+        // So the real memory stays within a small multiple of that, however many states were
+        // counted.
         FIXED_BYTES + bytes.min(3 * FILTER_REGEX_BYTES_MAX)
     }
 
@@ -231,11 +236,9 @@ fn count_elements(parsed: &Hir, class_weight: fn(&Class) -> u64) -> u64 {
         HirKind::Capture(capture) => elements(&capture.sub),
         HirKind::Repetition(repeated) => {
             // A repetition without an upper bound, such as `a{3,}`, counts with its lower bound.
-            let times = repeated
-                .max
-                .unwrap_or(repeated.min)
-                .max(repeated.min)
-                .max(1);
+            let bound = repeated.max.unwrap_or(repeated.min);
+            // The bound of `a*` is 0, but `a` is still compiled once.
+            let times = bound.max(1);
             elements(&repeated.sub).saturating_mul(times.into())
         }
         HirKind::Concat(parts) | HirKind::Alternation(parts) => {

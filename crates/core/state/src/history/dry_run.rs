@@ -37,12 +37,15 @@ impl DryRunRequest {
         }
     }
 
-    /// Returns the keys that the operation would change, or why it would be refused.
+    /// Returns the keys that an undo would change, or why the operation would be refused. A push is
+    /// only checked, because the request has no keys to write, so its list is always empty.
     pub(super) fn run(
         &self,
         tables: &Tables,
         current_index: Index,
     ) -> Result<Vec<KeyDiff>, Refusal> {
+        // These requests test the rules for undos and pushes, which apply only from `LEVEL_SAFETY`
+        // on. A single KV command can be simulated at any level.
         if !tables.has_safety_rules() {
             return Err(Refusal::Level {
                 have: tables.system.level.0,

@@ -102,12 +102,16 @@ impl Group {
 
     /// Sorts the keys by the log index of their oldest change, instead of by its wall-clock time. A
     /// wrong clock then cannot affect which changes are dropped first.
+    ///
+    /// The switch happens once, when all servers support it (`LEVEL_EXPIRY`).
     pub fn order_by_index(&mut self) {
         self.changed.order_by_index();
         self.created.order_by_index();
     }
 
     /// Returns the time, the index and the key of the oldest KV change that `self` holds.
+    ///
+    /// After `order_by_index` the time is always 0, so the comparison goes by index.
     pub fn oldest(&self) -> Option<Age<'_>> {
         let changed = self.changed.first().map(|(age, _)| age);
         let created = self.created.first().map(|(age, _)| age);
@@ -193,10 +197,12 @@ pub(super) fn creation_of(row: &KvRow) -> KeyHistory<'_> {
 pub(super) fn first_change(row: &KvRow) -> Option<Change> {
     row.creation.0.get().map(|creation| Change {
         index: row.modify_index,
+        // No earlier change is known, which index 0 stands for.
         previous: Index(0),
         wall_ms: creation.wall_ms,
         by: creation.by.clone(),
         before: PreviousState::Absent,
+        // A change is quick if it follows an earlier one within a second.
         is_quick: false,
     })
 }

@@ -3,6 +3,8 @@
 //!
 //! The history is complete only after an index called its *floor*. Below the floor, changes may be
 //! missing, so a question about an older index fails unless the remaining changes settle it.
+//!
+//! A *rule* sets the limits for a key prefix. A limit of 0 changes turns the history off.
 
 use std::sync::Arc;
 
@@ -52,25 +54,28 @@ pub(super) fn diff(
     to: Option<Index>,
     is_visible: Visible<'_>,
 ) -> Result<Vec<KeyDiff>, HistoryError> {
-    let rows_at_from = changed_after(tables, target, from, is_visible)?;
-    let rows_at_to = match to {
+    let changed_since_from = changed_after(tables, target, from, is_visible)?;
+    let changed_since_to = match to {
         Some(to) => changed_after(tables, target, to, is_visible)?,
         None => SortedMap::new(),
     };
 
-    let keys = rows_at_from.keys().chain(
-        rows_at_to
+    let keys = changed_since_from.keys().chain(
+        changed_since_to
             .keys()
-            .filter(|key| !rows_at_from.contains_key(*key)),
+            .filter(|key| !changed_since_from.contains_key(*key)),
     );
     let mut differences = Vec::new();
     for name in keys {
         let key = Key::from(*name);
-        // `rows_at_from` and `rows_at_to` hold only the keys that have changed since `from` and
-        // `to` respectively. For any other key, the current row is still the right one.
+        // A key that is missing from a map has not changed since that index, so its current row
+        // applies.
         let present = || tables.kv.get(&key).cloned();
-        let before = rows_at_from.get(name).cloned().unwrap_or_else(present);
-        let after = rows_at_to.get(name).cloned().unwrap_or_else(present);
+        let before = changed_since_from
+            .get(name)
+            .cloned()
+            .unwrap_or_else(present);
+        let after = changed_since_to.get(name).cloned().unwrap_or_else(present);
         if !is_same(before.as_ref(), after.as_ref()) {
             differences.push(KeyDiff { key, before, after });
         }
@@ -105,7 +110,8 @@ fn changed_after<'a>(
     index: Index,
     is_visible: Visible<'_>,
 ) -> Result<SortedMap<&'a [u8], Option<Arc<KvRow>>>, HistoryError> {
-    if history.rule_of(&target.key.0).limits.changes == 0 {
+    let is_off = history.rule_of(&target.key.0).limits.changes == 0;
+    if is_off {
         return Err(HistoryError::Off {
             target: target.key.clone(),
         });
@@ -129,34 +135,34 @@ fn changed_after<'a>(
         floor,
     };
     let mut changed = SortedMap::new();
-    // Becomes true once the state of some key at `index` is known. A query for a single key can
-    // then be answered, even if other changes from that time have been dropped.
-    let mut is_state_known = false;
+    let mut has_found_history = false;
     let key_histories = history.of(kv, target);
     for key_history in key_histories.filter(|key_history| is_visible(key_history.key)) {
+        has_found_history = true;
         let next = key_history
             .changes
             .iter()
             .find(|change| change.index > index);
         let Some(next) = next else {
-            is_state_known = true;
             continue;
         };
-        // `next.previous` is the index of the key's change before `next`, or 0 if that is unknown.
-        let is_previous_unknown = next.previous.0 == 0;
-        let row = match &next.before {
-            // `next` is the key's first change after `index`. The value that it overwrote was
-            // written at or before `index`, so that is the value we want.
+        let overwritten = &next.before;
+        // This is the index of the key's change before `next`, or 0 if that is unknown.
+        let previous_index = next.previous;
+        let has_dropped_change = previous_index > index;
+        let may_have_dropped_change = previous_index == Index(0) && index < floor;
+        let row = match overwritten {
+            // The overwritten row already existed at `index`, so no change can lie in between.
             PreviousState::Row(row) if row.modify_index <= index => Some(row.clone()),
-            // The key also changed between `index` and the change `next`, but that record has been
-            // dropped. So its value at `index` is unknown.
-            _ if next.previous > index => {
+            _ if has_dropped_change => {
                 return Err(HistoryError::ValueDropped {
                     key: key_history.key.into(),
                     index,
                 });
             }
-            _ if is_previous_unknown && index < floor => return Err(too_old()),
+            _ if may_have_dropped_change => return Err(too_old()),
+            // The row was written after `index`, but no change is missing. So that write kept the
+            // value and the flags, as taking a lock can.
             PreviousState::Row(row) => Some(row.clone()),
             PreviousState::Absent => None,
             PreviousState::Purged => {
@@ -165,16 +171,17 @@ fn changed_after<'a>(
                 });
             }
         };
-        is_state_known = true;
         changed.insert(key_history.key, row);
     }
 
-    is_state_known |= kv
-        .get(&target.key)
-        .is_some_and(|row| row.modify_index <= index);
+    // A single key is settled by its own history, or by a row that is older than `index`.
+    let is_single_key_known = has_found_history
+        || kv
+            .get(&target.key)
+            .is_some_and(|row| row.modify_index <= index);
     // The history is complete only after the index `floor`. A key that was deleted before then may
     // have left no trace, so the result for an older index could lack keys.
-    let may_miss_keys = target.is_prefix || !is_state_known;
+    let may_miss_keys = target.is_prefix || !is_single_key_known;
     if index < floor && may_miss_keys {
         return Err(too_old());
     }
@@ -184,9 +191,11 @@ fn changed_after<'a>(
 /// Returns the index after which no key under `target` is missing from the KV history. If a key has
 /// changed after this index, at least its last change is still recorded.
 fn floor_of(history: &HistoryTables, target: &KeyOrPrefix) -> Index {
+    // Each group holds the rule of one prefix, with that rule's floor.
     let rules = history.groups.iter().map(|group| &group.rule);
     let nested_rules = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);
 
+    // A gap keeps the floor of a rule that has been removed.
     let gap_floors = history
         .gaps
         .iter()

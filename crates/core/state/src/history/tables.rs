@@ -2,9 +2,10 @@
 //!
 //! A *rule* sets the retention limits for a key prefix, and the longest matching prefix applies.
 //! Each rule has a *group*, which orders its keys by age, and a *floor*: the index up to which
-//! their history may be incomplete. A key's history has one of two forms. Usually it is a *list* of
-//! changes. If the key was written only once, it is a *creation note* (time and author) in the
-//! key's own row. A note is never erased: it counts only while the group holds the row.
+//! their history may be incomplete. A *gap* keeps the floor of a removed rule.
+//! A key's history is usually a *list* of changes. If the key was written only once, it is a
+//! *creation note* (time and author) in the key's own row. A note is never erased: it is *live*
+//! only while the group holds the row among its `created` rows.
 //!
 //! Invariant: what is dropped depends only on the rows and the entry, so all servers drop the same.
 
@@ -58,11 +59,11 @@ pub(crate) struct HistoryTables {
     pub(super) restores: Arc<Vec<(Index, Index)>>,
     /// The authorship of the last change. Consecutive changes by one author share this allocation.
     last_by: Option<Arc<Authorship>>,
-    /// Speeds up scans of the history. The row of a new key stores who created it and when, and
-    /// keeps that data even after the history has dropped the event. So a scan must normally check
-    /// in `groups` whether the event was dropped.
+    /// Speeds up scans. If a current row is newer than this index, its creation note is certainly
+    /// live, so a scan need not look the row up in `groups`.
     ///
-    /// For rows written after this index, no such event has been dropped, so the check is skipped.
+    /// The index must rise whenever a current row's note stops being live. A replaced row does not
+    /// matter, because scans never see it.
     notes_dropped_through: Index,
     /// True if old changes are dropped in the order of their log indexes, and false if in the order
     /// of their wall-clock times. It becomes true once all servers support that (`LEVEL_EXPIRY`).
@@ -129,6 +130,7 @@ impl HistoryTables {
             let Some(key) = before.as_ref().or(after.as_ref()).map(|row| row.key()) else {
                 continue;
             };
+            // The old row is gone even if the value is the same, so move its note to a list first.
             if let Some(row) = before {
                 self.convert_to_list(row);
             }
@@ -145,6 +147,7 @@ impl HistoryTables {
             if last.is_some_and(|last| last.index == index) {
                 continue;
             }
+            // Index 0 means that no earlier change is known.
             let previous = last.map(|last| last.index).unwrap_or_default();
             let is_quick =
                 last.is_some_and(|last| pause_ms(last.wall_ms, wall_ms, has_age_clock) < QUICK_MS);
@@ -228,6 +231,7 @@ impl HistoryTables {
         let Some((_, index, key)) = group.oldest() else {
             return;
         };
+        // `oldest_created` returns a row only if its note is the oldest change of the whole group.
         if let Some(row) = group.oldest_created() {
             group.remove_created(&row);
             self.notes_dropped_through = self.notes_dropped_through.max(index);
@@ -270,6 +274,8 @@ impl HistoryTables {
                 return;
             }
         }
+        // The current row can have a note that does not match `changes`, for example while a backup
+        // is loaded. The list replaces that note, so scans must stop trusting it.
         if let Some(row) = row.filter(|row| has_creation_note(row)) {
             self.notes_dropped_through = self.notes_dropped_through.max(row.modify_index);
             self.convert_to_list(row);
@@ -352,14 +358,14 @@ impl HistoryTables {
     ) -> impl Iterator<Item = KeyHistory<'a>> {
         let mut lists = self.lists(target).peekable();
         let noted = target.rows(kv).filter(|row| has_creation_note(row));
-        let mut created = noted
+        let mut live_notes = noted
             .filter(|row| row.modify_index > self.notes_dropped_through || self.has_live_note(row))
             .peekable();
         // Both iterators are sorted by key, so they are merged.
         std::iter::from_fn(move || {
-            let next_created =
-                created.next_if(|row| lists.peek().is_none_or(|list| *row.key() < *list.key));
-            match next_created {
+            let next_noted =
+                live_notes.next_if(|row| lists.peek().is_none_or(|list| *row.key() < *list.key));
+            match next_noted {
                 Some(row) => Some(creation_of(row)),
                 None => lists.next().map(ChangeList::history),
             }
@@ -490,7 +496,7 @@ impl HistoryTables {
         // histories here, and insert them again below.
         let target = KeyOrPrefix::prefix(prefix.clone());
         let moved_lists = self.take_lists(&target, &earlier.prefix);
-        let moved_rows = self.take_noted_rows(&target, prefix);
+        let moved_rows = self.take_noted_rows(&target, &earlier.prefix);
 
         let limits = match limits {
             None if prefix.is_empty() => Some(Limits::default()),
@@ -546,12 +552,10 @@ impl HistoryTables {
         lists
     }
 
-    /// Removes from the history the keys that match `target` and were written only once, and
-    /// returns their rows. A key is included only if it gets its retention limits from the same
-    /// configured prefix as `prefix` does.
-    fn take_noted_rows(&mut self, target: &KeyOrPrefix, prefix: &Key) -> Vec<Arc<KvRow>> {
+    /// Like `take_lists`, but removes and returns the rows whose history is a creation note.
+    fn take_noted_rows(&mut self, target: &KeyOrPrefix, rule_prefix: &Key) -> Vec<Arc<KvRow>> {
         let mut rows: Vec<Arc<KvRow>> = Vec::new();
-        if let Some(group) = group_of(&mut self.groups, &prefix.0) {
+        if let Some(group) = group_of(&mut self.groups, &rule_prefix.0) {
             rows.extend(group.created().filter(|row| target.has(row.key())).cloned());
             for row in &rows {
                 group.remove_created(row);

@@ -3,6 +3,7 @@
 //! A search first picks the keys that can have the newest versions: from the journal of recent
 //! changes if possible, and otherwise by scanning the history. It then rebuilds their versions from
 //! the recorded changes. A change stores the value that it replaced, not the one that it wrote.
+//! A version reuses the type `PreviousState` for its value, even if that is the current value.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -23,12 +24,17 @@ use crate::store::Tables;
 pub const VERSIONS_MAX: usize = tribune_api::push::PUSH_KEYS_MAX;
 /// A list of versions is cut off before the total size of its values exceeds this limit.
 const VALUES_BYTES_MAX: usize = 16 << 20;
+/// The value of a version until the key's next change or its current row supplies the real one. It
+/// stays if the history has dropped that next change.
+const VALUE_UNKNOWN: PreviousState = PreviousState::Purged;
 
 /// A search for at most `limit` versions whose index is between `after` and `before`, exclusive.
 pub(super) struct Search<'a> {
     pub tables: &'a Tables,
     pub target: &'a KeyOrPrefix,
+    /// The lower bound, or 0 for none.
     pub after: Index,
+    /// The upper bound. In a change, by contrast, `before` and `after` are the old and new row.
     pub before: Index,
     pub limit: usize,
     pub is_visible: Visible<'a>,
@@ -36,7 +42,7 @@ pub(super) struct Search<'a> {
 
 impl<'a> Search<'a> {
     /// Returns the matching versions, newest first. `now` is the index of the present state.
-    pub fn versions(&self, journal: &FeedJournal, now: Index, has_values: bool) -> Vec<Version> {
+    pub fn versions(&self, journal: &FeedJournal, now: Index, wants_values: bool) -> Vec<Version> {
         let Search {
             tables,
             target,
@@ -52,7 +58,8 @@ impl<'a> Search<'a> {
             .iter()
             .flat_map(|history| versions_of(tables, history))
             .collect();
-        // A single key without a history still has its present version.
+        // A single key without a history still has its present version. No `is_visible` is needed:
+        // `may_ask_history` has refused the query unless the caller may read this key.
         if !target.is_prefix
             && histories.is_empty()
             && let Some(row) = tables.kv.get(&target.key)
@@ -68,7 +75,7 @@ impl<'a> Search<'a> {
         versions.retain(|version| after < version.index && version.index < before);
         versions.order_by(|a, b| b.index.cmp(&a.index).then_with(|| a.key.cmp(&b.key)));
         versions.truncate(limit);
-        limit_values(&mut versions, has_values);
+        limit_values(&mut versions, wants_values);
         versions
     }
 
@@ -83,6 +90,8 @@ impl<'a> Search<'a> {
     fn recent_keys(&self, journal: &FeedJournal, now: Index) -> Option<Vec<KeyHistory<'a>>> {
         let covers_all_keys = self.target.key.is_empty();
         let has_lower_bound = self.after > Index(0);
+        // Without a lower bound, the journal usually suffices only if it holds `limit` matching
+        // keys. That is less likely under a prefix than among all keys.
         let is_worthwhile = self.target.is_prefix && (covers_all_keys || has_lower_bound);
         let includes_newest = now < self.before;
         if !is_worthwhile || !includes_newest {
@@ -94,6 +103,8 @@ impl<'a> Search<'a> {
         let mut oldest_found = now;
         // The journal yields the newest change first.
         for change in journal.after(position, &[FeedTopic::Prefix(self.target.key.clone())]) {
+            // Each key found has a version at `oldest_found` or later, so older changes cannot make
+            // the list. A change at that same index still can, because ties are ordered by key.
             if found.len() >= self.limit && change.index < oldest_found {
                 return Some(found.into_values().collect());
             }
@@ -107,6 +118,8 @@ impl<'a> Search<'a> {
             let Some(history) = self.tables.history.get(key, self.tables.kv.find(key)) else {
                 continue;
             };
+            // Count each key once, at its newest version. The journal also has writes that made no
+            // version, because they kept the value.
             let is_last_change = history
                 .changes
                 .last()
@@ -154,13 +167,13 @@ impl<'a> Search<'a> {
     }
 }
 
-/// If `has_values` is true, truncates `versions` so that their values total at most
+/// If `wants_values` is true, truncates `versions` so that their values total at most
 /// `VALUES_BYTES_MAX` bytes. If it is false, keeps all versions but removes their values.
-fn limit_values(versions: &mut Vec<Version>, has_values: bool) {
+fn limit_values(versions: &mut Vec<Version>, wants_values: bool) {
     let mut total_bytes = 0;
     versions.retain_mut(|version| {
         if let PreviousState::Row(row) = &mut version.value {
-            if !has_values {
+            if !wants_values {
                 *row = Arc::new(row.without_value());
             }
             total_bytes += row.value().len();
@@ -219,9 +232,7 @@ fn versions_of(tables: &Tables, history: &KeyHistory<'_>) -> Vec<Version> {
             key: key.clone(),
             index,
             made,
-            // A placeholder, because a change does not store the value that it wrote. The value is
-            // filled in later if it is known, from the key's next change or from its current row.
-            value: PreviousState::Purged,
+            value: VALUE_UNKNOWN,
         });
     }
     if let Some(last) = versions.last_mut() {

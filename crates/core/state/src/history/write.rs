@@ -83,8 +83,9 @@ fn try_apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Result<usize,
             history.set_rule(writer.index, prefix, *limits);
             // The new limits may forbid keeping old values of some keys. The stored error message
             // of a failed KV rollout may quote one of those values, so erase the affected messages.
-            let purged_target = None;
-            errors::purge(writer.tables, purged_target);
+            // `purge` always covers the keys whose history is off. Its argument only adds more.
+            let further_keys = None;
+            errors::purge(writer.tables, further_keys);
             Ok(0)
         }
     }
@@ -103,6 +104,7 @@ pub(super) fn undo(
     let tables = &*writer.tables;
     rules::require_no_rollout(tables, target)?;
     if let Some(cas) = cas {
+        // An undo never writes a key whose history is off, so changes to such keys do not matter.
         require_unchanged(target, tables, cas, |key| !tables.history.is_off(key))?;
     }
 
@@ -137,8 +139,8 @@ pub(super) fn undo(
         };
         differences.retain(|difference| !is_held(difference) && !was_held(difference));
     } else if tables.has_lock_rule() && differences.iter().any(is_held) {
-        // Refuse to reset a key that is held as a lock. Older versions of Tribune allowed that, so
-        // `has_lock_rule` enables this check only once all servers support it.
+        // Refuse to reset a key that is held as a lock. Older versions of Tribune allowed that for
+        // a single key, so `has_lock_rule` enables this check only once all servers support it.
         let key = target.key.to_string();
         return Err(Refusal::Conflict(format!(
             "{key:?} is a held lock, which no undo changes"
