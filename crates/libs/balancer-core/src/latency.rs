@@ -108,8 +108,10 @@ fn percentile(counts: &[u64; BUCKETS], percent: u64) -> Duration {
     Duration::ZERO
 }
 
-/// Returns the histogram bucket for a response time. Up to 8 µs, each microsecond has its own
+/// Returns the histogram bucket for a response time. Below 16 µs, each microsecond has its own
 /// bucket. Above that, each doubling of the time is divided into eight buckets.
+///
+/// For example, 40 µs has 2 doublings and a width of 4 µs, so its bucket is 2 * 8 + 40 / 4 = 26.
 fn bucket_of(time: Duration) -> usize {
     let us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     // How often the width of the buckets has doubled, from 1 µs, by the time they reach `us`.
@@ -119,7 +121,8 @@ fn bucket_of(time: Duration) -> usize {
     usize::try_from(bucket).unwrap_or(BUCKETS).min(BUCKETS - 1)
 }
 
-/// Returns the exclusive upper bound of a histogram bucket.
+/// Returns the exclusive upper bound of a histogram bucket. For example, bucket 26 ends at (27 - 2
+/// * 8) * 4 µs = 44 µs.
 fn end_of(bucket: usize) -> Duration {
     // A bucket ends where the next one starts, so invert `bucket_of` for the next one.
     let next_bucket = u64::try_from(bucket).unwrap_or_default() + 1;

@@ -42,9 +42,12 @@ pub enum Reader {
 pub struct RequestLines {
     reader: Reader,
     /// True right after an `Expect` header that would make hyper send `100 Continue` by itself.
-    has_expect: bool,
+    /// `inspect_header` sets this, and `encode` then appends an empty `Expect` header and clears
+    /// it.
+    owes_empty_expect: bool,
     state: ParserState,
-    /// The state to enter at the end of the current request's headers.
+    /// The state to enter at the end of the current request's headers. It is `RequestLine` until a
+    /// header announces a body or another protocol, because the next request then follows directly.
     after_headers: ParserState,
     /// The start of a line whose end has not arrived yet.
     partial_line: Vec<u8>,
@@ -84,8 +87,8 @@ impl RequestLines {
             }
 
             self.advance(part);
-            if self.has_expect {
-                self.has_expect = false;
+            if self.owes_empty_expect {
+                self.owes_empty_expect = false;
                 // hyper only looks at the last `Expect` header, so adding an empty one stops it
                 // from sending `100 Continue` by itself.
                 let encoded = encoded.get_or_insert_with(|| copy_up_to(part_end));
@@ -193,7 +196,7 @@ impl RequestLines {
         }
         let value_of = |name: &[u8]| header_value(line, name, is_truncated);
         let is_proxy = self.reader == Reader::Proxy;
-        self.has_expect = is_proxy
+        self.owes_empty_expect = is_proxy
             && value_of(b"expect:")
                 .is_some_and(|value| value.eq_ignore_ascii_case(b"100-continue"));
         if self.after_headers == ParserState::OtherProtocol {
@@ -202,7 +205,8 @@ impl RequestLines {
 
         if let Some(length) = value_of(b"content-length:") {
             // An earlier header that has set the framing, such as chunked coding, takes precedence.
-            if self.after_headers == ParserState::RequestLine {
+            let has_no_body_yet = self.after_headers == ParserState::RequestLine;
+            if has_no_body_yet {
                 self.after_headers = match parse_number(length, 10) {
                     Some(0) => ParserState::RequestLine,
                     Some(length) => ParserState::Body(length),
@@ -283,6 +287,9 @@ fn starts_with_ignore_case(bytes: &[u8], prefix: &[u8]) -> bool {
 
 /// Returns the value in a header line if the line starts with `name`, which includes the colon.
 /// The value of a truncated line is unknown, and is returned as `?`.
+///
+/// `?` matches no valid value. As a length or a coding, it makes the framing `Unknown`. As an
+/// upgrade, it counts as a switch of protocols. As an `Expect` value, it is ignored.
 #[inline]
 fn header_value<'a>(line: &'a [u8], name: &[u8], is_truncated: bool) -> Option<&'a [u8]> {
     let (line_name, value) = line.split_at_checked(name.len())?;

@@ -63,16 +63,21 @@ pub fn destination<'a>(
     }
 
     let normalized = path::normalized(sent_path);
-    let service = path::in_all_readings(&normalized, service_for).ok_or(RouteError::Ambiguous)?;
+    // Applications interpret some paths differently, for example those with `%2F` or `;`. All of
+    // these readings must agree, even if they agree that no service matches (`None`).
+    let matched_service =
+        path::in_all_readings(&normalized, service_for).ok_or(RouteError::Ambiguous)?;
+    // Forward the path as it was sent if normalizing changes at most its escapes, and not its
+    // service.
     let can_keep_path = normalized == sent_path
-        || (!path::has_dots(sent_path) && service_for(sent_path) == service);
+        || (!path::has_dots(sent_path) && service_for(sent_path) == matched_service);
     let path = if can_keep_path {
         None
     } else {
         Some(normalized.into_owned())
     };
     Ok(Destination {
-        service: service.ok_or(RouteError::NoService)?,
+        service: matched_service.ok_or(RouteError::NoService)?,
         path,
     })
 }

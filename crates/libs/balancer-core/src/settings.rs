@@ -28,8 +28,8 @@ pub struct LoadBalancer {
     pub datacenter: String,
     /// Rules that send requests to other services, by host and path.
     pub routes: Vec<Route>,
-    /// Selects only instances that have all of these tags. Neither `tags` nor `filter` applies to
-    /// the services of `routes`.
+    /// Selects only instances that have all of these tags. `tags` and `filter` apply to `service`,
+    /// and not to other services in `routes`. If `service` is `*`, they apply to all services.
     pub tags: Vec<String>,
     /// Selects only instances that match this filter expression.
     pub filter: String,
@@ -302,13 +302,14 @@ impl LoadBalancer {
 
 /// Refuses the timeouts in a configuration block that lack a unit.
 fn check_timeout_units(block: &Value) -> Result<(), SettingsError> {
+    // `request_timeout` always needs a unit, unless it is 0.
     if let Some(time) = block.get("request_timeout")
         && parse_duration(time).is_none()
     {
         return Err(SettingsError::Limit("request_timeout", LimitError::Time));
     }
-    // These two timeouts accept a bare number of nanoseconds, but a value below a millisecond was
-    // almost certainly meant as seconds.
+    // These two timeouts accept a bare number of nanoseconds, so that existing configurations keep
+    // working. But a value below a millisecond was almost certainly meant as seconds.
     for name in ["connect_timeout", "response_timeout"] {
         let nanos = block.get(name).and_then(Value::as_u64);
         if nanos.is_some_and(|nanos| (1..NANOS_PER_MILLISECOND).contains(&nanos)) {
@@ -349,6 +350,8 @@ fn block_error(error: &serde_json::Error) -> SettingsError {
         .chain(Limits::count_names())
         .map(|name| format!("`{name}`, "))
         .collect();
+    // serde's text is "unknown field `x`, expected one of `listen`, ...", because `listen` is the
+    // first field. Any other error stays unchanged.
     let message = error
         .to_string()
         .replace("one of `listen`", &format!("one of {names}`listen`"));

@@ -82,6 +82,9 @@ impl Instance {
 
     /// Returns true if the instance may be healthy despite its critical checks, because its agent
     /// is merely unreachable, or has just started and not run the checks yet.
+    ///
+    /// Each critical check must be either the agent's own check, or one that has not run yet. So a
+    /// row without critical checks gives true as well.
     pub fn is_unchecked(row: &CheckServiceNode) -> bool {
         let mut critical = row
             .checks
@@ -367,10 +370,10 @@ impl Target {
             .unwrap_or_else(PoisonError::into_inner) = reason;
     }
 
-    /// Reports the state and the statistics of the instance. `out` explains why the instance
-    /// receives no requests, and is empty if it does receive them. If the instance is ejected, or
-    /// has `open_max` requests in progress, the report gives that reason instead of `out`.
-    pub fn status(&self, open_max: u32, now: Duration, out: &str) -> BalancedInstance {
+    /// Reports the state and the statistics of the instance. The report's `out` says why the
+    /// instance receives no requests, and is empty if it does receive them. It names an ejection,
+    /// or the limit `open_max`, or else `other_reason`, which may be empty.
+    pub fn status(&self, open_max: u32, now: Duration, other_reason: &str) -> BalancedInstance {
         let statistics = &self.statistics;
         let retry_in_ms = statistics
             .ejected_until_ms
@@ -389,9 +392,11 @@ impl Target {
         } else if self.open() >= open_max {
             "it has reached max_requests".to_owned()
         } else {
-            out.to_owned()
+            other_reason.to_owned()
         };
         let [p50, p99] = statistics.latencies.p50_and_p99(now).map(Into::into);
+        // A `Target` does not know whether a check is critical. For such an instance,
+        // `Selection::status` fills in `out_for` itself.
         let is_drained_out = self.instance.is_drained && !out.is_empty();
         let out_for = if is_ejected || is_drained_out {
             self.out_for(now)

@@ -2,8 +2,11 @@
 //!
 //! A request is an encoded `AgentWork` message, sent over the `ServerLink`. Before that,
 //! `check_rate` applies the agent's rate limit, and `admit` limits the bytes of pending requests.
-//! The `RequestKind` decides whether a request waits for a server, and whether it may be repeated.
 //! `ClusterError::UnknownRequest` stands for a request or reply that the other side does not know.
+//! `with_token` repeats a request anonymously if the server is too old to know ACL tokens.
+//!
+//! Each request has a `RequestKind`. `Stale` and `Sync` fail at once if no server is reachable,
+//! while the others wait. `Once` is never sent twice. `Read` is any request that is safe to repeat.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,6 +100,8 @@ async fn send_signal(
 
 /// Begins an export of the state on a server, and returns its head and a stream of its parts. Each
 /// part is a request of its own, and a random id tells the server which export it belongs to.
+///
+/// These requests do not pass `admit`. They are small, and only one is pending at a time.
 async fn export(
     link: Arc<ServerLink>,
     read: &Read,
@@ -213,24 +218,27 @@ impl Cluster for ClientAgent {
     fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome> {
         Box::pin(async move {
             let send = |write| write_command(&self.link, command.clone(), write, AgentWork::Write);
-            // `write.note` holds the writer's address and reason. Servers with older versions of
-            // Tribune cannot decode it, and answer `UnknownRequest`, so the write is then sent
-            // again without the note. `outcome` starts as that error, so that a write that has no
-            // note goes straight to the second send.
-            let mut outcome = Err(ClusterError::UnknownRequest);
-            if write.note.is_some() {
-                outcome = send(write.clone()).await;
-            }
-            if outcome == Err(ClusterError::UnknownRequest) {
-                let without_note = |caller| {
-                    send(Write {
-                        caller,
-                        note: None,
-                        ..write.clone()
-                    })
-                };
-                outcome = self.link.with_token(&write.caller, without_note).await;
-            }
+            // `write.note` holds the writer's address and reason. An older server cannot decode it,
+            // and answers `UnknownRequest`. The write is then sent again without the note. That
+            // second send also deals with a server that cannot decode the token.
+            let outcome_with_note = if write.note.is_some() {
+                Some(send(write.clone()).await)
+            } else {
+                None
+            };
+            let outcome = match outcome_with_note {
+                None | Some(Err(ClusterError::UnknownRequest)) => {
+                    let without_note = |caller| {
+                        send(Write {
+                            caller,
+                            note: None,
+                            ..write.clone()
+                        })
+                    };
+                    self.link.with_token(&write.caller, without_note).await
+                }
+                Some(outcome) => outcome,
+            };
             if matches!(command, Command::Acl(AclCommand::Delete(AclKind::Token, _))) {
                 // The caller may have deleted its own token, so drop its cached permissions.
                 self.store.lock().cache.permissions.forget(&write.caller);
@@ -279,7 +287,9 @@ impl Cluster for ClientAgent {
             let kind = request_kind(&call);
             let is_internal = matches!(call, ServerCall::Datacenters | ServerCall::NameConflicts);
             self.link.check_rate(!is_internal)?;
+            // `with_token` would not help here, because a server that knows `Call` knows tokens.
             let work = agent_message::encode(&AgentWork::Call(caller, call));
+            // The priority only sets how full the queue may be. `Write` may use all of it.
             self.link.admit(Priority::Write, work.len())?;
             match self.link.request_reply(kind, work.into()).await?.as_ref() {
                 Reply::Called(outcome) => Ok(outcome.clone()),
@@ -306,6 +316,7 @@ impl Cluster for ClientAgent {
 
 impl ClusterStatus for ClientAgent {
     fn position(&self) -> u64 {
+        // `seen_at` is not a time, but the highest Raft log position that a server has reported.
         self.link.state().contact.seen_at
     }
 
@@ -314,6 +325,8 @@ impl ClusterStatus for ClientAgent {
     }
 
     fn is_superseded(&self) -> bool {
+        // During a migration, Consul's servers share the gossip pool. If they can elect a leader,
+        // they may be accepting writes instead of this cluster.
         self.link.dialer.own_cluster.borrow().consul_quorum == ConsulQuorum::Electable
     }
 

@@ -94,6 +94,8 @@ impl Memory for AgentMemory {
         list_services()
     }
 
+    /// Returns a number that changes whenever the answer to `query` may have changed. It is only
+    /// good for that comparison, and is not a Raft index.
     fn index(&self, query: &Query) -> Option<Index> {
         match self.find(query)? {
             CachedDnsAnswer::View(found) => Some(Index(found.version)),
@@ -130,6 +132,9 @@ async fn follow(reader: Arc<Reader>, key: (Query, Caller), wait_max: Duration) {
         let permissions = store.permissions(caller, Consistency::Stale).await.ok();
         let is_denied = matches!(result, Err(ClusterError::Denied(_)));
         let answer = result.as_ref().ok().map(|shared| shared.answer().clone());
+        // `update` stores the answer. If the read has failed, the old answer stays, unless the
+        // token was denied or its changed permissions forbid that. `None` means that the query is
+        // no longer used.
         next_index = store.step(|state, context| {
             state.dns.update(
                 &state.cache,

@@ -59,8 +59,8 @@ impl fmt::Debug for Federation {
 /// that runs it.
 struct Link {
     agent: Arc<ClientAgent>,
-    /// Sends the current addresses of the remote datacenter's servers to the client in the `agent`
-    /// field.
+    /// Sends the current addresses of the remote datacenter's servers to `agent`. From the view of
+    /// that client, they are its own cluster, hence the type.
     servers: watch::Sender<OwnCluster>,
     used_at: Instant,
     _task: AbortOnDropHandle<()>,
@@ -184,9 +184,11 @@ impl Federation {
         };
         let (datacenters, conflicts) =
             tokio::join!(ask(ServerCall::Datacenters), ask(ServerCall::NameConflicts));
+        // The outer `Result` is the timeout, and the inner one is the server's reply.
         match conflicts {
             Ok(Ok(CallOutcome::NameConflicts(latest))) => list.conflicts = latest.into(),
             Ok(Err(ClusterError::UnknownRequest)) => list.conflicts = Arc::default(),
+            // After a timeout or any other error, the old conflicts stay.
             _ => {}
         }
         match datacenters {
@@ -200,6 +202,7 @@ impl Federation {
                 list.datacenters = Arc::default();
                 list.is_current = true;
             }
+            // After a timeout or any other error, the old datacenters stay.
             _ => list.is_current = false,
         }
         list.refreshed_at = Some(Instant::now());
@@ -270,6 +273,8 @@ impl DatacenterList {
         {
             Some(datacenter) if !has_name_conflict => Ok(datacenter),
             None if self.is_current => Err(ClusterError::NoPathToDatacenter),
+            // The datacenter exists, or may exist, so it is reported as unavailable, not as
+            // missing.
             _ => Err(ClusterError::NoLeader),
         }
     }

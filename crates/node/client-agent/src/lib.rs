@@ -92,6 +92,7 @@ impl ClientAgent {
         servers: watch::Receiver<OwnCluster>,
         remote: Remote,
     ) -> (ClientAgent, Task) {
+        // For this client, the remote datacenter takes the place of its own cluster.
         ClientAgent::start_link(config, servers, Some(remote))
     }
 
@@ -213,6 +214,8 @@ impl ClientAgent {
         write: Write,
         origin: Option<Origin>,
     ) -> Result<Outcome, ClusterError> {
+        // With `WriteIfOwner`, a datacenter that is not the primary refuses the write and names the
+        // primary. The fallbacks below only reach servers that are too old to offer this check.
         let write_if_owner = |command, write| AgentWork::WriteIfOwner(origin, command, write);
         let mut outcome =
             cluster::write_command(&self.link, command.clone(), write.clone(), write_if_owner)

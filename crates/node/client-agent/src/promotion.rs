@@ -51,6 +51,8 @@ pub async fn promote(
         Ok(CallOutcome::Failed(reason)) => return Err(PromotionError::Failed(reason)),
         Ok(_) | Err(ClusterError::UnknownRequest) => {
             let error = PromotionError::EarlierVersion(name.to_owned());
+            // A plain dry run lists the old version as an obstacle. With `is_forced`, obstacles
+            // count as overridden, but force cannot override this one. So that case is an error.
             if options.is_dry_run && !options.is_forced {
                 return Ok(Promotion {
                     datacenter: name.to_owned(),
@@ -104,6 +106,7 @@ async fn poll_primaries(
         let is_silent = unanswered.iter().any(|silent| silent == name);
         async move {
             if is_silent {
+                // Any error will do: it counts below as having reported no primary.
                 Err(ClusterError::NoLeader)
             } else {
                 let call = ServerCall::Copies(Box::new(CopyCall::FederationStatus));
@@ -141,10 +144,8 @@ fn note_followers(
             // This is the datacenter that we are making the primary. If it reports a third
             // datacenter as the primary, neither itself nor the old one, then that datacenter was
             // promoted at the same time and has won.
-            if !follows
-                && let Some(winner) = primary
-                && winner != report.previous
-            {
+            let third_primary = primary.filter(|primary| !follows && *primary != report.previous);
+            if let Some(winner) = third_primary {
                 return Err(PromotionError::Overtaken(winner));
             }
             report.is_done |= follows;

@@ -63,7 +63,10 @@ impl Reader {
             .await
     }
 
-    /// Runs a query with the token of `caller`.
+    /// Runs a query with the token of `caller`. That is `read.caller`, unless the server is too old
+    /// to know tokens and the read is being repeated anonymously. `caller` goes into `key`, which
+    /// is sent to the server and identifies the last answer. Views and permissions use
+    /// `read.caller`.
     async fn read_as(&self, query: &Query, read: &Read, caller: Caller) -> ReadResult {
         let key = &encode_query(query, &caller);
         self.link.admit(Priority::of_read(query, read), key.len())?;
@@ -116,6 +119,8 @@ impl Reader {
         key: &Bytes,
         read: &Read,
     ) -> ReadResult {
+        // This stays `None` without a wait, after a timeout, and if the agent is stopping. In all
+        // three cases, the client gets the current answer.
         let mut awaited_rows = None;
         if let Some(wait) = effective_wait(query, read) {
             let change = self.request(key, read, RequestKind::Wait, wait.index.0);
@@ -126,6 +131,8 @@ impl Reader {
                 .await
                 .and_then(Result::ok);
         }
+        // `RequestKind::Stale` fails at once without a server. Unlike in `read_as`, `is_cached`
+        // does not select it, because there is no cache to fall back on.
         let is_stale = read.consistency == Consistency::Stale;
         let kind = if is_stale {
             RequestKind::Stale
@@ -232,10 +239,11 @@ impl Reading<'_> {
         let change = self
             .reader
             .request(self.key, self.read, RequestKind::Wait, index.0);
-        ending
-            .run_until_cancelled(timeout_at(until, change))
-            .await?
-            .ok()
+        match ending.run_until_cancelled(timeout_at(until, change)).await {
+            Some(Ok(rows)) => Some(rows),
+            // The wait has timed out, or the agent is stopping.
+            Some(Err(_)) | None => None,
+        }
     }
 
     /// Gets the current answer from the agent's cache, a server or another client agent. The
@@ -267,6 +275,7 @@ impl Reading<'_> {
                     Some(answer) => return Ok(answer),
                     None => ReadInput::ViewUnusable,
                 },
+                // A stale answer reports its own age, so it cannot be shared with other reads.
                 ReadStep::FromView(view, Some(age)) => match store.answer(&view, query, caller) {
                     Some(answer) => return Ok(stale_answer(answer, age)),
                     None => ReadInput::ViewUnusable,
@@ -294,7 +303,8 @@ impl Reading<'_> {
                         Some(wait_max) => timeout(wait_max, &mut request).await.ok(),
                         None => Some(request.as_mut().await),
                     };
-                    // After a timeout, the request stays in flight, and may be awaited again.
+                    // After a timeout, the request stays in flight. `ClientRead` asks for it again
+                    // only if `is_pending` is true, so a finished request is never awaited twice.
                     let is_pending = answered.is_none();
                     match answered.unwrap_or(Err(NoLeader)) {
                         Err(error @ (NoLeader | LeadershipLost)) => server_error = error,
@@ -326,8 +336,10 @@ impl Reading<'_> {
     async fn remember(&self, rows: RowsResult) -> ReadResult {
         let Reader { link, store, .. } = self.reader;
         let rows = rows?;
+        // From now on, cached data is used only if it is at least as new as this answer.
         link.note_shown();
         let answer = rows.decode().await?;
+        // A feed query returns the changes after one position, which are of no use to a later read.
         if matches!(self.query, Query::Feed(_)) {
             return Ok(answer);
         }
@@ -348,6 +360,7 @@ impl Reading<'_> {
                 rows: rows.bytes.clone(),
                 confirmed,
                 permissions,
+                // Only an answer that was computed from a view has a version.
                 version: None,
             };
             store.lock().cache.answers.put(self.key.clone(), remembered);

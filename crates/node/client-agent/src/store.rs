@@ -101,9 +101,10 @@ pub(super) struct StoreState {
     /// Wakes the blocking queries that wait for cached data, such as one service's instances, to
     /// change. When the data changes, its sender is dropped, which wakes all receivers.
     pub waiting: HashMap<FeedTopic, watch::Sender<()>>,
-    /// Answers that were computed from the agent's cached server data, each with the version of the
-    /// data that it was computed from.
-    answers: Cache<Query, (u64, Arc<SharedAnswer>), ANSWERS_BYTES_MAX>,
+    /// Answers that were computed from up-to-date views, each with the version of its view. They
+    /// only save computing the same answer again. The fallbacks for an outage are in
+    /// `cache.answers`.
+    shared_answers: Cache<Query, (u64, Arc<SharedAnswer>), ANSWERS_BYTES_MAX>,
 }
 
 impl CacheStore {
@@ -138,7 +139,7 @@ impl CacheStore {
 
     pub fn views_bytes(&self) -> usize {
         let state = self.lock();
-        state.cache.views.bytes() + state.answers.size()
+        state.cache.views.bytes() + state.shared_answers.size()
     }
 
     /// Locks the state. To modify `cache.views`, use `step` instead, because a change there may
@@ -176,12 +177,14 @@ impl CacheStore {
         }
     }
 
-    /// Answers a query from `found`, data that the agent mirrors from the servers.
+    /// Computes a new answer to a query from the view `found`, which may be stale. For a view that
+    /// is up to date, use `shared_answer`.
     ///
-    /// The agent may also have saved an earlier answer to this query, as a fallback for server
-    /// outages. If that saved answer is outdated, it is replaced with the new one.
+    /// `cache.answers` may hold an earlier answer to this query, as a fallback for server outages.
+    /// If that answer is outdated, it is replaced with the new one.
     pub fn answer(&self, found: &Found, query: &Query, caller: &Caller) -> Option<Answer> {
         let answer = found.content.answer(query)?;
+        // Free the query's compiled filter, which is large and no longer needed.
         query.unload();
         let key = encode_query(query, caller);
         if self.lock().cache.is_outdated(&key, found) {
@@ -206,14 +209,18 @@ impl CacheStore {
         let Found {
             content, version, ..
         } = found;
+        // Later reads must not return data that is older than this view's last change.
         self.link.note_shown_at(content.changed_at.0);
-        let cached = self.lock().answers.find(query, |(cached_version, answer)| {
-            if cached_version == version {
-                Some(answer.clone())
-            } else {
-                None
-            }
-        });
+        let cached = self
+            .lock()
+            .shared_answers
+            .find(query, |(cached_version, answer)| {
+                if cached_version == version {
+                    Some(answer.clone())
+                } else {
+                    None
+                }
+            });
         if cached.is_some() {
             return cached;
         }
@@ -222,7 +229,7 @@ impl CacheStore {
             ANSWER_FIXED_BYTES + ENCODED_FACTOR * content.rows.bytes() + encoded_bytes(query);
         let answer = Arc::new(SharedAnswer::from(CountedAnswer::from(answer)));
         self.lock()
-            .answers
+            .shared_answers
             .insert(query.clone(), (*version, answer.clone()), bytes);
         Some(answer)
     }
@@ -237,6 +244,8 @@ impl CacheStore {
         // Another datacenter has its own ACL settings, and its permissions are never cached.
         if self.link.dialer.remote.is_some() {
             let rules = self.link.request_rules(caller, consistency).await?;
+            // No rules means that ACLs are disabled there. Otherwise, that datacenter's default
+            // policy applies.
             return Ok(rules.map_or(Permissions::All, |rules| {
                 self.resolver.compile(caller, rules)
             }));
@@ -263,6 +272,7 @@ impl CacheStore {
                 self.link.runtime.spawn(boxed(renewal));
                 Ok(permissions)
             }
+            // `outdated` holds the caller's expired permissions, if the cache has any.
             PermissionStep::AskServer { wait_max, outdated } => {
                 let renewal = timeout(
                     wait_max.unwrap_or(Duration::MAX),
@@ -299,6 +309,8 @@ impl CacheStore {
             }
             rules => rules?,
         };
+        // This agent's own default policy replaces the server's. Without rules, as when the server
+        // has ACLs disabled, that default alone decides.
         let permissions = self.resolver.with_own_default(caller, rules);
         self.lock()
             .cache
@@ -310,12 +322,15 @@ impl CacheStore {
     /// Periodically drops the cached server data that nobody has used recently, and saves the rest
     /// to the cache file.
     pub async fn maintain(self: &Arc<Self>) {
+        // The access revision rises when a token gains or loses access to a view. The data revision
+        // rises when the content of a view changes.
         let (mut saved_access_revision, mut saved_data_revision) =
             self.lock().cache.views.revisions();
         let mut saved_at = Duration::ZERO;
         loop {
             sleep(MAINTENANCE_INTERVAL).await;
             let ((access_revision, data_revision), now) = self.step(|state, context| {
+                // Keep unused views during an outage, because they could not be fetched again.
                 if context.is_connected {
                     state.cache.views.sweep(context.now);
                 }
@@ -354,6 +369,7 @@ impl CacheStore {
             heard: last_heard,
             ..
         } = self.link.context();
+        // The file records how old the data is, counted from the last message of a server.
         let saved = self
             .lock()
             .cache

@@ -29,6 +29,8 @@ const OVERLOAD_PAUSE: Duration = Duration::from_secs(10);
 /// Restarts the stream whenever it ends, for as long as the cache needs it.
 pub(super) async fn run(store: Arc<CacheStore>, id: StreamId) {
     while let Some((query, caller)) = store.step(|state, _| state.cache.views.subscription(&id)) {
+        // The stream of a view has exactly one topic. The stream of a token has none, so a denial
+        // of that stream revokes the token's access to all views.
         let topic = query.topics.first().cloned();
         let result = follow(&store, &id, query, &caller).await;
         let is_overloaded = matches!(
@@ -36,9 +38,11 @@ pub(super) async fn run(store: Arc<CacheStore>, id: StreamId) {
             Err(ClusterError::Overloaded | ClusterError::TooManyWait)
         );
         store.step(|StoreState { cache, .. }, context| {
+            // The data counts as stale from the time of the server's last message (`heard`).
             cache.views.lose(&id, context.heard);
             match result {
                 Ok(()) | Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}
+                // Keep the data, but wake the blocking queries that would miss its changes.
                 Err(_) if is_overloaded => cache.views.delay(&id),
                 // If the server does not know the token, the token loses access to all cached data,
                 // and not only to the data that this stream updates.
@@ -52,6 +56,7 @@ pub(super) async fn run(store: Arc<CacheStore>, id: StreamId) {
                         ?topic, %error,
                         "a local view is unavailable: its reads go to the servers"
                     );
+                    // Drop the data, and do not cache it again for a while.
                     cache.views.refuse(context.now, &id);
                 }
             }
@@ -80,20 +85,23 @@ async fn follow(
     let wants_seals = store.config.is_keeper;
     let (mut answers, _active_request) =
         store.link.stream(&AgentWork::Follow { query, wants_seals });
-    let may_be_applied_elsewhere = false;
+    // Only a request that was sent to two servers has an uncertain outcome. A stream never is.
+    let is_uncertain = false;
     while let Some(answer) = answers.recv().await {
-        match answer.into_result(may_be_applied_elsewhere)? {
+        match answer.into_result(is_uncertain)? {
             ReceivedAnswer::Rows(rows) => {
                 let batch = batch_of(rows.decode().await?)?;
                 let log_position = batch.shared().answer().at;
+                // `lock` is enough to change cached permissions. A change to a view needs `step`,
+                // which also starts and stops streams and wakes blocking queries.
                 let has_changed_permissions = store
                     .lock()
                     .cache
                     .forget_changed_permissions(caller, &batch);
-                // Timestamp the changes with the arrival of the server's last message, not with the
-                // current time. On a busy machine, this task may run much later. The cache hides
-                // data from a token that was last confirmed too long before the data changed, so a
-                // late timestamp could wrongly deny access.
+                // A token may not read data that changed long after the token was last confirmed.
+                // This task may run late on a busy machine, and the current time would then make
+                // the change look too new. So use the time at which the server's last message
+                // arrived.
                 let received_at = store.link.context().heard.at;
                 let may_continue = store.step(|state, _| {
                     state

@@ -234,6 +234,8 @@ impl<'de> Deserializer<'de> for TypeRecorder<'_> {
         names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
+        // `enter` makes an empty cell for each field. The visitor then asks for each field's value,
+        // which fills that cell with the field's type. `leave` collects the cells.
         let fields = self.enter(name, names);
         let read = visitor.visit_map(self.values(fields.as_deref().unwrap_or_default()))?;
         self.leave(name, fields);
@@ -242,6 +244,10 @@ impl<'de> Deserializer<'de> for TypeRecorder<'_> {
 }
 
 /// Groups serde's flat list of field names and aliases by the field that they refer to.
+///
+/// serde lists the names of each field in sorted order, and this function keeps that order. The
+/// name for responses is first only because it sorts first, as `SocketPath` does before
+/// `socket_path`.
 fn by_field(names_and_aliases: &'static [&'static str]) -> Vec<Vec<&'static str>> {
     let mut fields: Vec<Vec<&str>> = Vec::new();
     for name in names_and_aliases {

@@ -14,14 +14,15 @@ pub fn normalized(path: &str) -> Cow<'_, str> {
     if is_plain(path) {
         path.into()
     } else {
-        without_dots(&unescaped(path, is_unreserved)).into()
+        without_dots(&recoded(path, is_unreserved)).into()
     }
 }
 
-/// Returns true if [`normalized`] changes the structure of a path, for example by resolving `..`.
-/// Changes to the percent-encoding alone do not count.
+/// Returns true if [`normalized`] changes the structure of a path: it resolves a `.` or `..`, turns
+/// a backslash into a slash, or adds the leading slash. Changes to the percent-encoding alone do
+/// not count.
 pub fn has_dots(path: &str) -> bool {
-    !is_plain(path) && normalized(path) != unescaped(path, is_unreserved)
+    !is_plain(path) && normalized(path) != recoded(path, is_unreserved)
 }
 
 /// Returns the form in which paths are compared: normalized, with escapes in upper case.
@@ -66,7 +67,7 @@ pub fn merged(path: &str) -> String {
 
 /// Decodes `%2F` and `%5C` in a path. Returns `None` if the path contains neither.
 pub fn with_slashes(path: &str) -> Option<String> {
-    let decoded = unescaped(path, |byte| b"/\\".contains(&byte));
+    let decoded = recoded(path, |byte| b"/\\".contains(&byte));
     if decoded.matches(SEPARATORS).count() > path.matches(SEPARATORS).count() {
         Some(decoded)
     } else {
@@ -92,11 +93,15 @@ pub fn in_all_readings<T: PartialEq>(path: &str, decide: impl Fn(&str) -> T) -> 
 /// `;parameters`, decode `%2F`, merge slashes and resolve dots, and each does so in its own order.
 fn readings(path: &str) -> BTreeSet<String> {
     let steps: [fn(&str) -> String; 6] = [
+        // An application may clean the path up before it decodes it.
         |path| without_dots(&merged(&without_parameters(path))),
-        |path| unescaped(path, |byte| byte.is_ascii_graphic()),
+        // Decoding can reveal new `;`, `/` and `..`, so the same steps follow one by one.
+        |path| recoded(path, |byte| byte.is_ascii_graphic()),
         without_parameters,
         merged,
         without_dots,
+        // Slashes may be merged before or after dots are resolved. `/a//../b` becomes `/b` in the
+        // first case, and `/a/b` in the second.
         merged,
     ];
     // Each step may be applied or skipped, so it adds a variant of every reading found so far.
@@ -128,7 +133,7 @@ fn is_unreserved(byte: u8) -> bool {
 
 /// Decodes the escapes whose byte `decodes` accepts, and escapes the bytes that are not allowed in
 /// a path. A stray `%` is escaped too, so that decoding cannot produce a new escape.
-fn unescaped(path: &str, decodes: fn(u8) -> bool) -> String {
+fn recoded(path: &str, decodes: fn(u8) -> bool) -> String {
     let mut text = String::new();
     let mut rest = path.as_bytes();
     while let [byte, after_byte @ ..] = rest {

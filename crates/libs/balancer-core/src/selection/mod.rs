@@ -1,13 +1,12 @@
-//! Selects the instance for a request.
+//! Selects the instance for a request: one of the closest instances that can take it.
 //!
-//! A request goes to the closest instances that can take it, and otherwise to more distant ones. An
-//! instance whose requests keep failing is "ejected": it gets none for a while. If all instances
-//! are ejected, one of them is used anyway, because the fault is probably elsewhere.
-//!
-//! An instance is not checked while its agent restarts. If that would leave a service without any
-//! instance, the last known ones stay in use for a while, and are called "away". An instance that
-//! is missing from the catalog stays only if its agent was running and has then left the cluster.
-//! In any other case, somebody has deregistered the instance.
+//! An instance can be out of normal use in these ways:
+//! - *excluded*: a health check is critical, so the instance gets no requests.
+//! - *ejected*: its requests keep failing, so it gets none for a while, unless no other instance
+//!   can take them. It is then *on trial*, with one request at a time, until one succeeds.
+//! - *drained*: it counts as more distant than all other instances.
+//! - *away*: its agent may be restarting, and the service has no healthy instance. It stays in use
+//!   for a grace period. An instance that somebody has deregistered does not.
 
 mod group;
 mod hash;
@@ -124,7 +123,9 @@ impl Selection {
         departed_nodes: &BTreeSet<String>,
         now: Duration,
     ) -> Selection {
-        let mut selection = self.select_rows(rows, departed_nodes, now);
+        let mut selection = self.rebuild_from_rows(rows, departed_nodes, now);
+        // Record the state of each instance's agent. If the instance disappears later, that state
+        // tells a restart from a deregistration. The key is `Instance::id` in its two parts.
         let has_agent_by_instance: BTreeMap<(&str, &str), bool> = rows
             .iter()
             .map(|row| ((&*row.node.node, &*row.service.id), has_running_agent(row)))
@@ -138,7 +139,7 @@ impl Selection {
             target.agent = match has_agent_by_instance.get(&key) {
                 Some(true) => AgentState::Running,
                 Some(false) => AgentState::NoneOrFailed,
-                // The catalog no longer lists this instance. `select_rows` has kept it in use
+                // The catalog no longer lists this instance. `rebuild_from_rows` has kept it in use
                 // anyway, which it only does if the instance's agent has left the cluster.
                 None => AgentState::LeftGracefully,
             };
@@ -148,7 +149,7 @@ impl Selection {
 
     /// Builds a `Selection` from the healthy instances in `rows`. If there are none, it temporarily
     /// keeps the previous instances whose agents may only be restarting or unreachable.
-    fn select_rows(
+    fn rebuild_from_rows(
         &self,
         rows: &[&CheckServiceNode],
         departed_nodes: &BTreeSet<String>,
@@ -166,6 +167,8 @@ impl Selection {
             .chain(exempt_from_checks.into_iter().map(Instance::of_any))
             .collect();
         let critical: Vec<_> = checked.into_iter().filter_map(Instance::critical).collect();
+        // A grace period that is already running keeps its end. Once it is over, `update_all` drops
+        // all instances from use. No new period follows, because only instances in use can be kept.
         let away_until = self.away_until.unwrap_or(now + AWAY_TIME_MAX);
         if !usable.is_empty() || now >= away_until {
             return self.update_all(usable, critical, now);
@@ -183,6 +186,7 @@ impl Selection {
             .filter(|(instance, _)| !away_ids.contains(instance.id.as_str()))
             .collect();
         Selection {
+            // `update_all` always ends the grace period, so set its end again.
             away_until: Some(away_until),
             ..self.update_all(away, excluded, now)
         }
@@ -224,6 +228,8 @@ impl Selection {
     /// Works like [`Selection::update`], but also takes `out`: the instances that must get no
     /// requests, each with the reason. They stay in the selection, so that their statistics are not
     /// lost.
+    ///
+    /// The result has no grace period: `away_until` is `None`.
     #[must_use]
     pub fn update_all(
         &self,
@@ -306,6 +312,9 @@ impl Selection {
     }
 
     /// Returns a selection with the instances of `earlier` and the settings of `self`.
+    ///
+    /// The instances with a critical check are left out. They get no requests, and the next catalog
+    /// read lists them again.
     #[must_use]
     pub fn take_over(&self, earlier: &Selection, now: Duration) -> Selection {
         let settings = self.settings.clone();
@@ -381,6 +390,8 @@ impl Selection {
         let mut instances = Vec::new();
         for group in &self.groups {
             for target in &group.targets {
+                // The closest usable group gets the requests, so its `reason` is empty. That holds
+                // even for drained instances, which form the last group.
                 let reason = if !has_usable_closer {
                     ""
                 } else if target.instance.is_drained {
@@ -390,6 +401,7 @@ impl Selection {
                 };
                 instances.push(target.status(open_max, now, reason));
             }
+            // `out` says why an instance gets no requests, so a usable one has an empty `out`.
             has_usable_closer |= instances.iter().any(|instance| instance.out.is_empty());
         }
         for (target, reason) in &self.excluded {

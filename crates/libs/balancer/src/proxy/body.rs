@@ -142,7 +142,8 @@ impl ResponseBody {
         let ResponseBody::Instance { body, lease, .. } = std::mem::take(self) else {
             return;
         };
-        let aborts_upload = lease.refused.is_some_and(|request| !request.is_complete());
+        // `refused` holds the request's body if the instance's status was not 2xx.
+        let aborts_upload = lease.refused.is_some_and(|upload| !upload.is_complete());
         match (body, lease.owner) {
             (InstanceBody::Http1(connection), _) if aborts_upload => connection.abort_upload(),
             (InstanceBody::Http1(connection), Owner::Everybody(pool)) => pool.keep(connection),
@@ -150,6 +151,8 @@ impl ResponseBody {
                 logins.keep(service, connection);
             }
             (InstanceBody::Http2(body), _) if !aborts_upload => body.continue_upload(),
+            // Dropping an HTTP/2 body aborts its upload. Dropping an HTTP/1 connection, which
+            // nobody may reuse, closes it.
             _ => {}
         }
     }
@@ -271,17 +274,18 @@ fn with_status(
     frame: Option<Result<Frame<Bytes>, BoxError>>,
     needs_status: &mut bool,
 ) -> Option<Result<Frame<Bytes>, BoxError>> {
-    let is_broken = match &frame {
+    let ends_body = match &frame {
         Some(Ok(frame)) => {
             if frame.is_trailers() {
                 *needs_status = false;
             }
             false
         }
+        // A reset is passed on to the client as a reset, so it needs no status.
         Some(Err(error)) => !is_reset(error),
         None => true,
     };
-    if !is_broken || !*needs_status {
+    if !ends_body || !*needs_status {
         return frame;
     }
     *needs_status = false;

@@ -48,6 +48,7 @@ pub(super) struct Worker {
     /// The balancer configuration that this thread currently uses, and the connection pools that
     /// were created for that configuration.
     current: RefCell<Rc<RulesAndPools>>,
+    /// This thread's connection pools for the backends that a `Handler` routes requests to.
     routed: RoutedUpstreams,
 }
 
@@ -66,8 +67,9 @@ pub(super) struct Answer {
     pub is_cancelled: bool,
 }
 
-/// The source of the response to a request that has not been refused.
-enum Outcome {
+/// Who has produced the response to a request: an instance, or the proxy itself, as for a redirect.
+/// An error response of the proxy is a `Refusal` instead. Each of the three becomes an `Answer`.
+enum ResponseSource {
     Instance(Response<ResponseBody>),
     Proxy(Reply),
 }
@@ -122,8 +124,9 @@ impl Worker {
     pub async fn close_unused(self: Rc<Self>) {
         loop {
             sleep(CLOSE_UNUSED_INTERVAL).await;
-            let backend_family = None;
-            self.current().close_unused(backend_family);
+            // These pools serve the balancer's own settings, and not a `Family` of backends.
+            let no_family = None;
+            self.current().close_unused(no_family);
             self.routed.close_unused();
             self.clients.close_unused();
         }
@@ -148,6 +151,8 @@ impl Worker {
         let interim = Interim::new(channel, &mut parts);
         let is_connect = parts.method == hyper::Method::CONNECT;
         let is_http2 = parts.version == Version::HTTP_2;
+        // `forward` fills in these two. They live here because the other futures below watch
+        // `exchange` while `forward` runs, and because it is needed even if `forward` fails.
         let exchange = OnceCell::new();
         let mut deadline = None;
         let request = Request::from_parts(parts, body.clone());
@@ -166,10 +171,13 @@ impl Worker {
             body: &body,
             is_answered: false,
         };
-        // The last two branches never complete. They only do their work while the request runs.
+        // `biased` polls `forward` first, so the other branches see an `exchange` that it has just
+        // set. The last two never complete: they only do their work while the request runs.
         let forwarded = tokio::select! {
             biased;
             result = self.forward(request, client, &interim, &exchange, &mut deadline) => result,
+            // Only HTTP/2 can abort a single request. An HTTP/1 client that loses its access loses
+            // its whole connection, which `Client::revoked` watches for.
             () = revoked(&exchange), if is_http2 => Err(Refusal::revoked()),
             never = send_continue => never,
             never = waiting.note_half_close(&interim) => never,
@@ -183,7 +191,7 @@ impl Worker {
         let has_unread_input = is_connect || !body.is_complete();
         // `problem` explains a failure for the log, and is otherwise empty.
         let (mut answer, problem) = match forwarded {
-            Ok(Outcome::Instance(response)) => {
+            Ok(ResponseSource::Instance(response)) => {
                 let answer = Answer {
                     deadline,
                     ends_connection: is_body_withheld,
@@ -191,7 +199,7 @@ impl Worker {
                 };
                 (answer, String::new())
             }
-            Ok(Outcome::Proxy(reply)) => {
+            Ok(ResponseSource::Proxy(reply)) => {
                 let answer = Answer {
                     ends_connection: has_unread_input,
                     ..Answer::new(reply.0.map(ResponseBody::text))
@@ -217,6 +225,7 @@ impl Worker {
                 (answer, problem)
             }
         };
+        // Report the response to the observer, which may still edit its headers.
         if let Some(exchange) = &exchange {
             exchange.answer(
                 answer.response.status(),
@@ -236,7 +245,7 @@ impl Worker {
         interim: &Interim<'_>,
         exchange: &OnceCell<Rc<dyn Exchange>>,
         deadline: &mut Option<Box<Deadline>>,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<ResponseSource, Refusal> {
         let (mut parts, body) = request.into_parts();
         let dispatch = Dispatch {
             routed: &self.routed,
@@ -248,8 +257,9 @@ impl Worker {
         let (current, route) = match requests::prepare(self.current(), &mut parts, dispatch).await?
         {
             Prepared::Forward(pools, route) => (pools, route),
-            Prepared::Respond(reply) => return Ok(Outcome::Proxy(reply)),
+            Prepared::Respond(reply) => return Ok(ResponseSource::Proxy(reply)),
         };
+        // `route.exchange` is the same observer as the one in the `exchange` cell.
         if let Some(exchange) = &route.exchange {
             body.report_to(exchange);
         }
@@ -282,10 +292,10 @@ impl Worker {
         let (response, lease) = delivery.run(&mut request).await?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let response = self.switch_protocols(response, route, client.clone(), lease)?;
-            return Ok(Outcome::Instance(response));
+            return Ok(ResponseSource::Instance(response));
         }
         *deadline = request_deadline;
-        pass_on(response, lease).map(Outcome::Instance)
+        pass_on(response, lease).map(ResponseSource::Instance)
     }
 
     /// Handles `101 Switching Protocols` by starting a tunnel between the client and the instance.
@@ -349,6 +359,8 @@ async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
 
 /// A guard that notifies a request's observer (`exchange`) if the client disconnects before it has
 /// received a response. The disconnect drops the request's future, and this guard with it.
+///
+/// A client that first closes its sending side and then disconnects is reported twice.
 struct WaitingClient<'a> {
     exchange: &'a OnceCell<Rc<dyn Exchange>>,
     body: &'a RequestBody,
@@ -360,6 +372,7 @@ impl WaitingClient<'_> {
     /// callbacks (`self.exchange`). This future never completes. It needs no waker, because the
     /// task that polls it also reads from the client.
     async fn note_half_close<T>(&self, interim: &Interim<'_>) -> T {
+        // `interim.link()` is the state of an HTTP/1 client's connection, and `None` for HTTP/2.
         let closed = poll_fn(|_| {
             if let Some(exchange) = self.exchange.get()
                 && interim.link().is_some_and(|link| link.has_ended())

@@ -169,6 +169,7 @@ impl Observer {
         for service in &mut services {
             let (_tags, filter) = rules.settings.selected(&service.service);
             service.filter = filter.to_owned();
+            // If the settings name a datacenter, show it with each service, as in `web.dc2`.
             if !rules.settings.datacenter.is_empty() {
                 service.service = format!("{}.{}", service.service, rules.settings.datacenter);
             }
@@ -314,9 +315,11 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
         };
         let http_handler = match handler {
             Some(ConnectionHandler::Tcp(handler)) => {
+                // This task still owns `permit`, so the connection stays counted until it ends.
                 return tcp::serve(handler, stream, addresses).await;
             }
             Some(ConnectionHandler::Http(handler)) => Some(handler),
+            // HTTP without a handler: the listener's latest settings route each request.
             None => None,
         };
         connection::serve(worker, stream, addresses, permit, http_handler).await;
@@ -329,6 +332,7 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
 fn handler_by_settings(current: Rc<RulesAndPools>) -> Option<ConnectionHandler> {
     match current.rules.settings.protocol {
         Protocol::Http => None,
+        // `RulesAndPools` is itself a `TcpHandler`, which forwards to the configured service.
         Protocol::Tcp => Some(ConnectionHandler::Tcp(current)),
     }
 }

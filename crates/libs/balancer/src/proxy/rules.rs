@@ -30,7 +30,8 @@ use crate::target::Instance;
 pub struct Rules {
     pub(super) settings: LoadBalancer,
     pub(super) services: Services,
-    /// Performs TLS handshakes with clients. `None` if clients connect without TLS.
+    /// Performs TLS handshakes with clients, with the certificate from the settings. `None` if
+    /// clients connect without TLS. This is rustls's type, and unrelated to the trait `Acceptor`.
     pub(super) tls: Option<TlsAcceptor>,
     /// The TLS settings for connections to instances. `None` if those use no TLS.
     pub(super) instance_tls: Option<InstanceTls>,
@@ -43,8 +44,8 @@ impl Rules {
     /// Builds the configuration of a balancer that sends requests to the services named in
     /// `settings`. `own_place` gives the node, the zone and the region of this machine.
     ///
-    /// The returned channel yields each service that the balancer needs. The caller must supply the
-    /// instances of those services until the channel closes.
+    /// For each service that the balancer needs, the returned channel yields an `Instances` handle.
+    /// The caller must supply the service's instances through it, until the channel closes.
     ///
     /// # Errors
     /// Fails if `instance_server_name` is not a valid server name.
@@ -70,6 +71,7 @@ impl Rules {
         let route_services = settings.routes.iter().map(|route| &route.service);
         for name in route_services.chain([&settings.service]) {
             if !name.is_empty() && name != BY_HOST {
+                // `get` adds the service, and sends its handle to `needed_services`.
                 services.get(name);
             }
         }
@@ -101,6 +103,9 @@ impl Rules {
 
     /// Builds the configuration of a balancer in which `acceptor` decides which clients may
     /// connect, and creates the handlers that route their requests.
+    ///
+    /// An `Acceptor` is the simple form of an `Admission`: the proxy performs the TLS handshake for
+    /// it.
     pub fn of_acceptor(
         acceptor: Arc<dyn Acceptor>,
         limits: Limits,
@@ -139,6 +144,7 @@ impl Rules {
         let selects_same = |name: &str| {
             let new = &self.settings;
             let old = &earlier.settings;
+            // `selected` returns the tags and the filter that an instance must match.
             new.selected(name) == old.selected(name) && new.datacenter == old.datacenter
         };
         self.services.inherit(&earlier.services, selects_same);

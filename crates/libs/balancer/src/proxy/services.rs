@@ -57,11 +57,15 @@ pub(super) struct Service {
 
 /// A handle through which the code that runs a balancer supplies the current instances of one
 /// service.
+///
+/// Call `set` with a list of your own, `set_rows` with decoded catalog rows, or `take_over` with
+/// the JSON of those rows.
 #[derive(Clone, Debug)]
 pub struct Instances {
     service: String,
-    /// The service to update. It is gone once the balancer no longer needs it.
-    target: Weak<Service>,
+    /// The service in which the instances are published. It is gone once the balancer no longer
+    /// needs it.
+    published: Weak<Service>,
     /// This channel closes when the balancer drops the service.
     changes: watch::Receiver<Arc<Selection>>,
     by_host: bool,
@@ -111,7 +115,7 @@ impl Services {
             .unwrap_or_else(PoisonError::into_inner)
             .get(name)
             .cloned();
-        if let Some(service) = existing.filter(|service| service.is_current(now_ms)) {
+        if let Some(service) = existing.filter(|service| service.is_reusable(now_ms)) {
             service.used_at_ms.store(now_ms, Relaxed);
             return Some(service);
         }
@@ -120,13 +124,14 @@ impl Services {
         // Another thread may have added the service while no lock was held.
         let was_just_added = by_name
             .get(name)
-            .is_some_and(|service| service.is_current(now_ms));
+            .is_some_and(|service| service.is_reusable(now_ms));
         if !was_just_added {
             // The receiver drains this channel promptly, so it is only full if requests for new
             // services arrive too fast. Reserve room in it first, so that the code below does not
             // remove a service from `by_name` for a request that then fails.
             let slot = self.new_services.try_reserve().ok()?;
-            let is_full = by_name.len() >= self.new_services.max_capacity();
+            let services_max = self.new_services.max_capacity();
+            let is_full = by_name.len() >= services_max;
             if is_full && !by_name.contains_key(name) {
                 if !self.by_host {
                     return None;
@@ -173,6 +178,7 @@ impl Services {
             successor.selection.send_if_modified(|current| {
                 let awaits_first_read = !current.is_known;
                 if awaits_first_read {
+                    // Combine the earlier instances with the new settings.
                     *current = Arc::new(current.take_over(&earlier, now()));
                 }
                 awaits_first_read
@@ -249,13 +255,17 @@ fn now_ms() -> u64 {
 }
 
 impl Service {
-    /// Returns false if it is time to ask the catalog again about a service that did not exist.
-    fn is_current(&self, now_ms: u64) -> bool {
+    /// Returns false if this entry must be replaced, so that the catalog is asked again. That is
+    /// the case for a service that did not exist, once `MISSING_MS_MAX` has passed.
+    fn is_reusable(&self, now_ms: u64) -> bool {
         self.is_followed() || now_ms < self.created_at_ms + MISSING_MS_MAX
     }
 
-    /// Returns false once nobody watches the catalog for this service's instances. The watch ends
-    /// if the catalog has no service of this name.
+    /// Returns false once nobody watches the catalog for this service's instances. The watcher
+    /// holds a receiver of `selection`, and drops it if the catalog has no service of this name.
+    ///
+    /// A request that waits for the first catalog read holds a receiver too, and so counts for up
+    /// to `FIRST_READ_TIME_MAX`.
     fn is_followed(&self) -> bool {
         self.selection.receiver_count() > 0
     }
@@ -275,11 +285,11 @@ impl Service {
 
 impl Instances {
     pub(super) fn of(service: &Arc<Service>, by_host: bool) -> Instances {
-        let target = Arc::downgrade(service);
+        let published = Arc::downgrade(service);
         let changes = service.selection.subscribe();
         Instances {
             service: service.name.clone(),
-            target,
+            published,
             changes,
             by_host,
         }
@@ -299,7 +309,7 @@ impl Instances {
     /// Replaces the instances. Requests in progress at removed instances finish normally. Returns
     /// false if the balancer no longer needs this service.
     pub fn set(&self, instances: Vec<Instance>) -> bool {
-        let Some(service) = self.target.upgrade() else {
+        let Some(service) = self.published.upgrade() else {
             return false;
         };
         let changed = service.selection.borrow().update(instances, now());
@@ -320,7 +330,7 @@ impl Instances {
         let Ok(rows) = Instances::decode(answer) else {
             return BTreeSet::new();
         };
-        if self.target.strong_count() == 0 {
+        if self.published.strong_count() == 0 {
             return BTreeSet::new();
         }
         self.nodes_missing_from(&rows)
@@ -336,10 +346,10 @@ impl Instances {
 
     /// Updates the instances from the rows of a `health/service` response. `departed_nodes`
     /// contains the nodes that have left the cluster. Returns false if the balancer no longer needs
-    /// the service.
+    /// the service. That includes a service that was chosen by host name and has no instances.
     pub fn set_rows(&self, rows: &[CheckServiceNode], departed_nodes: &BTreeSet<String>) -> bool {
         let is_hidden = false;
-        self.update(rows, departed_nodes, is_hidden)
+        self.publish(rows, departed_nodes, is_hidden)
     }
 
     /// Decodes a `health/service` response and calls [`Instances::set_rows`]. Returns how long to
@@ -357,7 +367,7 @@ impl Instances {
             }
             Err(error) => {
                 // Return `None` if the balancer has dropped the service.
-                let _service = self.target.upgrade()?;
+                let _service = self.published.upgrade()?;
                 tracing::warn!(
                     service = self.service, %error,
                     "a load balancer cannot read its instances; it uses the last known ones"
@@ -371,19 +381,20 @@ impl Instances {
     /// the next update, or `None` if the balancer no longer needs the service.
     pub fn hide(&self) -> Option<Duration> {
         let is_hidden = true;
-        let is_needed = self.update(&[], &BTreeSet::new(), is_hidden);
+        let is_needed = self.publish(&[], &BTreeSet::new(), is_hidden);
         is_needed.then_some(UPDATE_PAUSE_MIN)
     }
 
     /// Publishes the instances in `rows`. `is_hidden` says that the token may not read any
-    /// instance. Returns false if the balancer no longer needs the service.
-    fn update(
+    /// instance. Returns false if the watch should end: the balancer has dropped the service, or
+    /// the service was chosen by host name and has no instances.
+    fn publish(
         &self,
         rows: &[CheckServiceNode],
         departed_nodes: &BTreeSet<String>,
         is_hidden: bool,
     ) -> bool {
-        let Some(service) = self.target.upgrade() else {
+        let Some(service) = self.published.upgrade() else {
             return false;
         };
         let mut selection = service

@@ -39,8 +39,9 @@ pub struct Socket {
     next_check: Option<Pin<Box<Sleep>>>,
     /// True if the last write could not proceed because the kernel's send buffer is full.
     is_blocked: bool,
-    /// After a shutdown, the timer for checking whether all data has been sent.
-    closing: Option<Pin<Box<Sleep>>>,
+    /// The timer for checking whether all data has been sent. It exists only once the sending side
+    /// has been shut down with data still queued.
+    unsent_check: Option<Pin<Box<Sleep>>>,
     /// `None` if the connection may stay open indefinitely.
     lifetime: Option<LifetimeWatch>,
 }
@@ -74,7 +75,7 @@ impl Socket {
             pause_limit,
             next_check: None,
             is_blocked: false,
-            closing: None,
+            unsent_check: None,
             lifetime: None,
         }
     }
@@ -141,6 +142,8 @@ impl Socket {
                 self.reset_on_close();
                 return Poll::Ready(io::ErrorKind::TimedOut.into());
             }
+            // The checks stop once the peer has acknowledged all data, and none was sent for a
+            // whole `interval`. The next write starts them again.
             let needs_watching = self.is_blocked || !peer.has_all(interval);
             if !needs_watching {
                 self.next_check = None;
@@ -314,13 +317,13 @@ impl AsyncWrite for Socket {
     /// reading.
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.check_lifetime()?;
-        let is_shut_down = self.closing.is_some();
+        let is_shut_down = self.unsent_check.is_some();
         if !is_shut_down {
             ready!(Pin::new(&mut self.stream).poll_shutdown(context))?;
         }
         loop {
-            if let Some(closing) = &mut self.closing
-                && closing.as_mut().poll(context).is_pending()
+            if let Some(unsent_check) = &mut self.unsent_check
+                && unsent_check.as_mut().poll(context).is_pending()
             {
                 // The socket still has unsent data. Treat this like a blocked write: `after_write`
                 // stays pending, but fails if the peer is dead or has stopped reading for too long.
@@ -331,16 +334,18 @@ impl AsyncWrite for Socket {
                 self.is_blocked = false;
                 return Poll::Ready(Ok(()));
             }
-            let pause = peer.since_sent.clamp(CLOSING_MIN, CLOSING_MAX);
-            self.closing = Some(Box::pin(sleep(pause)));
+            let wait = peer.since_sent.clamp(CLOSING_MIN, CLOSING_MAX);
+            self.unsent_check = Some(Box::pin(sleep(wait)));
         }
     }
 }
 
-/// The shortest and the longest pause between checks of whether a closing socket still has unsent
-/// data. The longer the peer has accepted no data, the longer the pause.
+/// The shortest and the longest wait between checks of whether a closing socket still has unsent
+/// data. The longer the peer has accepted no data, the longer the wait.
 const CLOSING_MIN: Duration = Duration::from_millis(10);
 const CLOSING_MAX: Duration = Duration::from_secs(1);
+/// How many keepalive packets a peer may ignore. These TCP probes are unrelated to the type
+/// `Probe`.
 const KEEPALIVE_PROBES: u32 = 3;
 /// The range of keepalive times that Linux accepts.
 const KEEPALIVE_MIN: Duration = Duration::from_secs(1);

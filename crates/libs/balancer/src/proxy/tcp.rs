@@ -41,9 +41,11 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
     let exchange = exchange.as_deref();
     let forwarding = async {
         let (rules, service, dialer) = match &destination {
+            // A custom handler has chosen a backend, which may add bytes such as a PROXY header.
             Destination::Backend(backend) => {
                 (&backend.rules, &backend.service, backend.dialer(addresses))
             }
+            // The balancer's own settings have chosen the service.
             Destination::Service { pools, service } => {
                 (&pools.rules, service, pools.rules.dialer())
             }
@@ -60,6 +62,7 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
         if let Some(exchange) = exchange {
             exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
         }
+        // The probes let the tunnel see that a side has died, without reading from that side.
         let client_probe = socket_of(&client).probe();
         let instance_probe = instance_probe(&instance);
         let instance = WatchedInstance {
@@ -156,6 +159,8 @@ async fn connect(
     }
     let service = &*service.name;
     tracing::debug!(service, "no instance accepts a connection");
+    // The loop runs at least once, and sets `refusal` unless it returns. So the fallback is never
+    // used.
     Err(refusal.unwrap_or_else(|| {
         unavailable(
             "the service is not followed".to_owned(),

@@ -94,22 +94,22 @@ async fn one_way(
     End::SenderFailed
 }
 
-/// Runs the remaining direction of a tunnel after the first one has ended. `receiver` is the side
-/// that the remaining direction writes to.
-async fn finish(first_end: End, remaining: Pin<&mut impl Future>, receiver: &Probe) {
+/// Runs the remaining direction of a tunnel after the first one has ended. `first_sender` is the
+/// side that the first direction read from, and that the remaining one writes to.
+async fn finish(first_end: End, remaining: Pin<&mut impl Future>, first_sender: &Probe) {
     match first_end {
         End::SenderFailed => {}
         // After a half-close, keep copying for as long as the side that closed is still connected.
         End::Closed => tokio::select! {
             _ = remaining => {}
-            () = receiver.closed() => {}
+            () = first_sender.closed() => {}
         },
-        // A write to one side has failed. Allow some time to deliver that side's last data to
-        // `receiver`. If the time runs out, `receiver` may be stuck writing data that nobody reads,
-        // so reset its connection.
+        // The other side has failed, and `first_sender` is still alive. Allow some time to deliver
+        // the failed side's last data to it. If the time runs out, `first_sender` may be stuck
+        // writing data that nobody reads, so reset its connection.
         End::ReceiverFailed => {
-            if timeout(receiver.dead_after, remaining).await.is_err() {
-                receiver.reset_on_close();
+            if timeout(first_sender.dead_after, remaining).await.is_err() {
+                first_sender.reset_on_close();
             }
         }
     }
@@ -123,10 +123,10 @@ impl Side {
         }
     }
 
-    /// Records that a write to this side has failed.
+    /// Sets `has_failed` if a write has consumed the kernel's only report of a failure.
     fn note_write_error(&self, error: &io::Error) {
-        // These two errors mean that the side had already closed its connection, or that a read has
-        // already reported the failure.
+        // These two errors are not that report. They mean that the side had already closed its
+        // connection, or that a read has already reported the failure.
         if !matches!(
             error.kind(),
             ErrorKind::BrokenPipe | ErrorKind::NotConnected

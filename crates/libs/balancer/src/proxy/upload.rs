@@ -33,8 +33,9 @@ use crate::limits::Limits;
 pub struct RequestBody {
     /// The shared state of the body, or `None` if the request has no body.
     upload: Option<Rc<Upload>>,
-    /// How many of the buffered bytes this handle has passed to the instance.
-    sent_bytes: usize,
+    /// Where in `Upload::buffer` the data begins that this handle has not passed to the instance.
+    /// It is 0 again after a restart, and after the buffer has been given up.
+    buffer_offset: usize,
     has_sent_trailers: bool,
     /// The number of the delivery attempt that this handle belongs to.
     attempt: u32,
@@ -55,6 +56,9 @@ pub struct Deadline {
 }
 
 /// The state that all handles to one request body share.
+///
+/// `poll_data` reads from the client, and records the progress. `RequestBody::poll_frame` and
+/// `gather` fill `buffer`. `restart` begins the next attempt.
 struct Upload {
     /// The part of the body that has not been read from the client. `None` after the body's end.
     source: RefCell<Option<Source>>,
@@ -110,7 +114,7 @@ impl RequestBody {
             waits_for_client: Cell::new(false),
             attempt: Cell::new(0),
             discard_timeout: limits.discard_timeout,
-            allowed_bytes: Cell::new(Some(u64::MAX)),
+            allowed_bytes: Cell::new(Some(NO_BYTE_LIMIT)),
             exchange: OnceCell::new(),
             trailer_filter: OnceCell::new(),
         };
@@ -158,6 +162,9 @@ impl RequestBody {
     /// Buffers a body of unknown length for a moment, so that a short one can be sent with a
     /// `Content-Length`. Old servers require that header.
     ///
+    /// This may buffer more than `buffer_bytes_max`. The body can still be sent again, because that
+    /// limit is only applied when more data arrives later.
+    ///
     /// # Errors
     /// Fails if the client sends an invalid or incomplete body.
     pub async fn gather(&self) -> Result<(), BoxError> {
@@ -189,7 +196,7 @@ impl RequestBody {
         let Some(upload) = &self.upload else { return };
         upload.attempt.set(upload.attempt.get() + 1);
         upload.last_progress_at.set(Instant::now());
-        self.sent_bytes = 0;
+        self.buffer_offset = 0;
         self.has_sent_trailers = false;
         self.attempt = upload.attempt.get();
     }
@@ -279,8 +286,12 @@ impl Deadline {
         // The proxy only starts to read the body once it has connected to a service instance. If it
         // has not started yet, the delay is not the client's fault, so the timeout runs from the
         // start of the request.
-        let is_unread = !upload.has_begun.get() && !upload.waits_for_client.get();
-        if is_unread { Some(self.began) } else { None }
+        let has_asked_for_body = upload.has_begun.get() || upload.waits_for_client.get();
+        if has_asked_for_body {
+            None
+        } else {
+            Some(self.began)
+        }
     }
 }
 
@@ -320,6 +331,8 @@ impl Upload {
         self.has_begun.set(true);
         self.last_progress_at.set(Instant::now());
         self.active_at.set(self.last_progress_at.get());
+        // An HTTP/2 client may have sent all the announced bytes, but not yet its trailers or the
+        // end of its stream. The body then counts as complete, while the source stays open.
         if has_ended || source.bytes_left() == Some(0) {
             self.completed_at.set(Some(self.last_progress_at.get()));
         }
@@ -425,9 +438,9 @@ impl Body for RequestBody {
 
         // A retry first replays the data that earlier attempts have buffered.
         let mut buffer = upload.buffer.borrow_mut();
-        let unsent = buffer.get(this.sent_bytes..).unwrap_or_default();
+        let unsent = buffer.get(this.buffer_offset..).unwrap_or_default();
         if !unsent.is_empty() {
-            this.sent_bytes += unsent.len();
+            this.buffer_offset += unsent.len();
             return Poll::Ready(Some(Ok(Frame::data(Bytes::copy_from_slice(unsent)))));
         }
         let Some(data) = ready!(upload.poll_data(context))? else {
@@ -449,11 +462,12 @@ impl Body for RequestBody {
             upload.is_replayable.set(false);
             *buffer = Vec::new();
         }
-        this.sent_bytes = buffer.len();
+        this.buffer_offset = buffer.len();
         Poll::Ready(Some(Ok(Frame::data(data))))
     }
 
     fn is_end_stream(&self) -> bool {
+        // The size is exactly 0 only if neither buffered data nor trailers remain to be sent.
         self.upload.as_ref().is_none_or(|upload| {
             upload.source.borrow().is_none() && self.size_hint().exact() == Some(0)
         })
@@ -467,7 +481,11 @@ impl Body for RequestBody {
             // HTTP/1.1 can only send trailers in a chunked body, which has no declared length.
             return SizeHint::default();
         }
-        let buffered_bytes = upload.buffer.borrow().len().saturating_sub(self.sent_bytes) as u64;
+        let buffered_bytes = upload
+            .buffer
+            .borrow()
+            .len()
+            .saturating_sub(self.buffer_offset) as u64;
         match upload.bytes_to_come() {
             Some(unread_bytes) => SizeHint::with_exact(unread_bytes + buffered_bytes),
             None => SizeHint::default(),
@@ -485,6 +503,8 @@ pub(super) fn head_of<B>(request: &Request<B>) -> Request<()> {
     head
 }
 
+/// The allowance of a body without a limit. No body is long enough to use it up.
+const NO_BYTE_LIMIT: u64 = u64::MAX;
 const TOO_LONG: &str = "the body is longer than its limit";
 /// `RequestBody::gather` stops waiting for the end of a body once it has buffered this much.
 const GATHER_BYTES_MAX: usize = 16 << 10;

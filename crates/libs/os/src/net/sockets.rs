@@ -169,11 +169,12 @@ enum Families {
 
 /// Creates a TCP or UDP socket, and binds it so that it shares its port with no other socket.
 fn bound_socket(address: SocketAddr, kind: Type, families: Families) -> io::Result<Socket> {
-    let bind = |may_reuse| bind(address, kind, families, may_reuse);
+    let bind = |may_reuse| bind_once(address, kind, families, may_reuse);
     // Only TCP sockets get `SO_REUSEADDR`. For UDP, it would let two programs share a port.
     let is_tcp = kind == Type::STREAM;
     if cfg!(linux_forms) {
-        return bind(is_tcp);
+        let may_reuse = is_tcp;
+        return bind(may_reuse);
     }
     let bound = if is_tcp {
         bind_alone(bind, || is_served(address, families))
@@ -244,7 +245,8 @@ fn with_alias_hint(ip: IpAddr, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), message)
 }
 
-fn bind(
+/// Creates a socket, and makes one attempt to bind it.
+fn bind_once(
     address: SocketAddr,
     kind: Type,
     families: Families,
@@ -331,7 +333,7 @@ mod tests {
     #[test]
     fn old_connections_do_not_block_a_restart() {
         let open = |address| {
-            let bind = |may_reuse| bind(address, Type::STREAM, Families::Both, may_reuse);
+            let bind = |may_reuse| bind_once(address, Type::STREAM, Families::Both, may_reuse);
             bind_alone(bind, || is_served(address, Families::Both))
                 .and_then(listening)
                 .unwrap()

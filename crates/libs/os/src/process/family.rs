@@ -1,10 +1,13 @@
 //! Signals and waits for a program together with all processes that it has started. The program
 //! alone is not enough: a shell may exit before its children, and does not forward signals to them.
 //!
-//! The processes are tracked in one of two ways. Usually the program gets a process group of its
-//! own, and if it reads the terminal, that group is moved to the foreground. On Linux, a program
-//! that reads the terminal instead stays in this process's group, and its processes are found as
-//! the descendants of this process.
+//! Usually the program gets a process group of its own. If it reads the terminal, that group moves
+//! to the foreground, and Ctrl-C no longer reaches this process (`hides_interrupts`). After the
+//! program's exit, `was_interrupted` and `interrupt` then tell whether there was a Ctrl-C.
+//!
+//! An ordinary Linux build (`linux_forms`) avoids that, because it can adopt orphans. A program
+//! that reads the terminal stays in this process's group, so Ctrl-C reaches both
+//! (`shares_interrupts`). Its processes are found as the descendants of this process.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
@@ -45,7 +48,10 @@ enum Tracking {
     /// processes are found by listing all descendants of the current process. That includes
     /// orphans, because the current process adopts them.
     #[cfg(linux_forms)]
-    Descendants { _stops: StopFollower },
+    Descendants {
+        /// Makes Ctrl-Z also suspend the descendants that are in other process groups.
+        _stops: StopFollower,
+    },
 }
 
 impl Processes {
@@ -97,6 +103,7 @@ impl Processes {
     pub fn include_detached(&self, adoption: &Adoption) {
         match &self.tracking {
             Tracking::Groups(groups, _) => groups.include_detached(adoption),
+            // Daemons are descendants too, so here they get every signal from the start.
             #[cfg(linux_forms)]
             Tracking::Descendants { .. } => {}
         }
@@ -109,6 +116,7 @@ impl Processes {
         if let Some(loan) = self.loan() {
             loan.end();
         }
+        // Each poll also sends the signals that an exited parent has failed to forward.
         while self.poll() {
             sleep(POLL_INTERVAL).await;
         }
@@ -147,6 +155,10 @@ impl Processes {
 
     /// Returns true if the exit status suggests that the program got a Ctrl-C or Ctrl-\ which this
     /// process did not see.
+    ///
+    /// Use this to decide whether to stop the program's remaining processes. A guess is enough for
+    /// that, so an exit code such as 130 counts. To pass the signal on, use the stricter
+    /// `interrupt`.
     pub fn was_interrupted(&self, status: ExitStatus) -> bool {
         // Shells and many other programs exit with 128 plus the number of the signal.
         let signal = status.signal().or(status.code().map(|code| code - 128));

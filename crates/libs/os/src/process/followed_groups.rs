@@ -52,8 +52,9 @@ impl FollowedGroups {
         for (group, signal) in groups.take_missed(&table) {
             send_to_group(group, signal);
         }
-        // On Linux, the process table is used because it omits zombies. In a container, nobody may
-        // ever reap them, so their groups would exist forever.
+        // An ordinary Linux build (`linux_forms`) uses the process table, because it omits zombies.
+        // In a container, nobody may ever reap them, so their groups would exist forever. The table
+        // is empty only if it cannot be read.
         if cfg!(linux_forms) && !table.is_empty() {
             return table.values().any(|entry| groups.contains(entry.group));
         }
@@ -73,15 +74,18 @@ impl FollowedGroups {
         let mut groups = lock_and_prune(&self.0);
         let mut table = process_table::all();
         if groups.includes_detached() {
-            // Ignore processes in other sessions (daemons) that we may not signal, such as those of
-            // another user. We cannot stop them, so waiting for them to exit could take forever.
+            // "Detached" processes are those in other sessions, such as daemons. Ignore those that
+            // we may not signal, because waiting for them could take forever. A process in our own
+            // session, as under `sudo`, is the program's own work, and is always waited for.
             let own_session = table.get(&getpid().as_raw_pid()).map(|entry| entry.session);
             table.retain(|id, entry| Some(entry.session) == own_session || may_signal(*id));
         }
-        let had_extra_groups = groups.has_others();
+        // Start `forget_ended` when the program gets a group besides the one in which it was
+        // started.
+        let had_other_groups = groups.has_others();
         groups.extend(&table);
-        let has_extra_groups = groups.has_others();
-        if has_extra_groups && !had_extra_groups {
+        let has_other_groups = groups.has_others();
+        if has_other_groups && !had_other_groups {
             spawn_boxed(forget_ended(Arc::downgrade(&self.0)));
         }
         (groups, table)
@@ -92,14 +96,14 @@ impl FollowedGroups {
 /// reuse the id of an exited group, so a signal that is sent hours later could otherwise hit an
 /// unrelated process.
 async fn forget_ended(groups: Weak<Mutex<Groups>>) {
-    while prune_and_check_extra_groups(&groups) {
+    while prune_and_check_other_groups(&groups) {
         sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Forgets the groups that have ended. Returns true if the program is still being followed, and has
 /// a group besides the one in which it was started.
-fn prune_and_check_extra_groups(groups: &Weak<Mutex<Groups>>) -> bool {
+fn prune_and_check_other_groups(groups: &Weak<Mutex<Groups>>) -> bool {
     groups
         .upgrade()
         .is_some_and(|groups| lock_and_prune(&groups).has_others())

@@ -79,14 +79,13 @@ impl Groups {
         self.by_id.retain(|group, _| exists(*group));
     }
 
-    /// Adds the groups of all processes that members of the known groups have started.
+    /// Adds the groups of all processes that members of the known groups have started. Also forgets
+    /// the groups that are in another session, unless `include_detached` has been called.
     pub fn extend(&mut self, table: &Table) {
         let Some(this_process) = table.get(&self.own_id) else {
             return;
         };
 
-        // Forget the process groups that are in another session than this process, as daemons are.
-        // They are kept only if `include_detached` has been called.
         for entry in table.values() {
             if !self.is_in_reach(*entry, *this_process) {
                 self.by_id.remove(&entry.group);
@@ -137,15 +136,18 @@ impl Groups {
     /// Returns the process groups that should get `signal` now. A group is skipped if the process
     /// that started it is alive and can forward the signal. The group would otherwise get the
     /// signal twice, and many programs abandon their cleanup at a second SIGTERM.
+    ///
+    /// A SIGINT or SIGTERM that a group does not get is recorded, for `take_missed` to return
+    /// later.
     pub fn recipients(&mut self, table: &Table, signal: Signal) -> Vec<i32> {
         let with_parent = self.groups_with_parent(table);
         let mut recipients = Vec::new();
         for (id, group) in &mut self.by_id {
-            let is_direct = FOR_ALL_GROUPS.contains(&signal) || !with_parent.contains(id);
+            let is_left_to_parent = !FOR_ALL_GROUPS.contains(&signal) && with_parent.contains(id);
             if [Signal::INT, Signal::TERM].contains(&signal) {
-                group.withheld = if is_direct { None } else { Some(signal) };
+                group.withheld = is_left_to_parent.then_some(signal);
             }
-            if is_direct {
+            if !is_left_to_parent {
                 recipients.push(*id);
             }
         }
@@ -187,9 +189,11 @@ impl Groups {
         parents.any(|parent| self.contains(parent.group))
     }
 
-    /// Returns the child program's process groups that a parent process could forward a signal to.
-    /// A group qualifies if the parent of one of its members is in a different group of the
-    /// program. The group in which the program was started is never included.
+    /// Returns the process groups to which one of the program's processes could forward a signal. A
+    /// group qualifies if the parent of one of its members is in a different group of the program.
+    /// The group in which the program was started is never included.
+    ///
+    /// The result may contain groups outside the program. Callers only look up known groups in it.
     fn groups_with_parent(&self, table: &Table) -> BTreeSet<i32> {
         let mut groups = BTreeSet::new();
         for entry in table.values() {

@@ -77,7 +77,7 @@ impl TerminalLoan {
         // If standard output is not a terminal, it may be piped to a pager that needs the terminal.
         // In that case, the child program only gets the terminal once it tries to use it.
         let job = Job {
-            group,
+            first_group: group,
             groups: groups.clone(),
             wants_terminal: io::stdout().is_terminal(),
         };
@@ -141,7 +141,7 @@ impl Interrupt {
 /// The child program, as job control sees it.
 struct Job {
     /// The process group that the child program was started in. Its id is the child's process id.
-    group: Pid,
+    first_group: Pid,
     /// All of the program's process groups, including those that it has started itself.
     groups: FollowedGroups,
     /// True if the program is to get the terminal whenever this process is in the foreground.
@@ -157,19 +157,24 @@ impl Job {
                 Some(()) = signals.child_changed.recv() => self.stop_signal(),
                 Some(()) = signals.stop_requested.recv() => Some(Signal::TSTP),
                 () = sleep(GROUP_SCAN_INTERVAL) => {
+                    // Record any process groups that the program has created since the last scan.
                     self.groups.note();
                     None
                 }
             };
             let Some(stop) = stop else { continue };
-            let needs_terminal = stop != Signal::TSTP;
-            self.wants_terminal |= needs_terminal;
-            // If the child was stopped for using the terminal (SIGTTIN or SIGTTOU), and either of
-            // us is in the foreground, it can have the terminal and continue at once. Otherwise,
-            // suspend this process too, so that the shell sees the whole job as stopped.
-            let is_terminal_available = is_in_foreground(getpgrp()) || is_in_foreground(self.group);
-            let can_continue = needs_terminal && is_terminal_available;
+            // Any stop other than SIGTSTP is SIGTTIN or SIGTTOU: the child has tried to use the
+            // terminal. From then on, it gets the terminal whenever this process has it.
+            let has_tried_terminal = stop != Signal::TSTP;
+            self.wants_terminal |= has_tried_terminal;
+            // If either of us is in the foreground, such a child can have the terminal and continue
+            // at once. Otherwise, suspend this process too, so that the shell sees the whole job as
+            // stopped.
+            let is_terminal_available =
+                is_in_foreground(getpgrp()) || is_in_foreground(self.first_group);
+            let can_continue = has_tried_terminal && is_terminal_available;
             if !can_continue {
+                // This call blocks until the shell continues the job.
                 self.suspend(stop);
             }
             self.resume();
@@ -184,7 +189,7 @@ impl Job {
     /// other than SIGTTIN and SIGTTOU is reported as SIGTSTP. The program is not reaped.
     fn stop_signal(&self) -> Option<Signal> {
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
-        let Ok(Some(status)) = waitid(WaitId::Pid(self.group), options) else {
+        let Ok(Some(status)) = waitid(WaitId::Pid(self.first_group), options) else {
             return None;
         };
         let number = status.stopping_signal()?;
@@ -200,7 +205,7 @@ impl Job {
         // enough, because a process may ignore it, and because it reaches only the foreground
         // process group.
         self.groups.send(Signal::STOP);
-        take_back(self.group);
+        take_back(self.first_group);
         // Stop the whole process group, which may include a script or a pipeline that this process
         // is part of. The shell shows its prompt only when all of them have stopped.
         signal_action::stop_with_own_group(stop);
@@ -214,7 +219,7 @@ impl Job {
     fn lend_terminal(&self) {
         if self.wants_terminal && is_in_foreground(getpgrp()) {
             // The call fails if the program has already exited, which is harmless.
-            let _ = tcsetpgrp(stdin(), self.group);
+            let _ = tcsetpgrp(stdin(), self.first_group);
         }
     }
 }

@@ -25,11 +25,9 @@ use tribune_state::cache::Cache;
 use super::credentials;
 use super::credentials::KeeperCredentials;
 
-/// How long an agent waits for an answer from a keeper (a client agent that stores services for
-/// others to use during a server outage).
+/// How long an agent waits for an answer from a keeper.
 const ASK_TIME_MAX: Duration = Duration::from_secs(1);
-/// While no server is reachable, an agent fetches a service's instances from other client agents
-/// that store them. It reuses the result for this long before it asks again.
+/// How long an agent reuses what the keepers have sent, before it asks them again.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The memory for caching the lists of service instances that other client agents supply during a
@@ -42,8 +40,8 @@ const LIST_FIXED_BYTES: usize = 1 << 10;
 /// server outage.
 type Rounds = Cache<ServiceName, Arc<Round>, LISTS_BYTES_MAX>;
 
-/// One attempt to fetch a service's instances from its keepers (the client agents that store it for
-/// use during a server outage). All reads of that service share the result.
+/// One attempt to fetch a service's instances from its keepers. All reads of that service share the
+/// result.
 struct Round {
     asked_at: Duration,
     /// The service's instances as previously fetched from other agents. They stay in use unless
@@ -58,7 +56,10 @@ impl Round {
     /// Returns the service's instances as fetched from other client agents. While the current
     /// request to those agents is still in progress, returns the previously fetched instances.
     fn best_list(&self) -> Option<&SealedRows> {
-        self.newest.get().unwrap_or(&self.earlier).as_ref()
+        match self.newest.get() {
+            Some(newest) => newest.as_ref(),
+            None => self.earlier.as_ref(),
+        }
     }
 }
 
@@ -66,24 +67,22 @@ impl Round {
 /// agent that stores services for others to use while no server is reachable.
 #[derive(Default)]
 pub struct Keepers {
-    /// The addresses of the live keepers (client agents that store services for others to use
-    /// during a server outage), by node name.
+    /// The addresses of the live keepers, by node name.
     pub(super) living: ArcSwap<BTreeMap<String, SocketAddr>>,
-    /// The last known addresses of the keepers (client agents that store service instances for
-    /// others to use during a server outage). They are used while gossip lists no live keeper, as
+    /// The last known addresses of the keepers. They are used while gossip lists no live keeper, as
     /// after this agent has left the gossip pool. They are updated only while this agent knows of a
     /// server.
     pub(super) remembered: ArcSwap<BTreeMap<String, SocketAddr>>,
-    /// The credentials with which client agents authenticate each other when they share service
-    /// instances during a server outage. `None` if this agent has none.
+    /// This agent's credentials: its certificate, and the `Note` in which a server vouches for it.
+    /// `None` if this agent has none.
     pub(super) pass: ArcSwapOption<KeeperCredentials>,
     rounds: Mutex<Rounds>,
 }
 
 impl Keepers {
-    /// Returns this agent's permission to fetch service instances from other client agents during a
-    /// server outage. It says when the permission expires, and whether ACLs were checked. Returns
-    /// `None` if no server has issued credentials to this agent.
+    /// Returns when this agent's credentials expire, and whether the server checked its ACL token
+    /// before issuing them (`is_checked`, false if ACLs were disabled). Returns `None` if it has
+    /// none.
     pub fn access(&self) -> Option<KeeperAccess> {
         let note = &self.pass.load_full()?.note;
         Some(KeeperAccess {
@@ -103,6 +102,7 @@ impl Keepers {
             if keepers.is_empty() {
                 keepers = self.remembered.load_full();
             }
+            // Each service is assigned to only a few of the keepers, which are called its holders.
             let holder_names = holders(service, keepers.keys().map(String::as_str));
             let addresses = holder_names
                 .into_iter()

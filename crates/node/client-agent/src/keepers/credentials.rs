@@ -45,6 +45,8 @@ pub(super) const SHORT_BYTES_MAX: usize = 4 << 10;
 pub(super) struct KeeperCredentials {
     certificate: Vec<u8>,
     key: Vec<u8>,
+    /// The server's statement about `certificate`. `note.is_checked` is true if the server verified
+    /// this agent's ACL token, and false if ACLs were disabled.
     pub note: Note,
     /// A server's signature of `note`, the permit that lets the holder of `certificate` exchange
     /// service instances with other client agents.
@@ -71,6 +73,7 @@ impl KeeperCredentials {
         caller: Caller,
         data_dir: Option<PathBuf>,
     ) -> Result<KeeperCredentials, ClusterError> {
+        // `ClusterError` has no variant for this failure. `Overloaded` makes the caller retry soon.
         let generated =
             rcgen::generate_simple_self_signed([]).map_err(|_| ClusterError::Overloaded)?;
         let certificate = generated.cert.der().to_vec();

@@ -3,7 +3,8 @@
 //!
 //! The services are divided among the live keepers. `hold` keeps a local copy (a view) of each
 //! service that is assigned to this agent, and `serve` hands those copies to the agents that ask.
-//! Both need the credentials that the servers issue for this purpose (`Keepers::pass`).
+//! Both need this agent's credentials (`Keepers::pass`): its certificate, and a note in which a
+//! server vouches for that certificate.
 
 use std::io;
 use std::sync::Arc;
@@ -128,6 +129,7 @@ impl Keeper {
                 .hand_out(name, own_name, living.keys().map(String::as_str))
                 .is_some()
         };
+        // A service has one view for each set of ACL permissions, so its topic can repeat.
         views
             .topics()
             .filter(is_held)
@@ -175,14 +177,16 @@ impl Keeper {
     /// cached list of instances with a server's signature, or `None` if this agent has no signed
     /// list.
     async fn answer(self, socket: TcpStream) -> io::Result<()> {
-        let pass = self
+        let own_credentials = self
             .keepers
             .pass
             .load_full()
             .ok_or_else(|| io::Error::other("it has no signed note from the servers"))?;
-        let mut stream = pass.accept(socket).await?;
+        let mut stream = own_credentials.accept(socket).await?;
         let service: ServiceName = credentials::read(&mut stream, SHORT_BYTES_MAX).await?;
         let living = self.keepers.living.load_full();
+        // `hand_out` checks that the service is still assigned to this agent. If it is not, the
+        // cached list may be outdated.
         let keeper_names = living.keys().map(String::as_str);
         let signed_list = self
             .store

@@ -1,8 +1,11 @@
 //! Keepers: client agents that store services for other agents to use while no server is reachable.
+//! Every agent has a `Keepers`, with which it asks them. Only a keeper has a `Keeper`, which
+//! serves.
 //!
 //! Nobody has to trust a keeper. Servers sign each list of instances (a `Seal`), and a `Note` for
 //! each agent that may take part. Two agents connect over TLS with self-signed certificates, and
-//! each agent's note contains the hash of its certificate.
+//! each agent's note contains the hash of its certificate. An agent's *credentials* are its
+//! certificate and its note together. The field `Keepers::pass` holds them.
 //!
 //! Invariant: no token is sent to a keeper, and no list is sent to an agent without a note.
 
@@ -32,8 +35,7 @@ use super::store::CacheStore;
 use crate::cache_file;
 use crate::keepers::credentials::KeeperCredentials;
 
-/// The file in the data directory with the addresses of the keepers: the client agents from which
-/// service instances can be fetched during a server outage.
+/// The file in the data directory with the last known addresses of the keepers.
 const ADDRESSES_FILE: &str = "keepers.bin";
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -58,11 +60,8 @@ pub struct KeeperConfig {
     pub listener: Option<TcpListener>,
 }
 
-/// Runs the background work that keeps services discoverable during a server outage. Some client
-/// agents, called keepers, cache service instances so that other agents can fetch them.
-///
-/// Every agent tracks which keepers are alive, and renews the credentials that it needs to connect
-/// to them. If this agent is a keeper, it also caches and serves its share of the services.
+/// Tracks which keepers are alive, and renews the credentials for connecting to them. If this agent
+/// is a keeper, also caches and serves its share of the services.
 pub(super) async fn run(
     agent: &dyn Cluster,
     store: &Arc<CacheStore>,
@@ -78,16 +77,17 @@ pub(super) async fn run(
     if let Some(data_dir) = &data_dir
         && let Some(saved) = KeeperCredentials::load(data_dir)
     {
+        // An agent filters a keeper's list by the caller's ACL rules. So it saves the rules of its
+        // DNS token and default token, and trusts them for as long as its credentials last.
         let is_still_valid = wall_ms() < saved.note.until_ms;
         if is_still_valid {
             own_permissions::load(store, &tokens.borrow(), data_dir);
         }
+        // Expired credentials do no harm here: both sides check the expiry before they use them.
         keepers.pass.store(Some(Arc::new(saved)));
     }
     let is_keeper = listener.is_some();
-    // Becomes true once this agent knows of a keeper (a client agent that caches service instances
-    // for others to use during an outage). Until then, it does not ask the servers for the
-    // credentials to connect to keepers.
+    // Becomes true once this agent knows of a keeper. Until then, it requests no credentials.
     let has_keepers = watch::Sender::new(is_keeper);
     let keeping = async {
         if let Some(listener) = listener {
@@ -110,8 +110,8 @@ pub(super) async fn run(
     tokio::join!(following, renewing, keeping);
 }
 
-/// Watches the gossip pool for live keepers: the client agents from which service instances can be
-/// fetched during a server outage. Saves their addresses for the next start of the agent.
+/// Watches the gossip pool, and publishes the live keepers in `keepers.living`. `remembered` keeps
+/// the last non-empty list, also on disk, for when gossip lists no keeper.
 async fn follow_pool(
     keepers: &Keepers,
     dialer: &Dialer,
@@ -149,6 +149,7 @@ async fn follow_pool(
         let living = Arc::new(living);
         keepers.living.store(living.clone());
 
+        // Without a known server, an outage may be under way. Keep the list from before it.
         let has_server = !own_cluster.borrow().servers.is_empty();
         if has_server && !living.is_empty() {
             let previous = keepers.remembered.swap(living.clone());
@@ -166,9 +167,7 @@ async fn follow_pool(
     }
 }
 
-/// Periodically asks a server for new credentials, with which client agents authenticate each other
-/// to share stored services during an outage. Does nothing until the gossip pool has an agent that
-/// stores services for others.
+/// Periodically asks a server for new credentials. Does nothing until the gossip pool has a keeper.
 async fn renew_credentials(
     agent: &dyn Cluster,
     store: &Arc<CacheStore>,
@@ -195,6 +194,9 @@ async fn renew_credentials(
                 RENEWAL_INTERVAL
             }
             Err(error @ (ClusterError::Denied(_) | ClusterError::UnknownRequest)) => {
+                // The agent token has lost its right to credentials. The saved ACL rules belong to
+                // other tokens and may stay: without credentials, the next start does not load
+                // them.
                 if matches!(error, ClusterError::Denied(_)) {
                     keepers.pass.store(None);
                     if let Some(data_dir) = &data_dir {

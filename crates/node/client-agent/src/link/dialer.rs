@@ -87,7 +87,8 @@ pub struct Dialer {
     pub greeting: Greeting,
     /// The cluster of this agent, and its servers.
     pub own_cluster: watch::Receiver<OwnCluster>,
-    /// Why this agent could not use a server, for error messages. Cleared once a server accepts it.
+    /// Why this agent could not use a server, for error messages: a refusal, or a failure to reach
+    /// another datacenter. `ServerLink` clears it once a server accepts this agent.
     pub refusal: Mutex<Option<String>>,
     /// The last server that had the data of another cluster.
     pub foreign_server: watch::Sender<Option<SocketAddr>>,
@@ -109,6 +110,7 @@ impl Dialer {
     /// Connects to a server, greets it, and checks that it belongs to this agent's cluster.
     pub async fn open(&self, address: SocketAddr) -> io::Result<OpenConnection> {
         if let Some(remote) = &self.remote {
+            // Record every error here, because it may be a relay's explanation of what went wrong.
             let opened = Box::pin(self.open_remote(remote, address)).await;
             if let Err(error) = &opened {
                 self.record_refusal(format!("cannot use the server {address}: {error}"));
@@ -119,6 +121,8 @@ impl Dialer {
         let mut connection = match self.access.dial(address, CLIENT_AGENTS).await {
             Ok(connection) => connection,
             Err(error) => {
+                // Any other error only means that the server does not answer. `why_no_leader`
+                // reports that by itself, with the addresses of all servers.
                 if error.kind() == ErrorKind::PermissionDenied {
                     self.record_refusal(format!("cannot use the server {address}: {error}"));
                 }
@@ -212,6 +216,7 @@ impl Dialer {
         servers.order_by_cached_key(|_| tribune_base::entropy::random_u64());
 
         let mut last_refusal = None;
+        // This placeholder is never returned, because `servers` is not empty.
         let mut last_failure = NoCertificate::Other(String::new());
         for address in servers {
             match self.ask_for_certificate(address, request).await {

@@ -5,6 +5,8 @@
 //! a lock, and then carries out those effects. The `run` loop fires its timers, and each connection
 //! has a task that writes requests and reads answers.
 //!
+//! `contact.at` and `wakes_at` are times. `seen_at` and `shown_at` are Raft log positions: the
+//! highest that a server's message has reported, and the highest that a client may have been shown.
 //! Invariant: the state is never locked while a request waits.
 
 mod answer;
@@ -164,12 +166,12 @@ impl ServerLink {
                         connection.parts.remove(&number);
                     }
                 }
-                ServerEffect::Fail(caller, failure) => {
+                ServerEffect::Fail(recipient, failure) => {
                     let error = match failure {
                         Failure::Unreachable => ClusterError::NoLeader,
                         Failure::Lost => ClusterError::LeadershipLost,
                     };
-                    caller.finish(Err(error));
+                    recipient.finish(Err(error));
                 }
             }
         }
@@ -201,11 +203,11 @@ impl ServerLink {
         work: Bytes,
     ) -> Result<ReceivedAnswer, ClusterError> {
         self.metrics.rpc.incr();
-        let (caller, answer) = oneshot::channel();
+        let (sender, answer) = oneshot::channel();
         let ticket = self.step(|state, now| {
             state
                 .requests
-                .begin(now, kind, work, Recipient::Once(caller))
+                .begin(now, kind, work, Recipient::Once(sender))
         });
         let _cancels_on_drop = ActiveRequest { link: self, ticket };
         let answer = answer.await.unwrap_or(Err(ClusterError::Stopping));
@@ -222,9 +224,12 @@ impl ServerLink {
     ) -> (mpsc::Receiver<ReceivedAnswer>, ActiveRequest<'a>) {
         let (sender, answers) = mpsc::channel(STREAM_ANSWERS_MAX);
         let work = agent_message::encode(work).into();
-        let caller = Recipient::Stream(sender);
-        let ticket =
-            self.step(|state, now| state.requests.begin(now, RequestKind::Stream, work, caller));
+        let recipient = Recipient::Stream(sender);
+        let ticket = self.step(|state, now| {
+            state
+                .requests
+                .begin(now, RequestKind::Stream, work, recipient)
+        });
         (answers, ActiveRequest { link: self, ticket })
     }
 
@@ -235,14 +240,14 @@ impl ServerLink {
         contact.shown_at = contact.seen_at;
     }
 
-    /// Records that a client has seen cached data as of Raft log position `at`, so that later reads
+    /// Records that a client has seen cached data as of Raft log `position`, so that later reads
     /// do not return older data.
     ///
-    /// `at` is capped at the highest position that a server has reported. Data loaded from disk may
-    /// come from another cluster, with a position that this cluster's log has not reached.
-    pub fn note_shown_at(&self, at: u64) {
+    /// `position` is capped at the highest position that a server has reported. Data loaded from
+    /// disk may come from another cluster, with a position that this cluster's log has not reached.
+    pub fn note_shown_at(&self, position: u64) {
         let contact = &mut self.state().contact;
-        contact.shown_at = contact.shown_at.max(at.min(contact.seen_at));
+        contact.shown_at = contact.shown_at.max(position.min(contact.seen_at));
     }
 
     /// Returns whether a leader is known, and how long ago it was last heard from, according to the
@@ -355,6 +360,8 @@ impl ServerLink {
         self.note_shown();
         match answer {
             ReceivedAnswer::Reply(reply) => Ok(reply),
+            // The two sides disagree about the protocol, as when the server does not know a
+            // request.
             _ => Err(ClusterError::UnknownRequest),
         }
     }
@@ -377,6 +384,7 @@ impl ServerLink {
     /// first, so the status is there when the read completes.
     pub async fn refresh_status(self: &Arc<Self>) -> Result<(), ClusterError> {
         let read = || self.request_own(&Query::System, &Caller::Anonymous, Consistency::Stale);
+        // A status request needs an open connection. A read waits while one is being opened.
         if !self.state().requests.is_connected() {
             read().await?;
         }
@@ -397,6 +405,8 @@ impl ServerLink {
     ) -> ReadResult {
         let query = encode_query(query, caller);
         let seen_at = self.state().contact.seen_at;
+        // The priority only sets how full the queue may be. `Write` may use all of it, so the reads
+        // of clients are refused before this one.
         self.admit(Priority::Write, query.len())?;
         let read = AgentRead {
             query,
@@ -404,6 +414,8 @@ impl ServerLink {
             after: ANSWER_AT_ONCE,
             seen_at,
         };
+        // `RequestKind::Stale` only makes the read fail at once without a server. The server still
+        // obeys `consistency`.
         self.request_rows(RequestKind::Stale, Source::Agent, read)
             .await?
             .decode()
@@ -505,7 +517,10 @@ impl ServerLink {
         let tls = has_tls.then_some(true);
         tracing::info!(%address, datacenter, tls, "connected to a server");
         self.clear_refusal();
+        // `on_closed` sets `is_loss_reported` when an outage begins, so the flag also marks the
+        // outage.
         let ends_outage = std::mem::take(&mut self.state().is_loss_reported);
+        // Tell the server that this agent's version can decode "permission denied" errors.
         self.state()
             .send_work(id, UNUSED_REQUEST_NUMBER, &AgentWork::KnowsTokens);
         self.step(|state, now| state.requests.connected(now, id));

@@ -3,6 +3,9 @@
 //! Each request has a number, which the server repeats in the head of its answer. A long answer
 //! arrives in several parts, and a streaming request gets many answers. A server also reports the
 //! cluster's status without being asked.
+//!
+//! The head of each message names the leader, and `contact.leader` keeps the latest such name. If
+//! it differs from `status_leader`, the leader of the last requested status, the agent asks again.
 
 use std::io;
 use std::sync::Arc;
@@ -130,15 +133,19 @@ impl Traffic {
                 }
                 true
             }
+            // `stream` only finds streaming requests, and those never have this kind of recipient.
             Some(Recipient::Once(_)) => true,
             None => false,
         };
         // Finish the request. A streaming request gets here if its channel could not take the
         // answer, for example because it was full. The stream is then cancelled, and its consumer
         // opens a new one from the last change that it received.
-        let answered = if received.is_failure() && !is_stream {
+        let finished = if received.is_failure() && !is_stream {
+            // The request keeps waiting if a second server may still answer it. A stream is never
+            // resent, so its failure is final, like any answer.
             self.requests.refused(id, number)
         } else if received.is_owned_elsewhere() {
+            // Works like `refused`, but this server has certainly not applied the write.
             self.requests.declined(id, number)
         } else {
             self.requests.answered(id, number)
@@ -146,14 +153,17 @@ impl Traffic {
         if is_stream {
             self.send_work(id, number, &AgentWork::Cancel);
         }
-        let Some(answered) = answered else {
+        let Some(finished) = finished else {
             return PendingWork::Handled;
         };
-        let result = received.into_result(answered.is_uncertain);
-        PendingWork::Answer(answered.callers, result)
+        let result = received.into_result(finished.is_uncertain);
+        PendingWork::Answer(finished.callers, result)
     }
 
     /// Handles a report of the cluster's status that a server has sent without being asked.
+    ///
+    /// `status_leader` stays as it is. If the report names a new leader, the next answer therefore
+    /// makes the agent ask for the status itself.
     fn receive_report(
         &mut self,
         now: Duration,
@@ -165,7 +175,9 @@ impl Traffic {
             return Ok(PendingWork::Handled);
         };
         let has_same_leader = head.leader != NO_LEADER && head.leader == self.contact.leader;
-        if !self.requests.reported_status(now, id, has_same_leader) {
+        // A routine report, with the same leader, also postpones the next status request.
+        let is_from_current_server = self.requests.reported_status(now, id, has_same_leader);
+        if !is_from_current_server {
             return Ok(PendingWork::Handled);
         }
         self.note_contact(now, id, head);
@@ -196,6 +208,7 @@ impl Traffic {
         let answer = parts.entry(number).or_default();
         answer.add(part);
 
+        // The part was added first, because `has_room` judges the size that the answer now has.
         let is_read = matches!(
             self.requests.kind(number),
             Some(RequestKind::Read | RequestKind::Stale | RequestKind::Wait)
@@ -272,6 +285,7 @@ impl Traffic {
     pub fn send_work(&self, id: ConnectionId, number: u64, work: &AgentWork) {
         let request = SentRequest {
             number,
+            // The number up to which the agent needs no answers to its writes. 0 releases none.
             answered: 0,
             remaining: Duration::ZERO,
             body: agent_message::encode(work).into(),

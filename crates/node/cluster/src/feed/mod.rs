@@ -1,4 +1,5 @@
-//! Follows the change feed, the ordered stream of changes to rows, for many subscribers (readers).
+//! Follows the change feed, the ordered stream of changes to rows, for many subscribers. Each
+//! subscriber has a `FeedReader`, so "reader" and "subscriber" mean the same.
 //!
 //! Readers with the same query and token form a group. One task waits for the group's next batch of
 //! changes, and publishes it in a watch channel, so all readers share that batch and its encodings.
@@ -6,7 +7,7 @@
 //! own position in the feed, so a slow reader needs no queue.
 //!
 //! A reader that is ahead of its server asks the leader. If it is ahead of the leader too, the
-//! cluster has lost writes, and the reader gets a snapshot.
+//! cluster has lost writes, and the reader gets a snapshot. That is called a *rewind*.
 
 mod direct;
 
@@ -85,7 +86,7 @@ struct Latest {
     quiet_until: Position,
     /// Counts how often the servers may have lost writes that were already passed to subscribers.
     /// When it rises, each subscriber checks its position with the leader.
-    rewinds: u64,
+    rewind_count: u64,
 }
 
 /// A batch of changes, with the position after which they begin.
@@ -135,10 +136,10 @@ pub struct FeedReader {
     group: Arc<Group>,
     latest: watch::Receiver<Latest>,
     position: Position,
-    /// This subscriber's copy of `Latest::rewinds`, which counts how often the servers may have
-    /// lost writes. If the two differ, the subscriber may have received changes that no longer
+    /// This subscriber's copy of `Latest::rewind_count`, which counts how often the servers may
+    /// have lost writes. If the two differ, the subscriber may have received changes that no longer
     /// exist, so it fetches its next changes from the leader.
-    rewinds: u64,
+    rewind_count: u64,
     /// A query in progress with which this subscriber fetches changes that it has missed. It is
     /// stored here so that it continues even if the caller cancels a call of `next`.
     catching_up: Option<BoxFuture<'static, Result<Option<Rows<Batch>>, ClusterError>>>,
@@ -157,7 +158,8 @@ pub async fn read(
     batch_of(cluster.ask(Query::Feed(Box::new(query)), read).await?)
 }
 
-/// Extracts the list of changes from the answer to a `Query::Feed`, without copying it.
+/// Extracts the list of changes from the answer to a `Query::Feed`, without copying it. An answer
+/// of any other type is reported as `AnswerTooLong`, whatever its length.
 pub fn batch_of(answer: Arc<SharedAnswer>) -> Result<Rows<Batch>, ClusterError> {
     let batch = Rows::of(answer, |body| {
         if let Body::Feed(batch) = body {
@@ -198,12 +200,12 @@ impl FeedReader {
             .unwrap_or_else(|| feeds.start_group(cluster, key, position));
 
         let latest = group.latest.clone();
-        let rewinds = latest.borrow().rewinds;
+        let rewind_count = latest.borrow().rewind_count;
         let mut reader = FeedReader {
             latest,
             group,
             position,
-            rewinds,
+            rewind_count,
             catching_up: None,
             send_now: None,
         };
@@ -233,24 +235,28 @@ impl FeedReader {
     }
 
     /// Returns this subscriber's position in the change stream. It has received every change up to
-    /// that position.
+    /// that position. The position first advances past any writes that did not affect its data.
     pub fn position(&mut self) -> Position {
         let Latest {
             quiet_from,
             quiet_until,
-            rewinds,
+            rewind_count,
             ..
         } = *self.latest.borrow();
-        let may_have_lost_writes = rewinds != self.rewinds;
+        let may_have_lost_writes = rewind_count != self.rewind_count;
         if may_have_lost_writes {
             return self.position;
         }
         // The subscribed data did not change between `quiet_from` and `quiet_until`. If our
         // position is in that range, it can advance to `quiet_until` without missing anything.
+        // `whole_index` is the last write that was received completely, and `index` may be one that
+        // was received in part.
         let is_in_quiet_stretch = quiet_from.index <= self.position.whole_index()
             && self.position.index <= quiet_until.index;
+        // `place` is set only for a position in the middle of a write with several changes.
         let ends_after_whole_write = quiet_until.place.is_none();
         let is_catching_up = self.catching_up.is_some();
+        // A scope names the cluster, and the ACL permissions with which the data was read.
         let has_same_scope = self.position.scope == quiet_until.scope;
         if is_in_quiet_stretch && ends_after_whole_write && !is_catching_up && has_same_scope {
             self.position = quiet_until;
@@ -288,28 +294,29 @@ impl FeedReader {
     /// changes, this first sets `catching_up` to a query for them. If it is up to date, this first
     /// waits for a new batch.
     async fn next_of_group(&mut self) -> Result<Option<Rows<Batch>>, ClusterError> {
-        let (last_batch, rewinds) = {
+        let (last_batch, rewind_count) = {
             let latest = self.latest.borrow_and_update();
             let last_batch = match &latest.fetched {
                 Ok(Some(fetched)) => Some((fetched.from, fetched.batch.share())),
                 Ok(None) => None,
                 Err(error) => return Err(error.clone()),
             };
-            (last_batch, latest.rewinds)
+            (last_batch, latest.rewind_count)
         };
-        if rewinds != self.rewinds {
-            self.rewinds = rewinds;
+        if rewind_count != self.rewind_count {
+            self.rewind_count = rewind_count;
             self.check_position();
             return Ok(None);
         }
-        let reuse = match last_batch {
+        let has_missed_changes = match last_batch {
             Some((from, batch)) => match batch.fit(from, self.position) {
                 BatchReuse::Next => return Ok(Some(batch)),
-                reuse => reuse,
+                BatchReuse::Known => false,
+                BatchReuse::Gap => true,
             },
-            None => BatchReuse::Known,
+            None => false,
         };
-        if reuse == BatchReuse::Gap {
+        if has_missed_changes {
             let source = self.group.source.clone();
             let after = self.position;
             self.catching_up = Some(Box::pin(async move {
@@ -319,6 +326,7 @@ impl FeedReader {
             return Ok(None);
         }
         if let Some(send_now) = &self.send_now {
+            // When this guard is dropped, it moves `self.position` past the changes that were sent.
             let mut reader = self.group.direct.add(&mut self.position, send_now.clone());
             // The group's background task will write future changes straight to this subscriber's
             // connection. It does not do so for changes that arrived before the `add` above, so
@@ -354,7 +362,7 @@ impl Feeds {
             fetched: Ok(None),
             quiet_from: position,
             quiet_until: position,
-            rewinds: 0,
+            rewind_count: 0,
         });
         let direct = Arc::<DirectReaders>::default();
         let task = spawn(boxed(follow(
@@ -488,14 +496,17 @@ async fn follow(
                 return;
             }
         };
+        // Nothing changed between `quiet_from` and `position`, so this batch also follows on from
+        // `quiet_from`. Subscribers that have not been woken since are still at that position.
         let from = latest.borrow().quiet_from;
+        // A rewind comes with a snapshot, so its batch is never empty and wakes the subscribers.
         let is_rewind = batch.rewinds(position);
         position = batch.end;
         let has_news = !batch.is_empty();
         // If the batch has no changes, only record how far the change stream has been read
         // (`quiet_until`), and do not wake the subscribers.
         latest.send_if_modified(|latest| {
-            latest.rewinds += u64::from(is_rewind);
+            latest.rewind_count += u64::from(is_rewind);
             latest.quiet_until = position;
             if has_news {
                 latest.quiet_from = position;

@@ -2,8 +2,12 @@
 //! request targets, sends interim (1xx) responses, drains the rest of a rejected request, lets a
 //! half-closed client wait for its response, and resets the connection if a response is truncated.
 //!
-//! A client has *half-closed* if it has closed its sending side but still reads. hyper owns the
-//! `ClientIo`, so the code that handles requests talks to it through the shared `Http1Link`.
+//! hyper owns the `ClientIo`, so requests talk to it through the flags of a shared `Http1Link`:
+//! - `is_writing`: the socket has not yet accepted all output. `is_busy`: that, or a request is
+//!   open.
+//! - `has_ended`: the client has *half-closed*. It has closed its sending side, but may still read.
+//! - `has_half_closed`: a short wait after that has passed, so the instance is to be told.
+//! - `needs_reset`: a request has set this, because only a close marks the end of its response.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -42,7 +46,8 @@ pub struct ClientIo {
     /// Set once the rest of a rejected request is being read and discarded.
     drain: Option<Drain>,
     /// Limits how long a client may wait for response data after it has half-closed its connection.
-    /// The timer restarts at each write to the client.
+    /// `poll_half_close` starts the timer, each write restarts it, and the flush of a complete
+    /// response removes it.
     half_close_timer: Option<Pin<Box<Sleep>>>,
     has_shut_down: bool,
     half_close_timeout: Duration,
@@ -121,10 +126,7 @@ impl ClientIo {
     ///
     /// Source: RFC 9112, section 9.6.
     fn poll_half_close(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        while self.link.is_busy()
-            && !self.requests.is_inside()
-            && !self.half_close_timeout.is_zero()
-        {
+        while self.should_hide_half_close() {
             let wait = self.half_close_wait();
             let timer = self
                 .half_close_timer
@@ -135,14 +137,21 @@ impl ClientIo {
             // count while a write to the client is blocked, because then the client is slow, not
             // the instance.
             if !self.link.is_writing.load(Relaxed) {
-                let had_half_closed = self.link.has_half_closed.swap(true, Relaxed);
-                if had_half_closed {
+                let is_second_expiry = self.link.has_half_closed.swap(true, Relaxed);
+                if is_second_expiry {
                     break;
                 }
             }
             self.half_close_timer = None;
         }
         Poll::Ready(())
+    }
+
+    /// Returns true if a half-closed client may wait for a response. A request that was cut off in
+    /// the middle can never complete, and a `half_close_timeout` of zero allows no wait.
+    fn should_hide_half_close(&self) -> bool {
+        let is_request_cut_off = self.requests.is_inside();
+        self.link.is_busy() && !is_request_cut_off && !self.half_close_timeout.is_zero()
     }
 
     /// Returns how long to wait for response data after the client has closed its sending side.
@@ -270,9 +279,12 @@ impl AsyncWrite for ClientIo {
         Pin::new(&mut this.stream).poll_flush(context)
     }
 
+    /// Closes the sending side, and discards the rest of the request. The two run side by side, and
+    /// both must finish. `has_shut_down` remembers the end of the first between polls.
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if !this.has_shut_down {
+            // A shutdown waits until the kernel has sent all data, so it counts as a pending write.
             this.link.is_writing.store(true, Relaxed);
             this.has_shut_down = Pin::new(&mut this.stream)
                 .poll_shutdown(context)?

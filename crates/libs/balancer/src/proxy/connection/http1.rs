@@ -43,7 +43,8 @@ struct ClientBody {
     _timer: Option<AbortOnDropHandle<()>>,
 }
 
-/// Marks a client's connection as busy with a request, until this guard is dropped.
+/// Marks a client's connection as answering a request, until this guard is dropped.
+/// `Http1Link::is_busy` stays true beyond that, until the socket has accepted the whole response.
 struct OpenRequest {
     link: Arc<Http1Link>,
     /// Keeps this request counted among the open requests of the client's connection.
@@ -61,11 +62,7 @@ pub async fn serve(
     let link = Arc::<Http1Link>::default();
     let stream = TokioIo::new(ClientIo::new(stream, prefix, link.clone(), limits));
     let service = service_fn(|request| {
-        link.set_answering(true);
-        let open = OpenRequest {
-            link: link.clone(),
-            counted: ClientRequest::begin(client),
-        };
+        let open = OpenRequest::begin(&link, client);
         answer(worker.clone(), open, request)
     });
     let mut server = Builder::new();
@@ -106,6 +103,7 @@ async fn answer(
     let link = &open.link;
     let is_request_complete = request.body().is_end_stream();
     let is_http10 = request.version() == Version::HTTP_10;
+    // Each arriving part of the body updates `last_at`, from which the idle timeout counts.
     let request =
         request.map(|body| RequestBody::new(Source::Http1(body), &client.limits, &client.last_at));
     // The future is boxed, so that an idle connection does not hold its memory.
@@ -175,6 +173,16 @@ fn spawn_deadline_timer(
     }))
 }
 
+impl OpenRequest {
+    fn begin(link: &Arc<Http1Link>, client: &Rc<Client>) -> OpenRequest {
+        link.set_answering(true);
+        OpenRequest {
+            link: link.clone(),
+            counted: ClientRequest::begin(client),
+        }
+    }
+}
+
 impl Drop for OpenRequest {
     fn drop(&mut self) {
         self.link.set_answering(false);
@@ -195,6 +203,7 @@ impl Body for ClientBody {
             exchange,
             ..
         } = &mut *self;
+        // The flag only changes what `exchange` is told, so it is not read without one.
         let has_client_closed = exchange.is_some() && request.link.has_ended();
         let mut watched = WatchedBody {
             body,

@@ -2,6 +2,8 @@
 //!
 //! `serve` performs the handshake and decides when the connection may close. The future `Streams`
 //! accepts the client's streams, and `serve_stream` answers the request on one of them.
+//! An `Exchange` observes one request: it is told of failures, and can withdraw the client's
+//! access.
 
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
@@ -62,13 +64,18 @@ pub async fn serve(
     // h2 closes a connection once it has reset too many streams because of errors, counted over the
     // connection's whole life. Disable that limit between mesh proxies, where one connection
     // carries the requests of many clients.
-    let is_mesh_peer = client.proxy_mode() == ProxyMode::Mesh;
-    let error_resets_max = if is_mesh_peer { None } else { Some(RESETS_MAX) };
+    let is_inside_mesh = client.proxy_mode() == ProxyMode::Mesh;
+    let error_resets_max = if is_inside_mesh {
+        None
+    } else {
+        Some(RESETS_MAX)
+    };
     with_limits!(builder, &client.limits)
         .max_concurrent_streams(client.limits.streams_max())
         .max_local_error_reset_streams(error_resets_max);
     let mut connection = tokio::select! {
         connection = builder.handshake(frames) => connection?,
+        // Give up if the proxy stops, or the client is idle or loses its access.
         _ = ending(worker.clone(), client.clone()) => return Ok(()),
     };
     let _ping_task = connection
@@ -78,26 +85,12 @@ pub async fn serve(
     let begin_shutdown =
         |mut streams: Pin<&mut Streams<'_>>| streams.connection.graceful_shutdown();
     let has_had_request = &Cell::new(false);
-    // During a shutdown, `is_delivering` tells whether the client may still be reading responses.
-    // `since_shutdown` and `last_undelivered_at` are both measured from the start of the shutdown.
     let last_undelivered_at = Cell::new(Duration::ZERO);
     let is_delivering = |since_shutdown| {
-        // How long the client has read nothing.
-        let pause = match client.probe.pause() {
-            Some(pause) => {
-                last_undelivered_at.set(since_shutdown);
-                pause
-            }
-            // All data has reached the client's kernel, but many clients do not read from an idle
-            // connection. If the proxy has reached `max_connections`, close the connection without
-            // waiting for the client to read.
-            None if client.pause_limit.limiter.is_full() => return false,
-            // All responses have reached the client's kernel, but we cannot see whether the client
-            // is reading them. So count the time since their delivery as a pause. A client that
-            // reads them also acknowledges the final ping of the HTTP/2 shutdown, which closes the
-            // connection.
-            None => since_shutdown - last_undelivered_at.get(),
+        let Some(pause) = reading_pause(client, since_shutdown, &last_undelivered_at) else {
+            return false;
         };
+        // A client that has never sent a request has no response to read.
         has_had_request.get() && !client.pause_limit.is_over(pause)
     };
     let streams = Streams {
@@ -107,6 +100,7 @@ pub async fn serve(
         worker,
         client,
     };
+    // This future completes when the connection is near the end of its allowed lifetime.
     let retired = client.probe.clone().retired();
     Ok(until_end(
         streams,
@@ -117,6 +111,32 @@ pub async fn serve(
         client,
     )
     .await?)
+}
+
+/// During a shutdown, estimates how long the client has read nothing. Returns `None` if the proxy
+/// should not wait for the client to read.
+///
+/// This function sets `last_undelivered_at` whenever it finds data that has not reached the
+/// client's kernel. Like `since_shutdown`, that time counts from the start of the shutdown.
+fn reading_pause(
+    client: &Client,
+    since_shutdown: Duration,
+    last_undelivered_at: &Cell<Duration>,
+) -> Option<Duration> {
+    let pause_with_undelivered_data = client.probe.pause();
+    if let Some(pause) = pause_with_undelivered_data {
+        last_undelivered_at.set(since_shutdown);
+        return Some(pause);
+    }
+    // All data has reached the client's kernel, but many clients do not read from an idle
+    // connection. Do not wait for such a client if the proxy has reached `max_connections`.
+    if client.pause_limit.limiter.is_full() {
+        return None;
+    }
+    // The proxy cannot see whether the client reads the delivered data, so the time since the
+    // delivery counts as a pause. A client that reads also acknowledges the final ping of the
+    // HTTP/2 shutdown, which closes the connection.
+    Some(since_shutdown - last_undelivered_at.get())
 }
 
 /// Sends pings, so that intermediate proxies keep a quiet connection open. A late acknowledgement
@@ -224,6 +244,8 @@ async fn serve_stream(
     let mut watched = WatchedBody {
         body: &mut body,
         exchange: exchange.as_deref(),
+        // This flag is for an HTTP/1 client that has closed its sending side. An HTTP/2 client that
+        // gives up resets its stream instead.
         has_client_closed: false,
     };
     let revoked = poll_fn(|context| match &exchange {
@@ -279,7 +301,8 @@ fn end_early(stream: &mut SendStream<Bytes>, status: Option<HeaderMap>) {
 async fn stalled(pause_limit: &PauseLimit, peer: &Peer) {
     loop {
         peer.writable().await;
-        pause_limit.end().await;
+        let pause_is_too_long = pause_limit.end();
+        pause_is_too_long.await;
         if !peer.is_blocked() {
             return;
         }

@@ -95,35 +95,36 @@ async fn read_start(stream: &mut ClientStream) -> io::Result<Vec<u8>> {
 
 /// Drives a client's connection until it finishes or the proxy has to close it.
 ///
-/// - `end` starts a graceful shutdown of the connection, in which open requests may finish.
+/// - `begin_shutdown` starts a graceful shutdown of the connection, in which open requests may
+///   finish.
 /// - `is_delivering` returns true if the client may still be receiving responses. Its argument is
 ///   the time since the shutdown started.
 /// - `retired` completes when the connection should close as soon as it has no open request.
 async fn until_end<C: Future<Output = Result<(), E>>, E>(
     connection: C,
-    end: impl FnOnce(Pin<&mut C>),
+    begin_shutdown: impl FnOnce(Pin<&mut C>),
     is_delivering: impl Fn(Duration) -> bool,
     retired: impl Future<Output = ()> + 'static,
     worker: &Rc<Worker>,
     client: &Rc<Client>,
 ) -> Result<(), E> {
     let mut connection = std::pin::pin!(connection);
-    let other_ending = ending(worker.clone(), client.clone());
+    let cut_idle_or_stopped = ending(worker.clone(), client.clone());
     // A separate task waits for the events that close the connection, such as the idle timeout. If
     // this task waited for them, it would poll their timers again for every request.
-    let ending_task = AbortOnDropHandle::new(spawn_boxed(async move {
+    let reason_task = AbortOnDropHandle::new(spawn_boxed(async move {
         tokio::select! {
-            reason = other_ending => reason,
+            reason = cut_idle_or_stopped => reason,
             () = retired => Ending::Retired,
         }
     }));
     let reason = tokio::select! {
         biased;
-        reason = ending_task => reason,
+        reason = reason_task => reason,
         result = &mut connection => return result,
     };
 
-    end(connection.as_mut());
+    begin_shutdown(connection.as_mut());
     client.is_ending.set(true);
     let is_proxy_stopping = match reason {
         Ok(Ending::Cut) | Err(_) => return Ok(()),
@@ -131,12 +132,14 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
         Ok(Ending::Stopped) => true,
     };
     let began = Instant::now();
-    // After announcing the shutdown, keep the connection open for at least `END_TIME_MAX`. The
+    // After announcing the shutdown, keep the connection open for at least `LAST_REQUEST_WAIT`. The
     // client may have sent another request before it saw the announcement.
     let grace_period = async {
-        sleep(END_TIME_MAX).await;
+        sleep(LAST_REQUEST_WAIT).await;
+        // If the proxy is stopping, this loop never ends. The connection then closes by itself, or
+        // is dropped at the proxy's `drain_timeout`.
         while is_proxy_stopping || client.has_requests() || is_delivering(began.elapsed()) {
-            sleep(END_TIME_MAX).await;
+            sleep(SHUTDOWN_CHECK_INTERVAL).await;
         }
     };
     tokio::select! {
@@ -165,10 +168,12 @@ async fn ending(worker: Rc<Worker>, client: Rc<Client>) -> Ending {
     tokio::select! {
         () = client.until_cut() => Ending::Cut,
         () = client.until_idle_timeout() => Ending::Idle,
-        () = async { stop.cancelled().await; sleep(END_TIME_MAX).await } => Ending::Stopped,
+        () = async { stop.cancelled().await; sleep(LAST_REQUEST_WAIT).await } => Ending::Stopped,
     }
 }
 
 /// During a shutdown, an idle connection stays open for this long. Its client may be about to send
 /// a request, and then learns from the response that the connection is closing.
-const END_TIME_MAX: Duration = Duration::from_secs(2);
+const LAST_REQUEST_WAIT: Duration = Duration::from_secs(2);
+/// How often a connection that is shutting down checks whether it is still in use.
+const SHUTDOWN_CHECK_INTERVAL: Duration = Duration::from_secs(2);

@@ -119,11 +119,17 @@ fn has_unusual_spelling(name: &HeaderName) -> bool {
 }
 
 /// Appends this hop to the forwarding headers that a trusted proxy has sent.
+///
+/// The earlier hops come from `X-Forwarded-For`, or from `Forwarded` if the former is absent. Both
+/// headers then list those hops and this one. The received text of `Forwarded` is kept if it agrees
+/// with them, because it may say more about each hop.
 fn append_hop(headers: &mut HeaderMap, this_hop: Hop) {
     let mut forwarded = joined(headers, &FORWARDED);
     let mut forwarded_for = joined(headers, &X_FORWARDED_FOR);
     // An invalid `Forwarded` header is treated as absent.
     let forwarded_hops = parse(&forwarded).unwrap_or_default();
+    // `X-Forwarded-Proto` and `X-Forwarded-Host` fall back on these values if nothing is known
+    // about the request of the original client.
     let own_scheme = this_hop.scheme.clone();
     let own_host = this_hop.host.clone();
 
@@ -146,29 +152,27 @@ fn append_hop(headers: &mut HeaderMap, this_hop: Hop) {
 
     // If the received `Forwarded` header lists the same earlier hops as `chain`, append this hop to
     // it. Otherwise, rebuild the header from `chain`.
-    let is_consistent = lacks_only_last_hop(&forwarded_hops, &chain);
-    let hops_written = if is_consistent {
+    let keeps_forwarded = lacks_only_last_hop(&forwarded_hops, &chain);
+    let hops_in_forwarded = if keeps_forwarded {
         forwarded_hops.len()
     } else {
         forwarded.clear();
         0
     };
-    for Hop { name, scheme, host } in chain.iter().skip(hops_written) {
+    for Hop { name, scheme, host } in chain.iter().skip(hops_in_forwarded) {
         write_hop(&mut forwarded, name, scheme.as_deref(), host.as_deref());
     }
     complete_forwarded_for(&mut forwarded_for, &chain);
 
     // A consistent `Forwarded` header may say more about the original client than `chain` does.
-    let most_detailed = if is_consistent && !forwarded_hops.is_empty() {
+    let most_detailed = if keeps_forwarded && !forwarded_hops.is_empty() {
         forwarded_hops
     } else {
         chain
     };
     let first_hop = most_detailed.into_iter().next().unwrap_or_default();
-    headers.remove(FORWARDED);
-    add_if_missing(headers, FORWARDED, Some(forwarded));
-    headers.remove(X_FORWARDED_FOR);
-    add_if_missing(headers, X_FORWARDED_FOR, Some(forwarded_for));
+    replace_header(headers, FORWARDED, forwarded);
+    replace_header(headers, X_FORWARDED_FOR, forwarded_for);
     add_if_missing(headers, X_FORWARDED_PROTO, first_hop.scheme.or(own_scheme));
     add_if_missing(headers, X_FORWARDED_HOST, first_hop.host.or(own_host));
 }
@@ -179,24 +183,30 @@ fn lacks_only_last_hop(received: &[Hop], chain: &[Hop]) -> bool {
         && chain
             .iter()
             .zip(received)
-            .all(|(hop, received_hop)| hop.agrees_with(received_hop))
+            .all(|(hop, received_hop)| hop.is_confirmed_by(received_hop))
 }
 
 /// Makes `forwarded_for`, the value of `X-Forwarded-For`, list every hop in `chain`. An empty value
 /// gets all the hops. Any other value already lists the earlier hops, so only the last one is
 /// appended.
 fn complete_forwarded_for(forwarded_for: &mut String, chain: &[Hop]) {
-    let hops_written = if forwarded_for.is_empty() {
+    let hops_listed = if forwarded_for.is_empty() {
         0
     } else {
         chain.len() - 1
     };
-    for hop in chain.iter().skip(hops_written) {
+    for hop in chain.iter().skip(hops_listed) {
         if !forwarded_for.is_empty() {
             *forwarded_for += ", ";
         }
         *forwarded_for += &hop.name;
     }
+}
+
+/// Replaces all values of a header. If `value` is not valid in a header, the header is removed.
+fn replace_header(headers: &mut HeaderMap, name: HeaderName, value: String) {
+    headers.remove(&name);
+    add_if_missing(headers, name, Some(value));
 }
 
 fn add_if_missing(headers: &mut HeaderMap, name: HeaderName, value: Option<String>) {
@@ -213,9 +223,9 @@ impl Hop {
         }
     }
 
-    /// Returns true if `other` describes the same hop, with the same scheme and host wherever this
-    /// description specifies them.
-    fn agrees_with(&self, other: &Hop) -> bool {
+    /// Returns true if `other` names the same hop, and repeats any scheme and host that `self` has.
+    /// `other` may say more, because `Forwarded` has these details and `X-Forwarded-For` does not.
+    fn is_confirmed_by(&self, other: &Hop) -> bool {
         let agrees =
             |value: &Option<String>, other: &Option<String>| value.is_none() || value == other;
         self.name == other.name

@@ -40,11 +40,11 @@ pub fn compare_response(bytes: &[u8]) {
     let has = |text: &[u8]| contains_ignore_case(bytes, text);
     // Unlike hyper, our parser rejects a response with a control character in its head. httparse
     // would silently drop the header line that contains it.
-    let is_stricter = bytes
+    let has_control_character = bytes
         .iter()
         .any(|byte| byte.is_ascii_control() && !b"\t\r\n".contains(byte));
     // Our parser accepts chunked bodies in HTTP/1.0, because some old servers really send them.
-    let is_more_tolerant = has(b"HTTP/1.0") && has(b"transfer-encoding");
+    let has_coding_in_http10 = has(b"HTTP/1.0") && has(b"transfer-encoding");
     match (&ours, &hypers) {
         (Some((status, headers, body)), Some((their_status, their_headers, their_body))) => {
             assert_eq!(
@@ -64,11 +64,11 @@ pub fn compare_response(bytes: &[u8]) {
         (None, None) => {}
         (None, Some(_)) => {
             assert!(
-                is_stricter || has_huge_number(bytes),
+                has_control_character || has_huge_number(bytes),
                 "only hyper reads {hypers:?}"
             )
         }
-        (Some(_), None) => assert!(is_more_tolerant, "only we read {ours:?}"),
+        (Some(_), None) => assert!(has_coding_in_http10, "only we read {ours:?}"),
     }
 }
 
@@ -161,6 +161,8 @@ async fn read_with_hyper(bytes: &[u8]) -> Option<Message> {
         let (head, body) = response.await.ok()?.into_parts();
         Some((head.status, head.headers, content_of(body).await))
     };
+    // Without a sender, `connection` ends after this one response. It is polled first, so that it
+    // has written the request and read some bytes before `reading` looks for them.
     drop(sender);
     let (_, message) = tokio::join!(biased; connection, reading);
     message

@@ -15,9 +15,10 @@ use super::Http1Error;
 use super::framing::Framing;
 use crate::proxy::head::headers::list_items;
 
-/// The maximum number of trailer fields. A head with up to this many fields is parsed without an
-/// allocation.
+/// The maximum number of trailer fields. The limit for a head is configured, and passed to `take`.
 pub const FIELDS_MAX: usize = 100;
+/// If a head may have at most this many fields, it is parsed without an allocation.
+const STACK_FIELDS: usize = 100;
 
 pub enum Head {
     /// A 1xx response other than 101, which the final response will follow.
@@ -42,10 +43,11 @@ pub fn take<B>(
     fields_max: usize,
 ) -> Result<Option<Head>, Http1Error> {
     // httparse needs room for the fields, which is on the stack unless `fields_max` is too large.
-    let mut stack_fields = [const { MaybeUninit::uninit() }; FIELDS_MAX];
+    let mut stack_fields = [const { MaybeUninit::uninit() }; STACK_FIELDS];
     let mut heap_fields = Vec::new();
     let fields = match stack_fields.get_mut(..fields_max) {
         Some(fields) => fields,
+        // `fields_max` is above `STACK_FIELDS`.
         None => {
             heap_fields.resize(fields_max, MaybeUninit::uninit());
             heap_fields.as_mut_slice()
@@ -159,7 +161,7 @@ fn parse_length(digits: &[u8]) -> Option<u64> {
         return None;
     }
     // The length must fit into an `i64`, because most clients would read a larger one as negative.
-    digits.parse().ok().map(i64::unsigned_abs)
+    digits.parse::<i64>().ok().map(i64::unsigned_abs)
 }
 
 /// Replaces the contents of `map` with fields that were parsed from `source`.

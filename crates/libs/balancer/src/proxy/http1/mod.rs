@@ -44,7 +44,8 @@ pub struct Http1 {
     /// Reports the state of the underlying socket.
     probe: Probe,
     reader: Reader<ReadHalf<InstanceStream>>,
-    /// The writer is absent while a request is being written, and after a write has failed.
+    /// The writer is absent while a request is being written, after a write has failed, and after a
+    /// client's half-close has been passed on. In each case, no new request can be sent.
     writer: Rc<RefCell<Option<Writer>>>,
     /// Sends the rest of a request whose response has already begun.
     upload: Option<JoinHandle<Result<(), Http1Error>>>,
@@ -84,7 +85,8 @@ impl Http1 {
         })
     }
 
-    /// True once the whole request is written.
+    /// True if the whole request is written, and the connection can send another one. It is false
+    /// again once the sending side has been closed, which keeps the connection from being reused.
     pub fn has_sent(&self) -> bool {
         self.writer.borrow().is_some()
     }
@@ -151,6 +153,7 @@ impl Http1 {
             }
             Ok(())
         });
+        // Send the body and wait for the response at the same time. Either may finish first.
         let mut reading_head = pin!(reader.head(request, pass_on, on_wait));
         tokio::select! {
             biased;
@@ -216,8 +219,9 @@ impl Http1 {
     }
 }
 
-/// Forwards a client's half-close to the instance by dropping the writer. Only the instance can
-/// decide whether such a client should still get a response.
+/// Forwards a client's half-close to the instance. Dropping the `Writer` does that, because its
+/// `Drop` shuts the sending side down. Only the instance can decide whether such a client should
+/// still get a response.
 fn pass_half_close(client: Option<&Http1Link>, writer: &RefCell<Option<Writer>>) {
     if client.is_some_and(Http1Link::has_half_closed) {
         writer.take();

@@ -63,6 +63,8 @@ impl<S: AsyncRead + Unpin> Reader<S> {
     }
 
     /// Returns true if neither data nor the end of the stream is waiting to be read.
+    ///
+    /// This consumes a waiting byte. That does no harm, because the connection is then not reused.
     fn is_silent(&mut self) -> bool {
         let stream = &mut self.stream;
         // Without `unconstrained`, tokio returns `Pending` once the task has used up its scheduling
@@ -87,6 +89,8 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         on_wait: impl Fn(),
     ) -> Result<Response<()>, Http1Error> {
         loop {
+            // Read before parsing: `unread` is empty at first, and later holds at most a partial
+            // head.
             let read_more = poll_fn(|context| {
                 let polled = self.poll_more(context);
                 if polled.is_pending() {
@@ -156,6 +160,9 @@ impl<S: AsyncRead + Unpin> Reader<S> {
     }
 
     /// Reads at least one more byte from the stream, and appends it to `unread`.
+    ///
+    /// The unread bytes move into `buffer`, the read appends to them, and all of them move back.
+    /// `head_bytes_max` limits only unparsed bytes, so it does not limit the length of a body.
     fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Http1Error>> {
         self.buffer
             .extend_from_slice(&std::mem::take(&mut self.unread));

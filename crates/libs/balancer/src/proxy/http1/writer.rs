@@ -102,7 +102,8 @@ impl Writer {
             }
             let mut poll_frame =
                 |context: &mut Context<'_>| Pin::new(&mut *body).poll_frame(context);
-            // Poll once without waiting, and flush the buffer only if no frame has arrived yet.
+            // Flush the buffer only if no frame has arrived yet. The outer `Poll::Ready` makes this
+            // `await` return at once, with the result of a single poll of the body.
             let frame = match poll_fn(|context| Poll::Ready(poll_frame(context))).await {
                 Poll::Ready(frame) => frame,
                 Poll::Pending => {
@@ -113,6 +114,7 @@ impl Writer {
             let Some(frame) = frame else { break };
             match frame.map_err(|_| Http1Error::RequestBody)?.into_data() {
                 Ok(data) => self.put_data(&data, &mut format)?,
+                // `into_data` hands the frame back if it holds trailers instead of data.
                 Err(frame) => received_trailers = frame.into_trailers().unwrap_or_default(),
             }
         }

@@ -130,28 +130,32 @@ impl<S> PacedFrames<S> {
     /// `FRAMES_PER_TURN` frames have been inspected since this task last yielded to other tasks.
     fn check(&mut self) {
         while self.frames_in_turn < FRAMES_PER_TURN {
+            // If some of the payload is still to come, this skips all that has arrived. `unchecked`
+            // is then empty, so payload is never mistaken for a header.
             self.skip_payload();
             let unchecked = self
                 .unread
                 .get_mut(self.checked_bytes..)
                 .unwrap_or_default();
-            let Some((head, after_head)) = unchecked.split_first_chunk_mut::<HEAD_BYTES>() else {
+            let Some((header, after_header)) =
+                unchecked.split_first_chunk_mut::<FRAME_HEADER_BYTES>()
+            else {
                 return;
             };
             // A frame's header has the payload's length (3 bytes), the frame's type (1), its flags
             // (1) and its stream id (4). Each `return` below waits for more of the payload.
-            let length = (&head[..]).get_uint(3).try_into().unwrap_or(usize::MAX);
-            match head {
-                // h2 closes the connection if it sees too many empty DATA frames. Without flags
-                // they have no effect, so change their type to one that h2 skips.
+            let length = (&header[..]).get_uint(3).try_into().unwrap_or(usize::MAX);
+            match header {
+                // A DATA frame of length 0, without flags. It has no effect, but h2 closes the
+                // connection if it sees too many. So change its type to one that h2 skips.
                 [0, 0, 0, kind @ DATA, 0, ..] => *kind = IGNORED,
                 // SETTINGS frames are read only if they are shorter than 256 bytes.
-                [0, 0, _, SETTINGS, ..] => match after_head.get(..length) {
+                [0, 0, _, SETTINGS, ..] => match after_header.get(..length) {
                     Some(payload) => self.peer.take_settings(payload),
                     None => return,
                 },
                 // The payload of GOAWAY starts with the id of the last stream that was accepted.
-                [_, _, _, GOAWAY, ..] if length >= 4 => match after_head.first_chunk() {
+                [_, _, _, GOAWAY, ..] if length >= 4 => match after_header.first_chunk() {
                     Some(last_stream_id) => {
                         let has_refused_all = *last_stream_id == [0; 4];
                         self.peer.has_refused_all.store(has_refused_all, Relaxed);
@@ -161,7 +165,7 @@ impl<S> PacedFrames<S> {
                 _ => {}
             }
             self.payload_bytes = length;
-            self.checked_bytes += HEAD_BYTES;
+            self.checked_bytes += FRAME_HEADER_BYTES;
             self.frames_in_turn += 1;
         }
     }
@@ -239,7 +243,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PacedFrames<S> {
 }
 
 /// The size of a frame's header.
-const HEAD_BYTES: usize = 9;
+const FRAME_HEADER_BYTES: usize = 9;
 // The frame types that are inspected.
 const DATA: u8 = 0;
 const SETTINGS: u8 = 4;

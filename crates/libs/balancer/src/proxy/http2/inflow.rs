@@ -35,8 +35,10 @@ pub struct Inflow {
 struct Arrived {
     stream: RecvStream,
     data: BytesMut,
-    /// What the reader gets after all data: the trailers, or why the body is incomplete.
-    ending: Option<Result<Frame<Bytes>, BoxError>>,
+    /// What the reader gets after all data: the trailers, or why the body is incomplete. It is
+    /// `None` until the stream ends, after a clean end without trailers, and once it has been read.
+    last_item: Option<Result<Frame<Bytes>, BoxError>>,
+    /// True once h2 has delivered everything, whether the stream ended cleanly or not.
     has_ended: bool,
     /// Wakes the reader, if it is waiting for data.
     reader: Option<Waker>,
@@ -49,7 +51,7 @@ impl Inflow {
         let mut arrived = Arrived {
             stream,
             data,
-            ending: None,
+            last_item: None,
             has_ended: false,
             reader: None,
             header_bytes_max,
@@ -83,7 +85,7 @@ impl Inflow {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let arrived = &mut *self.arrived.borrow_mut();
         let data = match arrived.data.len() {
-            0 if arrived.has_ended => return Poll::Ready(arrived.ending.take()),
+            0 if arrived.has_ended => return Poll::Ready(arrived.last_item.take()),
             0 => {
                 arrived.reader = Some(context.waker().clone());
                 return Poll::Pending;
@@ -101,7 +103,7 @@ impl Inflow {
 
     pub fn is_end_stream(&self) -> bool {
         let arrived = self.arrived.borrow();
-        arrived.has_ended && arrived.data.is_empty() && arrived.ending.is_none()
+        arrived.has_ended && arrived.data.is_empty() && arrived.last_item.is_none()
     }
 
     /// Returns how many bytes of the body remain to be read, if that is known.
@@ -122,7 +124,8 @@ impl Arrived {
         if has_news && let Some(reader) = self.reader.take() {
             reader.wake();
         }
-        self.ending = ready!(end).transpose();
+        let trailers_or_error = ready!(end);
+        self.last_item = trailers_or_error.transpose();
         self.has_ended = true;
         Poll::Ready(())
     }

@@ -1,7 +1,9 @@
 //! The pool of HTTP/2 connections to one instance, and the requests on those connections.
 //!
-//! Each request takes one stream of a connection. There is no counter of streams: the reference
-//! count of an `Rc<Connection>` is one for the pool, plus one for each reserved stream.
+//! Each request reserves one stream of a connection. Three reference counts replace counters:
+//! - `Rc<Connection>`: one for the pool, plus one for each reserved stream.
+//! - `Rc<Slot>`: the users of one reservation (`Http2`), namely the response and the upload.
+//! - `stall_marker`: one for the connection, plus one for each upload that is stalled.
 //!
 //! Invariant: no request waits for a stream. If all connections are full, another one is opened.
 
@@ -73,7 +75,7 @@ pub struct Http2Body {
     pub inflow: Inflow,
     /// The task that sends the request's body. Dropping this handle aborts the upload.
     upload: Option<AbortOnDropHandle<()>>,
-    _stream: Http2,
+    _reservation: Http2,
 }
 
 impl Pool {
@@ -88,6 +90,9 @@ impl Pool {
 
     /// Reserves a stream, and opens a new connection if all existing ones are full.
     ///
+    /// All waiting requests share one new connection, and the others may fill it first. So this
+    /// function loops until it has got a stream.
+    ///
     /// # Errors
     /// Fails if the instance is unreachable, or does not complete the HTTP/2 handshake in time.
     pub async fn connect(
@@ -97,8 +102,8 @@ impl Pool {
     ) -> Result<Http2, ConnectError> {
         let closed = || ConnectError::NoHttp2("it has closed the connection".to_owned());
         loop {
-            if let Some(stream) = self.take() {
-                return Ok(stream);
+            if let Some(reservation) = self.take() {
+                return Ok(reservation);
             }
             let mut opening = self
                 .opening
@@ -113,9 +118,12 @@ impl Pool {
                 .await
                 .ok()
                 .and_then(|opened| opened.clone());
+            // There is no result if the task that opens the connection was dropped.
             let Some(result) = opened else {
                 return Err(closed());
             };
+            // `result` is an error if connecting has failed. The `Weak` in it is dead if the new
+            // connection has already left the pool.
             let is_open = result?
                 .upgrade()
                 .is_some_and(|connection| connection.is_open());
@@ -125,8 +133,9 @@ impl Pool {
         }
     }
 
-    /// Drops the connections that are closed or retired, and all idle ones except the first.
-    /// Requests in progress keep their connection alive.
+    /// Drops the connections that are closed or retired. The first remaining connection always
+    /// stays, because `take` prefers it. Each later one stays only while it has streams. Requests
+    /// in progress keep their connection alive.
     pub fn close_unused(&self) {
         let mut is_first = true;
         self.open.borrow_mut().retain(|connection| {
@@ -167,10 +176,10 @@ impl Connection {
     /// Connects to an instance, and waits for its SETTINGS frame, which contains its stream limit.
     async fn open(dialer: &Dialer, address: &str) -> Result<Connection, ConnectError> {
         let wants_http2 = true;
-        let stream = dialer.connect(address, wants_http2).await?;
+        let socket = dialer.connect(address, wants_http2).await?;
         let limits = dialer.limits;
-        let probe = instance_probe(&stream);
-        let frames = PacedFrames::of_server(stream);
+        let probe = instance_probe(&socket);
+        let frames = PacedFrames::of_server(socket);
         let peer = frames.peer();
         let handshake = async {
             let mut builder = Builder::new();
@@ -185,7 +194,8 @@ impl Connection {
             // The stream limit starts at 0, so a higher one shows that the SETTINGS frame has
             // arrived. It is an error if the connection ends before that, even cleanly.
             let settings = poll_fn(|context| match Pin::new(&mut connection).poll(context) {
-                Poll::Ready(ended) => Poll::Ready(ended.and(Err(Reason::PROTOCOL_ERROR.into()))),
+                Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
+                Poll::Ready(Ok(())) => Poll::Ready(Err(h2::Error::from(Reason::PROTOCOL_ERROR))),
                 Poll::Pending if connection.max_concurrent_send_streams() > 0 => {
                     Poll::Ready(Ok(()))
                 }
@@ -278,16 +288,16 @@ impl Http2 {
             .borrow()
             .clone()
             .send_request(head, body.is_end_stream());
-        let (response, stream) = sent.map_err(|error| SendError::Client(error.into()))?;
+        let (response, request_stream) = sent.map_err(|error| SendError::Client(error.into()))?;
         let upload = if body.is_end_stream() {
-            drop(stream);
+            drop(request_stream);
             None
         } else {
-            let task = spawn_local(self.clone().upload(stream, body.clone()));
+            let task = spawn_local(self.clone().upload(request_stream, body.clone()));
             Some(AbortOnDropHandle::new(task))
         };
 
-        let (head, stream) = final_head(response, interim)
+        let (head, response_stream) = final_head(response, interim)
             .await
             .map_err(|error| send_error(error, &connection.peer))?
             .into_parts();
@@ -297,13 +307,13 @@ impl Http2 {
                 "its head is longer than max_header_bytes".into(),
             ));
         }
-        let inflow = Inflow::new(stream, &head.headers, header_bytes_max);
+        let inflow = Inflow::new(response_stream, &head.headers, header_bytes_max);
         Ok(Response::from_parts(
             head,
             Http2Body {
                 inflow,
                 upload,
-                _stream: self,
+                _reservation: self,
             },
         ))
     }
@@ -368,6 +378,8 @@ fn send_error(error: h2::Error, peer: &Peer) -> SendError {
         if !is_remote_go_away {
             return SendError::Broken(error.into());
         }
+        // The instance has sent GOAWAY before accepting any stream on this connection. That counts
+        // as a refusal, because a `GoneAway` is sent to the same instance again without limit.
         if peer.has_refused_all() {
             return SendError::Refused(error.into());
         }

@@ -3,6 +3,11 @@
 //! A retry is safe if the instance did not receive the request or has not started to process it, or
 //! if the request is idempotent. A request is never retried after a timeout, because an instance
 //! that is merely slow still processes it.
+//!
+//! A `SendError` or `ConnectError` says what happened on the connection. It becomes a `Cause`,
+//! which decides about retries and the client's status, and a `RequestResult`, which says whether
+//! the instance is to blame and may get ejected. A `Failure` is what the request's observer is
+//! told.
 //! Source: RFC 9110, section 9.2.2; RFC 9112, section 9.3.1.
 
 use std::time::Duration;
@@ -82,6 +87,7 @@ impl Attempt<'_> {
             };
             if is_reused && !wants_http2 {
                 if is_idempotent {
+                    // Let this thread's other tasks write in the same batch, which is faster.
                     rounds::before_write().await;
                 } else {
                     // This request cannot be retried, so yield first, which lets the runtime notice
@@ -97,6 +103,7 @@ impl Attempt<'_> {
                     Ok(response) => return Ok(response),
                     Err(error) => error,
                 },
+                // The timeout restarts whenever a part of the request's body is forwarded.
                 () = body.silence(response_timeout) => {
                     return Err(AttemptError::timeout(&body, wants_http2, response_timeout));
                 }
@@ -108,12 +115,16 @@ impl Attempt<'_> {
                 return Err(SendError::Client("the client has closed its side".into()).into());
             }
             // Choose the connection for the next try. `None` means that a new one is opened.
+            let may_resend_if_broken = is_reused && is_idempotent && self.settings.retries > 0;
             idle_connection = match error {
-                SendError::GoneAway(_) if body.can_restart() => take_idle(),
-                error if !is_reused || !body.can_restart() => return Err(error.into()),
-                SendError::NotSent => take_idle(),
+                error if !body.can_restart() => return Err(error.into()),
+                // The instance has served other requests on this connection, even if it is new, and
+                // has not processed this one. So it is making progress, and no count limits this
+                // retry. The request's deadline still applies.
+                SendError::GoneAway(_) => take_idle(),
+                SendError::NotSent if is_reused => take_idle(),
                 // The other idle connections are probably closed too, so open a new one.
-                SendError::Broken(_) if is_idempotent && self.settings.retries > 0 => None,
+                SendError::Broken(_) if may_resend_if_broken => None,
                 error => return Err(error.into()),
             };
             request.body_mut().restart();
@@ -138,7 +149,7 @@ impl AttemptError {
         } else {
             StatusCode::GATEWAY_TIMEOUT
         };
-        let (result, reason) = if is_client_slow {
+        let (blame, reason) = if is_client_slow {
             (None, format!("no request data received for {time:?}"))
         } else {
             (
@@ -148,7 +159,7 @@ impl AttemptError {
         };
         AttemptError {
             cause: Cause::Final(status),
-            result,
+            result: blame,
             reason,
         }
     }
@@ -156,14 +167,14 @@ impl AttemptError {
 
 impl From<ConnectError> for AttemptError {
     fn from(error: ConnectError) -> AttemptError {
-        let (cause, result) = match error {
+        let (cause, blame) = match error {
             ConnectError::Unreachable(_) => (Cause::Unreachable, Some(RequestResult::Unreachable)),
             ConnectError::Exhausted(_) => (Cause::Unreachable, None),
             ConnectError::NoHttp2(_) => (Cause::Unusable, Some(RequestResult::Failed)),
         };
         AttemptError {
             cause,
-            result,
+            result: blame,
             reason: error.to_string(),
         }
     }
@@ -173,7 +184,7 @@ impl From<SendError> for AttemptError {
     fn from(error: SendError) -> AttemptError {
         let blamed = Some(RequestResult::Failed);
         let not_blamed = None;
-        let (cause, result, reason) = match error {
+        let (cause, blame, reason) = match error {
             SendError::NotSent => (Cause::Unusable, blamed, "it closed the connection".into()),
             SendError::GoneAway(source) | SendError::Refused(source) => {
                 (Cause::Refused, not_blamed, source)
@@ -188,6 +199,7 @@ impl From<SendError> for AttemptError {
             }
             SendError::Broken(source) => (Cause::Broken, blamed, source),
             SendError::Cancelled(source) => (Cause::Cancelled, not_blamed, source),
+            // Only one stream was reset, and the request itself may be at fault.
             SendError::Reset(source) => (Cause::Broken, not_blamed, source),
             SendError::Invalid(source) => (Cause::Invalid, blamed, source),
             SendError::Client(source) => {
@@ -196,7 +208,7 @@ impl From<SendError> for AttemptError {
         };
         AttemptError {
             cause,
-            result,
+            result: blame,
             reason: reason.to_string(),
         }
     }
@@ -224,6 +236,7 @@ impl Cause {
     /// purpose.
     pub fn failure(self) -> Option<Failure> {
         match self {
+            // `Failure::Unreachable` means that the request was not accepted, whoever is to blame.
             Cause::Unreachable | Cause::Unusable | Cause::Refused => Some(Failure::Unreachable),
             Cause::Broken | Cause::Invalid => Some(Failure::Broken),
             Cause::Final(StatusCode::GATEWAY_TIMEOUT) => Some(Failure::Timeout),

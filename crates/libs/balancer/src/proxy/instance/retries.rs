@@ -2,7 +2,8 @@
 //!
 //! There are two kinds of retry, which are counted separately. A *safe* retry cannot do harm, since
 //! the instance has not processed the request or its method is idempotent. Any other retry happens
-//! only if the route's retry policy asks for it.
+//! only if the route's retry policy (`Route::retries`) asks for it. `LoadBalancer::retries` is the
+//! number of safe retries, and `Service::retries` is a budget that all requests draw on.
 //!
 //! Invariant: a retry goes to an instance that has not been tried yet, as long as there is one.
 
@@ -67,11 +68,17 @@ impl Delivery<'_> {
             ..
         } = self.route;
         let mut attempts = Attempts::default();
+        // The result of the previous attempt. The client gets it if no instance is left for a
+        // retry.
         let mut last_result: Option<Box<AttemptResult>> = None;
+        // The request's version is already the one for the instance, and may differ from the
+        // client's.
         let is_http1 = request.version() != Version::HTTP_2;
         let result = loop {
             let selection = service.selection().await;
             let is_retry = last_result.is_some();
+            // A client that has logged in on a connection with NTLM or Negotiate returns to that
+            // connection, but only in its first attempt.
             let (target, login_connection) = match self.logins.take(service, &selection) {
                 Some((target, connection)) if is_http1 && !is_retry => {
                     (Some(target), Some(Connection::Http1(connection)))
@@ -169,7 +176,7 @@ impl Delivery<'_> {
         // No untried instance is left. An instance may be tried again if the route has a retry
         // policy, or if the last instance only refused the stream.
         let last = last?;
-        if self.route.retries.is_none() && !is_refused(last) {
+        if self.route.retries.is_none() && !is_stream_refused(last) {
             return None;
         }
         selection.select(&selection::Request {
@@ -229,7 +236,9 @@ impl Delivery<'_> {
         record_outcome(&self.route.service.name, target, sent_at, is_http2, &sent);
 
         let answer = sent?;
-        let refused_body = if answer.status().is_success() {
+        // After a status other than 2xx, an unfinished upload is aborted when the response ends.
+        // The lease keeps the request's body, to see then whether the upload is complete.
+        let rejected_upload = if answer.status().is_success() {
             None
         } else {
             Some(body)
@@ -237,7 +246,7 @@ impl Delivery<'_> {
         let lease = Lease {
             owner,
             is_grpc,
-            refused: refused_body,
+            refused: rejected_upload,
             open: open_request,
         };
         Ok((answer, lease))
@@ -251,7 +260,8 @@ impl Delivery<'_> {
         // NTLM and Negotiate credentials authenticate the whole connection to the instance. The
         // streams of an HTTP/2 client may belong to different users, so none of them may reuse that
         // connection.
-        let is_http2_client = self.interim.link().is_none();
+        let http1_client_connection = self.interim.link();
+        let is_http2_client = http1_client_connection.is_none();
         if is_http2_client {
             Owner::Nobody
         } else {
@@ -285,11 +295,12 @@ impl Delivery<'_> {
         }
         // The retry budget protects instances from extra load. If the instance refused the HTTP/2
         // stream, it did no work, so this retry does not count against the budget.
-        is_refused(result) || self.route.service.retries.spend()
+        is_stream_refused(result) || self.route.service.retries.spend()
     }
 }
 
-fn is_refused(result: &AttemptResult) -> bool {
+/// Returns true if the instance has turned the HTTP/2 stream away without processing it.
+fn is_stream_refused(result: &AttemptResult) -> bool {
     result
         .as_ref()
         .is_err_and(|error| error.cause == Cause::Refused)
@@ -326,6 +337,8 @@ fn asks_for_retry(policy: &RetryPolicy, result: &AttemptResult) -> bool {
     }
 }
 
+/// `policy.statuses` holds both HTTP statuses and gRPC codes. They cannot collide, because the gRPC
+/// codes are below 100.
 fn lists_grpc_code(policy: &RetryPolicy, code: &str) -> bool {
     code.parse()
         .is_ok_and(|code| policy.statuses.contains(&code))
@@ -368,6 +381,7 @@ fn record_outcome(
             reason,
             ..
         }) => (*result, &**reason),
+        // The instance is not to blame for this error, so its statistics stay as they are.
         Err(_) => return,
     };
     match result {

@@ -3,6 +3,10 @@
 //! - for each `Family`, a group of backends that share their settings and connections;
 //! - for each client whose backend needs a *preamble*: bytes at the start of a connection that
 //!   identify the client, such as a PROXY protocol header.
+//!
+//! An `Upstreams` is one set of pools, with a pool for each instance. `RoutedUpstreams` holds such
+//! a set for each `Family`. Each thread has one of those, and each client one in
+//! `PrivateUpstreams`.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -74,6 +78,9 @@ impl RoutedUpstreams {
         let entry = by_family
             .entry(Arc::as_ptr(family).addr())
             .or_insert_with(|| {
+                // The first backend can stand for its `Family`, whose members have the same
+                // settings. The client's addresses are only used in a preamble, so they never enter
+                // a shared pool.
                 let upstreams = Rc::new(Upstreams::new(backend.dialer(private.addresses)));
                 let rules = backend.rules.clone();
                 FamilyPools {

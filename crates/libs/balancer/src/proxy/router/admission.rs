@@ -36,8 +36,11 @@ pub trait Acceptor: Send + Sync {
         None
     }
 
-    /// Decides whether to serve a client, given the result of its TLS handshake, which is
-    /// `Ok(None)` on a listener without TLS. Returning `None` closes the connection.
+    /// Decides whether to serve a client. Returning `None` closes the connection. `tls` is:
+    /// - `Ok(Some(_))` after a successful TLS handshake;
+    /// - `Ok(None)` on a listener without TLS;
+    /// - `Err(_)` after a failed handshake. This call only reports the failure, and the connection
+    ///   closes whatever it returns.
     fn admit(
         self: Arc<Self>,
         addresses: Addresses,
@@ -107,11 +110,11 @@ pub(in crate::proxy) struct ByAcceptor(pub Arc<dyn Acceptor>);
 
 impl Admission for ByAcceptor {
     fn admit(self: Arc<Self>, arrival: Arrival) -> Pin<Box<dyn Future<Output = Option<Admitted>>>> {
-        Box::pin(admit(self.0.clone(), arrival))
+        Box::pin(handshake_and_ask(self.0.clone(), arrival))
     }
 }
 
-async fn admit(acceptor: Arc<dyn Acceptor>, arrival: Arrival) -> Option<Admitted> {
+async fn handshake_and_ask(acceptor: Arc<dyn Acceptor>, arrival: Arrival) -> Option<Admitted> {
     let Arrival {
         socket,
         addresses,

@@ -1,7 +1,8 @@
 //! The sets of instances to which a handler sends requests and connections.
 //!
 //! A `Backend` is one such set. A `Family` is a group of backends that share their settings and
-//! their pool of connections.
+//! their pool of connections. A backend has a `Service`, which publishes its current `Selection`:
+//! the list of each `Instance` with its statistics. `Instances` is a handle for updating that list.
 //!
 //! Invariant: a connection to an instance is only shared within one `Family` of backends, so its
 //! certificates are the ones that all of its requests expect.
@@ -28,6 +29,8 @@ pub struct Backend {
     pub(in crate::proxy) rules: Arc<Rules>,
     pub(in crate::proxy) service: Arc<Service>,
     membership: Membership,
+    /// Updates the instances of a backend from `Backend::new`. For one from `Backend::member`, call
+    /// `replace` instead: only that keeps the family's count of addresses correct.
     pub instances: Instances,
     pub is_http2: bool,
     /// True to send the instance's own host name as `Host`, if it has one.
@@ -67,6 +70,8 @@ impl Backend {
     /// # Errors
     /// Fails if the settings specify no service, or an invalid `instance_server_name`.
     pub fn new(settings: LoadBalancer, tls: Option<Arc<ClientConfig>>) -> io::Result<Backend> {
+        // An `Instance` also describes where the balancer itself runs: its node, zone and region.
+        // These stay empty here, because the balancer's location is not known.
         let unknown_place = Instance::default();
         let (family, mut needed_services) = Family::new(settings, tls, unknown_place)?;
         let Rules {
@@ -144,6 +149,7 @@ impl Backend {
     pub fn rank(&self) -> u8 {
         let selection = self.service.selection.borrow();
         let now = now();
+        // "Away" instances are not healthy. They are only kept in case their agents are restarting.
         let has_working_instance =
             !selection.is_away() && selection.targets().any(|target| !target.is_ejected(now));
         if has_working_instance || !selection.is_known {
@@ -164,9 +170,11 @@ impl Family {
     /// Creates an empty group of backends that share `settings` and their connections. Add backends
     /// with `Backend::member`.
     ///
-    /// If `settings.service` is `*`, a backend named `*` chooses the service by the host name of
-    /// each request. The returned channel yields each service that is chosen this way, as in
-    /// [`Rules::new`].
+    /// If `settings.service` is `*`, a request to a member goes to the service that its host name
+    /// selects, unless it passes through the mesh. Those services are not members. The returned
+    /// channel yields a handle for each of them, as in [`Rules::new`].
+    ///
+    /// `own_place` gives the node, the zone and the region of this machine.
     ///
     /// # Errors
     /// Fails if `instance_server_name` is not a valid server name.

@@ -3,6 +3,11 @@
 //! `prepare` cleans the request's head (its request line and headers), asks the connection's
 //! handler where the request goes, and converts the head to the form that the instances there
 //! expect.
+//!
+//! The `ProxyMode` decides two things. `Reverse` and `MeshIngress` face outside clients, so they
+//! report the client in forwarding headers, while `Mesh` does not. `Mesh` and `MeshIngress` send
+//! into a service mesh, so they leave `Via` and `Max-Forwards` alone. Only `Reverse` counts as a
+//! hop.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -42,7 +47,8 @@ pub(super) struct NextHop {
 
 /// Updates the hop-by-hop and forwarding headers of a request, and asks the connection's handler
 /// whether to forward the request or respond to it. Then prepares the request for its destination.
-/// `listener` holds the listener's current settings and connection pools.
+/// `listener` holds the listener's current settings and connection pools. The result has the
+/// settings and pools of the destination, which differ from those if the handler chooses a backend.
 pub(in crate::proxy) async fn prepare(
     listener: Rc<RulesAndPools>,
     head: &mut Parts,
@@ -97,10 +103,14 @@ pub(in crate::proxy) async fn prepare(
     let uses_http2 = wants_http2 && !switches_protocols;
     let (pools, mut route) = next_hop.prepare(head, mode, uses_http2)?;
 
+    // An `Exchange` is the request's observer. `watch` keeps only the first one, and the handler
+    // may have registered one already. So read back which one is in effect.
     if let Some(exchange) = forward.exchange {
         dispatch.watch(exchange);
     }
     route.exchange = dispatch.exchange.get().cloned();
+    // Add the handler's options. `key` selects the instance under the hash policy, and `pin` names
+    // a preferred instance.
     route.key = forward.key;
     route.pin = forward.pin;
     route.retries = forward.retries;
@@ -171,6 +181,7 @@ impl NextHop {
         };
         let private_upstreams = &dispatch.client.private_upstreams;
         Ok(NextHop {
+            // `routed` holds the pools of all backends that this thread has sent requests to.
             pools: dispatch.routed.of_backend(backend, private_upstreams),
             service,
             host: InstanceHost::of(backend),
@@ -178,7 +189,8 @@ impl NextHop {
         })
     }
 
-    /// Converts the head of a request to the form that the instances get.
+    /// Converts the head of a request to the form that the instances get. The returned `Route` has
+    /// no options yet, such as retries or an observer. The caller adds those.
     pub(super) fn prepare(
         self,
         head: &mut Parts,
@@ -204,7 +216,8 @@ impl NextHop {
 }
 
 /// Replaces the host of a request with the name or the address of its instance. Returns `None` if
-/// the host is left unchanged.
+/// no change is wanted, or if the instance has no usable name or address. Neither is an error: the
+/// request then goes out with the host that it has.
 pub(in crate::proxy) fn rewrite_host(
     request: &mut Request<RequestBody>,
     wanted: InstanceHost,

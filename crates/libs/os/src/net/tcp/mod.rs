@@ -1,8 +1,9 @@
 //! The options of TCP sockets, and what the system knows of the other end of a connection.
 //!
-//! A `Gauge` measures a connection, and has two implementations. On Linux (`linux_forms`), the
-//! system reports when the peer last responded. The portable one knows only how many bytes are
-//! queued. It can detect that the peer pauses, but relies on the system to detect a dead peer.
+//! A `Gauge` measures a connection, and has two implementations. On Linux, the system reports when
+//! the peer last responded. The portable one knows only how many bytes are queued. It can detect
+//! that the peer pauses, but relies on the system to detect a dead peer. The build script sets
+//! `linux_forms` if system calls that only Linux has may be used.
 
 #[cfg(linux_forms)]
 mod info;
@@ -87,7 +88,11 @@ pub struct PeerState {
 impl PeerState {
     /// Returns how long the peer has not accepted any data. Returns `None` if no written data is
     /// still waiting to reach the peer's system.
+    ///
+    /// While data waits, the system sends more as soon as the peer accepts it. So the time since
+    /// the last send is the length of the pause.
     pub fn pause(&self) -> Option<Duration> {
+        // `has_unsent` needs no such test, because it is never set for a closed connection.
         let awaits_acknowledgement = self.has_unacknowledged && !self.is_closed;
         if self.has_unsent || awaits_acknowledgement {
             Some(self.since_sent)

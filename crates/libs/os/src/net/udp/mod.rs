@@ -23,9 +23,9 @@ use tokio::net::UdpSocket;
 use tokio::task::coop::consume_budget;
 
 #[cfg(linux_forms)]
-use self::batched as form;
+use self::batched as system_calls;
 #[cfg(not(linux_forms))]
-use self::single as form;
+use self::single as system_calls;
 
 /// A UDP socket that sends each answer from the address at which its question arrived.
 pub struct AnsweringSocket {
@@ -108,9 +108,11 @@ impl AnsweringSocket {
         buffers: &mut [[u8; BYTES]],
     ) -> io::Result<Vec<Option<(usize, Path)>>> {
         let mut received = Err(io::Error::from(ErrorKind::WouldBlock));
-        // The result of the closure only tells tokio whether the socket is still readable.
+        // A `WouldBlock` from the closure is the only way to tell tokio that the socket is drained.
+        // The closure must be able to return that after a successful read, so the packets leave
+        // through `received`. That keeps its first value if tokio does not call the closure.
         let _ = self.socket.try_io(Interest::READABLE, || {
-            received = form::receive(self.socket.as_raw_fd(), self.is_wildcard, buffers);
+            received = system_calls::receive(self.socket.as_raw_fd(), self.is_wildcard, buffers);
             let is_drained = match &received {
                 Ok(packets) => packets.len() < buffers.len(),
                 Err(error) => error.kind() == ErrorKind::WouldBlock,
@@ -131,7 +133,7 @@ impl AnsweringSocket {
         let batches = answers.chunk_by(|(_, one), (_, next)| one.source == next.source);
         for mut unsent in batches {
             while !unsent.is_empty() {
-                let send = || form::send(self.socket.as_raw_fd(), unsent);
+                let send = || system_calls::send(self.socket.as_raw_fd(), unsent);
                 let sent_count = self.socket.async_io(Interest::WRITABLE, send).await;
                 // After an error, skip the one answer that failed.
                 let done_count = sent_count.unwrap_or(1);
