@@ -4,10 +4,9 @@
 //! if the request is idempotent. A request is never retried after a timeout, because an instance
 //! that is merely slow still processes it.
 //!
-//! A `SendError` or `ConnectError` says what happened on the connection. It becomes a `Cause`,
-//! which decides about retries and the client's status, and a `RequestResult`, which says whether
-//! the instance is to blame and may get ejected. A `Failure` is what the request's observer is
-//! told.
+//! A `SendError` or `ConnectError` says what happened. It becomes a `Cause`, which decides about
+//! retries and the client's status, and a `RequestResult`, which says whether the instance is to
+//! blame. A `Failure` is what the request's observer is told.
 //! Source: RFC 9110, section 9.2.2; RFC 9112, section 9.3.1.
 
 use std::time::Duration;
