@@ -59,8 +59,10 @@ impl View {
     pub fn answer(&self, query: &Query, permissions: &Permissions) -> Answer {
         let filter = &RowFilter::new(permissions);
         let (index, body) = self.index_and_body(query, permissions, filter);
+        // No answer may have an index from before the last restore or recovery.
         let index_min = self.tables.index_min();
         let index = index.max(index_min);
+        // A few catalog queries report a lower index if the client does not block, as in Consul.
         let index_without_wait = match query {
             Query::Catalog(query) => {
                 catalog::index_without_wait(&self.tables.catalog, query, index).max(index_min)
@@ -231,6 +233,7 @@ impl View {
             Query::Txn(_) | Query::TxnBytes(_) | Query::Summary | Query::BackupSchedule => {
                 Vec::new()
             }
+            // These cannot block either. A client waits for a list with `Query::ListIndex`.
             Query::List(_) | Query::History(_) => Vec::new(),
             Query::Push(_) => vec![Topic::Rollouts],
             Query::Prepared(_) => vec![Topic::PreparedQueries],
@@ -245,6 +248,9 @@ impl View {
 
     /// Returns the indexes of a query's answer without computing the answer. This shortcut exists
     /// only for catalog queries; all others return `None`.
+    ///
+    /// `answer` is the index that the answer would have. `change` is that of the last change which
+    /// should wake a blocking query.
     pub fn indexes(&self, query: &Query) -> Option<ReadIndexes> {
         let Query::Catalog(query) = query else {
             return None;
@@ -295,6 +301,8 @@ impl View {
             backup::Row::CaRoot(_) => {
                 self.acl().is_initialized() || self.system().level >= crate::level::LEVEL_MESH
             }
+            // This row records which writes the datacenter has seen. The one for the family
+            // `Access` counts as an ACL row, and is left out until ACLs are initialised.
             backup::Row::Lineage(row) => {
                 self.acl().is_initialized() || row.family() != RowFamily::Access
             }

@@ -23,7 +23,7 @@ use crate::table::{HotSet, HotTable};
 pub const RESULTS_BYTES_MAX: usize = 16 << 20;
 
 /// The maximum number of processes whose writes are tracked. Every start of a server or client
-/// agent adds one. Above the limit, the processes that have been idle longest are dropped.
+/// agent adds one. Above the limit, the processes that have been idle longest are forgotten.
 pub const PROCESSES_MAX: usize = 16_384;
 
 /// When the writes of more than `PROCESSES_MAX` agent processes are tracked, this many of the
@@ -56,8 +56,8 @@ pub(crate) struct WriteResults {
 /// The writes of one process, which is one run of a server or client agent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, DeserializePositional)]
 pub(crate) struct Process {
-    /// The agent process has replied to its clients for all writes up to this sequence number, so
-    /// it will not retry them.
+    /// No write up to this sequence number is applied again. Normally the process has replied to
+    /// its clients for all of them. The number also rises when `dropped` has too many ranges.
     answered: u64,
     /// The log position of the last write from this process.
     last_write: LogIndex,
@@ -103,13 +103,13 @@ impl WriteResults {
         process.dropped.retain(|(_, last)| *last > answered);
         self.remove_through(id, answered);
         if self.processes.len() > PROCESSES_MAX {
-            self.drop_idle_processes();
+            self.forget_idle_processes();
         }
     }
 
     /// Forgets the agent processes that have gone longest without sending a write. This frees the
     /// sequence numbers and write results that were kept to recognise and answer their retries.
-    fn drop_idle_processes(&mut self) {
+    fn forget_idle_processes(&mut self) {
         let mut by_age: Vec<(LogIndex, u64)> = self
             .processes
             .iter()

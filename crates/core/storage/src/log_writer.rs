@@ -68,7 +68,8 @@ pub enum LogOutput {
 #[derive(Debug)]
 pub struct LogWriter<D: Disk> {
     wal: Wal<D>,
-    /// True if disk space was low when it was last checked, or an append has failed since.
+    /// True if disk space was low when it was last checked, or an append has failed since, for
+    /// whatever reason. While it is true, an idle writer keeps trying to reserve space.
     is_space_low: bool,
     /// True if the replica has been told that the log files were removed.
     is_removed: bool,
@@ -77,10 +78,11 @@ pub struct LogWriter<D: Disk> {
     /// The batch that has been accepted, but could not be written yet.
     waiting: Option<WaitingBatch>,
     /// After an append, the writer normally prepares the next log file and reserves emergency disk
-    /// space, if needed. It skips both until this time, so that a failed attempt is not repeated on
-    /// every append.
+    /// space, if needed. It skips both until this time, after the first has failed or the second
+    /// was tried. This keeps a busy log from repeating them on every append. `time_out` ignores the
+    /// pause, because it runs only when nothing else has happened for a while.
     upkeep_paused_until: Duration,
-    /// True if the writer has no background work to do until the next job arrives.
+    /// True if `time_out` has done the work for an idle log since the last job.
     is_idle: bool,
 }
 
@@ -123,9 +125,12 @@ impl<D: Disk> LogWriter<D> {
     /// then, because it detects that the log files were removed.
     pub fn wait_max(&self) -> Option<Duration> {
         match &self.waiting {
+            // The call of `prefilled` will continue the append.
             Some(WaitingBatch::ForSegment(_)) => None,
             Some(WaitingBatch::ForDisk(_)) => Some(RETRY_AFTER),
+            // The work for an idle log, such as the closing frame, is still to be done.
             None if !self.is_idle => Some(IDLE_AFTER),
+            // Only the emergency reserve of disk space may be left to restore.
             None => self.is_space_low.then_some(RETRY_AFTER),
         }
     }
@@ -151,6 +156,7 @@ impl<D: Disk> LogWriter<D> {
                 if let Err(error) = self.wal.compact(through) {
                     report("shorten the log", error, emit)?;
                 }
+                // The deleted files may have made room for a batch that waits for disk space.
                 self.retry_append(now, emit)
             }
         }
@@ -230,6 +236,8 @@ impl<D: Disk> LogWriter<D> {
             return;
         }
         self.is_removed = is_removed;
+        // The replica judges the disk by the latest event alone, so any `Space` event tells it that
+        // the log is writable again.
         let event = if is_removed {
             LogEvent::AppendWaits(Obstacle::Removed)
         } else {

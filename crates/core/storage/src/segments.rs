@@ -110,6 +110,8 @@ impl Segments {
         // same number instead of adding one after it. Crash recovery would take an empty segment
         // for the end of the log.
         let replaces_active = self.active.is_empty();
+        // A prepared segment that is too small is not used. `create_next` replaces its file with a
+        // larger one of the same number.
         let prepared = if replaces_active {
             None
         } else {
@@ -141,6 +143,8 @@ impl Segments {
         } else {
             self.active.number + 1
         };
+        // `needed_bytes` just fits the pending frame. `smallest` is the lowest regular size, and
+        // only a full disk leads to a segment below it.
         let smallest = needed_bytes.max(options.segment_bytes_first);
         let mut size = if is_space_low {
             smallest
@@ -202,6 +206,9 @@ impl Segments {
 
     /// Removes the oldest segments whose entries all have an index up to `through_index` and whose
     /// number is below `before_number`. Returns how many it removed.
+    ///
+    /// The log passes the number of the segment with its last frame. That segment must stay even if
+    /// its entries may go, because the frame holds the newest term, vote and commit index.
     pub(crate) fn drop_through(
         &mut self,
         disk: &mut dyn Disk,

@@ -32,6 +32,8 @@ struct Fixture {
 /// One setting to test: its JSON pointer into `Fixture::mesh`, and the values to try for it.
 type Case = (String, Vec<Value>);
 
+/// Returns the values to try for a field. They are varied so that at least one passes the field's
+/// validation and differs from the fixture: "v2" is a subset, 503 a status, 100 a percentage.
 fn values_of(shape: &Shape) -> Vec<Value> {
     let values = match shape {
         Shape::Keyword(words) => json!(words),
@@ -57,6 +59,7 @@ fn values_of(shape: &Shape) -> Vec<Value> {
 fn add_cases(shape: &Shape, pointer: String, cases: &mut Vec<Case>) {
     match shape {
         Shape::List(item) => add_cases(item, pointer + "/0", cases),
+        // Every map is tested at the key "v1", because some keys must name a subset of the fixture.
         Shape::Map(item) => add_cases(item, pointer + "/v1", cases),
         Shape::Object(fields) => {
             for (key, shape) in fields.iter().filter(|(key, _)| key.name != "Kind") {
@@ -144,7 +147,7 @@ fn outcome(mesh: &Value) -> Option<Outcome> {
 fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outcome) {
     let datacenter = "dc1";
     let domain = "consul.";
-    let inputs = PlanInputs {
+    let plan_inputs = PlanInputs {
         entries,
         datacenter,
         domain,
@@ -153,16 +156,18 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
         forbidden: &[],
         agent_memory_bytes: 0,
     };
-    let plan = Update::Plan(plan::build(&proxy, inputs).into());
-    outcome.for_own_proxy += &plan.to_line();
-    let mut inputs = Inputs::new(false);
+    let update = Update::Plan(plan::build(&proxy, plan_inputs).into());
+    outcome.for_own_proxy += &update.to_line();
+    let is_grpc = false;
+    let mut inputs = Inputs::new(is_grpc);
+    // Nothing is built without a trust domain. `Revoked` supplies one without a certificate.
     inputs.take(
         Update::Revoked {
             trust_domain: "test.consul".into(),
         },
         Duration::ZERO,
     );
-    inputs.take(plan, Duration::ZERO);
+    inputs.take(update, Duration::ZERO);
     outcome
         .warnings
         .extend(inputs.plan.iter().flat_map(|plan| plan.warnings.clone()));
@@ -204,6 +209,7 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
 /// - One of `changes` is applied. Only changes to the field's own config entry or proxy are used.
 /// - One field is removed from the JSON object that contains the tested field.
 fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value> {
+    // The pointer up to its third slash names the entry or proxy, as in `/proxies/sidecar/`.
     let owner: String = pointer.split_inclusive('/').take(3).collect();
     let changed = changes
         .iter()
@@ -215,6 +221,7 @@ fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value
         }
         mesh
     });
+    // A pointer that ends in `/0` names an item of a list. The tested field is then the list.
     let parent = pointer.trim_end_matches("/0").rsplit_once('/').unwrap().0;
     let neighbours = mesh
         .pointer(parent)
@@ -242,13 +249,13 @@ fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value
 /// ("own-proxy", "envoy" or "both"), or "refused" if no value was valid.
 fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Option<&'static str> {
     let mut is_accepted = false;
-    let mut moves_own_proxy = false;
-    let mut moves_envoy = false;
+    let mut affects_own_proxy = false;
+    let mut affects_envoy = false;
     for (position, mut mesh) in surroundings(fixture, pointer).into_iter().enumerate() {
-        let before = if position == 0 { None } else { outcome(&mesh) };
-        // The test compares the proxy's configuration before and after setting a field. Some
-        // variants of `mesh` are invalid without that field, so `before` is `None`. Compare with
-        // `plain`, the result for the unchanged fixture, in that case.
+        let is_plain_mesh = position == 0;
+        let before = if is_plain_mesh { None } else { outcome(&mesh) };
+        // `plain`, the outcome of the unchanged fixture, is the baseline for the first mesh. It
+        // also stands in for a mesh that is invalid until the tested field is set.
         let old = before.as_ref().unwrap_or(plain);
         for value in values {
             set(&mut mesh, pointer, value);
@@ -259,15 +266,19 @@ fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Opti
                     .iter()
                     .filter(|warning| !old.warnings.contains(warning))
             };
-            moves_own_proxy |= new.for_own_proxy != old.for_own_proxy || added().count() > 0;
-            moves_envoy |= new.for_envoy != old.for_envoy
+            // A new warning counts as an effect, because the field is then not ignored in silence.
+            // An `ONLY_ENVOY` warning claims that Envoy obeys the field, so it does not excuse
+            // Envoy.
+            affects_own_proxy |= new.for_own_proxy != old.for_own_proxy || added().count() > 0;
+            affects_envoy |= new.for_envoy != old.for_envoy
                 || added().any(|warning| !warning.starts_with(warnings::ONLY_ENVOY));
-            if moves_own_proxy && moves_envoy {
+            if affects_own_proxy && affects_envoy {
                 return None;
             }
         }
     }
-    Some(match (is_accepted, moves_own_proxy, moves_envoy) {
+    // The verdict names the proxy that the field does not affect.
+    Some(match (is_accepted, affects_own_proxy, affects_envoy) {
         (false, ..) => "refused",
         (_, false, false) => "both",
         (_, false, true) => "own-proxy",
@@ -287,6 +298,7 @@ fn check(cases: &[Case]) {
         .lines()
         .collect();
     let mut differences = Vec::new();
+    // `Meta` maps hold free-form labels, which are not settings of a proxy.
     for case in cases
         .iter()
         .filter(|(pointer, _)| !pointer.contains("Meta/"))

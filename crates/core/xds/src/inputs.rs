@@ -85,6 +85,8 @@ impl Inputs {
                 }
             }
             Update::Unavailable(source) => {
+                // Known instances stay in use. If there are none yet, the new empty pool makes
+                // `warnings` report that the source cannot be read.
                 self.ensure_pool(&source);
             }
             Update::Problem(problem) => return vec![problem],
@@ -106,6 +108,8 @@ impl Inputs {
                 .any(|target| target.source == pool.source)
         });
 
+        // `warnings_for_envoy` leaves out the warnings that concern only the built-in proxy, so it
+        // suits gRPC clients too. `old_warnings` is the unfiltered list.
         let old_warnings = self.plan.take().unwrap_or_default().warnings;
         let plan = self.plan.insert(plan);
         plan.warnings_for_envoy()
@@ -151,6 +155,8 @@ impl Inputs {
         let mut has_expired = false;
         for pool in &mut self.pools {
             if pool.deadline().is_some_and(|deadline| deadline <= now) {
+                // Both kinds of grace period run only while the pool has no healthy instance, so
+                // this drops none.
                 let no_instances = Vec::new();
                 pool.selection = pool.selection.update(no_instances, now);
                 pool.doubtful_until = None;
@@ -177,7 +183,7 @@ impl Inputs {
     }
 
     /// Returns the entry of `self.pools` that holds the instances of the upstream `source`, and
-    /// creates it if needed. The order of `self.pools` may change.
+    /// creates it if needed. The entry moves to the end, which affects only the order of warnings.
     fn ensure_pool(&mut self, source: &Source) -> &mut Pool {
         let pool = match self.pools.iter().position(|pool| pool.source == *source) {
             Some(at) => self.pools.swap_remove(at),
@@ -210,6 +216,8 @@ impl Pool {
         )
     }
 
+    /// Returns the end of the pool's grace period. At most one of the two is set: a doubtful pool
+    /// has no instance in use, whereas `away_until` is set only while old instances stay in use.
     fn deadline(&self) -> Option<Duration> {
         self.doubtful_until.or(self.selection.away_until())
     }
@@ -229,6 +237,8 @@ impl Pool {
                 .follow(&rows, &departed_nodes.into_iter().collect_set(), now);
         let may_be_restarting = rows.is_empty() || rows.iter().any(Instance::is_unchecked);
         let has_no_usable_instance = selection.targets().next().is_none();
+        // Doubt can only continue, never begin. It starts with the pool, and ends for good with the
+        // first trustworthy list or at the deadline.
         if self.is_doubtful() && may_be_restarting && has_no_usable_instance {
             self.doubtful_until.get_or_insert(now + RESTART_TIME_MAX);
         } else {

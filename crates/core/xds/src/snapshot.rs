@@ -27,9 +27,11 @@ pub struct Snapshot {
     listeners: Resources,
     routes: Resources,
     /// True while missing resources may still arrive. Nothing is removed from a client during that
-    /// time.
+    /// time, and a new client waits for its first listeners and clusters.
     pub is_loading: bool,
-    /// True if the client must keep the resources that are missing from this snapshot.
+    /// True if the agent has left resources out, for example because the proxy's token is revoked.
+    /// Unlike with `is_loading`, nothing more is awaited. The client gets what the snapshot has,
+    /// and keeps its other resources.
     pub(crate) is_partial: bool,
     /// Name prefixes for which this snapshot has all listeners, even if it is otherwise incomplete
     /// (`is_partial`). A client's listener may be removed if its name has one of these prefixes and
@@ -188,7 +190,8 @@ impl ResourceType {
     }
 
     /// Returns true if Envoy might start listening on a port after it accepts resources of this
-    /// type. A listener opens only once Envoy also has its routes and TLS secrets.
+    /// type. Routes and TLS secrets count too, because they may be the last thing that a listener
+    /// was waiting for.
     pub fn may_open_ports(self) -> bool {
         matches!(self, Self::Listeners | Self::Routes | Self::Secrets)
     }

@@ -70,6 +70,7 @@ pub fn append_json<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> serde
 fn indent(mut rest: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(rest.len() + 256);
     let mut depth = 0_usize;
+    // `token_bytes` is at least 1, so the split fails and the loop ends when `rest` is empty.
     while let Some((token, after)) = rest.split_at_checked(token_bytes(rest)) {
         if let b"]" | b"}" = token {
             depth = depth.saturating_sub(1);
@@ -137,7 +138,8 @@ impl Formatter for GoFormatter {
         write!(writer, "{value}")
     }
 
-    /// Writes bytes as a base64 string, or as `null` if there are none.
+    /// Writes bytes as a base64 string, or as `null` if there are none. This serves types that call
+    /// `serialize_bytes`. `Base64` gives the same output by itself, with any JSON serializer.
     fn write_byte_array<W: ?Sized + io::Write>(
         &mut self,
         writer: &mut W,

@@ -74,6 +74,7 @@ pub(crate) fn answer(
             None => (tables.index, KvBody::Rows(Vec::new())),
         },
         KvQuery::List(prefix) => {
+            // `scan` yields the same rows as `under`, but is faster when all of them are read.
             let mut rows: Vec<Arc<KvRow>> = tables.scan(prefix).cloned().collect();
             let newest = rows.iter().map(|row| row.modify_index).max();
             rows.retain(|row| filter.shows(Resource::Key, row.key()));
@@ -120,11 +121,14 @@ fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index
         return tables.index;
     }
     let prefix_bytes = prefix.as_bytes().len();
+    // True once a key or a tombstone is found that gives the prefix an index of its own.
     let mut has_own_index = newest.is_some();
     // Old tombstones are removed eventually, and `tables.floor` is at least the index of every
     // removed one. Starting there keeps the index of the prefix from decreasing.
     let mut index = newest.unwrap_or_default().max(tables.floor);
     for tombstone in tables.tombstones_under(prefix) {
+        // After a recursive delete of `a/`, Consul reports the table's index for the empty `a/b/`.
+        // `tree_bytes` is the length of the prefix that was deleted.
         let is_from_wider_delete = tombstone
             .tree_bytes
             .is_some_and(|deleted_prefix_bytes| (deleted_prefix_bytes as usize) < prefix_bytes);

@@ -262,7 +262,8 @@ compare_by_key!(KvItem, |item| item.0.full_key());
 pub(crate) struct Tombstone {
     /// The index at which the key was deleted.
     pub index: Index,
-    /// The length of the prefix if a recursive delete removed the key, and otherwise `None`.
+    /// The length of the prefix if a recursive delete removed the key, and otherwise `None`. A list
+    /// of a longer prefix uses it to choose its index as Consul does (see `prefix_index`).
     pub tree_bytes: Option<u32>,
 }
 
@@ -357,12 +358,12 @@ impl KvTables {
         names
     }
 
-    /// Returns the prefix that a blocking query should watch when no key starts with `prefix`.
+    /// Returns the prefix that a blocking query should watch when no key starts with `prefix`. Such
+    /// a query also wakes for changes to nearby keys, as in Consul (see `KvQuery::topics`).
     ///
-    /// Existing keys are ranked by how many leading bytes they share with `prefix`. The result is
-    /// short enough to cover both the best and the second-best matches. For example, with the keys
-    /// `app/dns` and `app/web`, the prefix `app/db/` becomes `app/`. Keys that share no byte do not
-    /// count as matches. If nothing matches, the result is empty and covers all keys.
+    /// Take the keys `app/dns` and `app/web`, and the prefix `app/db/`. The best match, `app/dns`,
+    /// shares `app/d`. Among the keys outside `app/d`, the best match shares `app/`, which is the
+    /// result. If no key shares even one byte, the result is empty and covers all keys.
     pub(crate) fn shared_with_neighbours(&self, prefix: &Key) -> Key {
         let shared_len = self.longest_match_outside(prefix.as_bytes(), prefix.as_bytes());
         if shared_len == 0 {
@@ -446,7 +447,8 @@ impl KvTables {
         }
     }
 
-    /// Inserts a row, and returns the row that it replaced.
+    /// Inserts a row, and returns the row that it replaced. Unlike `remove`, this leaves `index` to
+    /// the caller, because snapshots and backups also load their old rows through it.
     pub(crate) fn put(&mut self, row: Arc<KvRow>) -> Option<Arc<KvRow>> {
         let old = self.rows.insert(KvItem(row.clone())).map(|old| old.0);
         self.backup_bytes.add(&row);

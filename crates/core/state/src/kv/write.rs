@@ -212,7 +212,8 @@ fn write(writer: &mut Writer<'_>, set: &KvSet) {
 }
 
 /// Writes a key. Writing an identical row changes nothing, so it wakes no blocking query. If `lock`
-/// is `None`, the current holder keeps the lock, but the lock index is reset to zero.
+/// is `None`, the current holder keeps the lock, but the lock index is reset to zero. Consul does
+/// the same (transcript session/locks).
 fn write_with_lock(writer: &mut Writer<'_>, set: &KvSet, lock: Option<Lock>) {
     let old = writer.tables.kv.get(&set.key);
     let lock = lock.unwrap_or(Lock {
@@ -249,6 +250,7 @@ fn put(writer: &mut Writer<'_>, key: &Key, mut row: KvRow) {
     row.creation.0.take();
     let row = Arc::new(row);
     let old = writer.tables.kv.put(row.clone());
+    // The history and the feed need the key's row before and after the write.
     writer.keys.push((old, Some(row)));
     writer.tables.kv.index = writer.index;
     writer.events.push(Event::Kv {
@@ -263,6 +265,7 @@ pub(crate) fn release_all(
     session: SessionId,
     should_delete: bool,
 ) -> Vec<Key> {
+    // `held` is a set of (session, key) pairs. `seconds_of` yields their second parts, the keys.
     let keys: Vec<Key> = writer.tables.kv.held.seconds_of(session).cloned().collect();
     for key in &keys {
         if should_delete {

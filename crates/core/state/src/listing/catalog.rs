@@ -5,6 +5,7 @@
 //! sorts them, and builds the full entry only for the rows on the requested page.
 //!
 //! Node and service names are compared without regard to case: a `folded` name is in lower case.
+//! `folded_services` is unrelated to that: it folds sidecars into the rows of their services.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,10 +53,11 @@ pub(super) struct Listing<'a> {
     search: Search,
     /// Limits the work that the query's filter may do.
     budget: Budget,
-    /// The worst check of every node and instance that has a failing check, grouped by node.
+    /// The worst check of every node and instance that has a failing check, grouped by node. After
+    /// `add_failing_sidecars`, the checks of an instance include those of its sidecars.
     failing: SortedMap<&'a NodeName, Failing<'a>>,
     /// True if the token may read every node and service.
-    shows_all: bool,
+    shows_whole_catalog: bool,
 }
 
 /// The worst failing checks on one node, by instance id. The empty id stands for the node itself.
@@ -84,7 +86,7 @@ impl<'a> Listing<'a> {
                 .or_insert(row);
             *worst = worse(worst, row);
         }
-        let shows_all = permissions.shows_whole_catalog();
+        let shows_whole_catalog = permissions.shows_whole_catalog();
         let search = Search::new(&query.search);
         let budget = Budget::default();
         Listing {
@@ -94,7 +96,7 @@ impl<'a> Listing<'a> {
             search,
             budget,
             failing,
-            shows_all,
+            shows_whole_catalog,
         }
     }
 
@@ -130,7 +132,8 @@ impl<'a> Listing<'a> {
                 .values()
                 .filter_map(|check| Some((&**tables.service(node, &check.service_id)?, *check)))
                 .filter(|(row, _)| permissions.shows_instance(row));
-            // Worse health sorts lower, so `keep_lowest_by` keeps the sidecars' worst check.
+            // `sidecars` maps each served instance to the worst failing check of its sidecars.
+            // Worse health sorts lower, so `keep_lowest_by` drops the other checks.
             let sidecars =
                 Sidecars::new(failing_instances).keep_lowest_by(|check| health(Some(check)));
             if sidecars.is_empty() {
@@ -171,7 +174,8 @@ impl<'a> Listing<'a> {
             .any(|row| !is_sidecar(row) && self.shows(row))
     }
 
-    /// Counts the sidecars of a service by their health. Their alias checks are ignored.
+    /// Counts the sidecars of a service by their health. Alias checks are ignored, because they
+    /// only mirror the health of the instance behind the sidecar.
     fn count_sidecars(&self, service: &ServiceName) -> HealthCounts {
         let node = self.query.node.as_ref().map(|node| Folded(node.as_str()));
         let sidecars = self.tables.endpoints(service).filter(|row| {
@@ -196,13 +200,15 @@ impl<'a> Listing<'a> {
 
     /// Returns true if the token may read this instance.
     fn shows(&self, row: &ServiceRow) -> bool {
-        self.shows_all || self.permissions.shows_instance(row)
+        self.shows_whole_catalog || self.permissions.shows_instance(row)
     }
 
     /// Returns the names of the services that match the query, each with its health.
     fn found_services(&self) -> impl Iterator<Item = Found<&'a ServiceName>> {
         let ListQuery { node, service, .. } = self.query;
         let lists_everything = node.is_none() && service.is_none() && !self.is_narrowed();
+        // `all_services` checks permissions by service name. That is enough only if no instance can
+        // be hidden because of its node.
         let services = if lists_everything && self.permissions.shows_all(Resource::Node) {
             self.all_services()
         } else {
@@ -256,7 +262,7 @@ impl<'a> Listing<'a> {
         let mut services = Vec::new();
         for name in self.tables.indexes.service_names() {
             let is_failing = failing_services.next_if_eq(&name).is_some();
-            if !self.shows_all && !self.shows_service(name) {
+            if !self.shows_whole_catalog && !self.shows_service(name) {
                 continue;
             }
             let health = if is_failing {
@@ -420,7 +426,7 @@ impl<'a> Listing<'a> {
             if !is_for_service(row) {
                 return false;
             }
-            if !self.shows_all && !self.permissions.shows_check(row) {
+            if !self.shows_whole_catalog && !self.permissions.shows_check(row) {
                 return false;
             }
             if wants_flapping && !row.changes.is_flapping(self.query.now_s) {
@@ -438,6 +444,7 @@ impl<'a> Listing<'a> {
 
         let mut page = self.page(found, |row, _| self.describe_check(row, OUTPUT_BYTES_MAX))?;
         if skips_passing {
+            // The passing checks were not visited, so `page` has not counted them.
             page.counts.passing = self.tables.checks.len() - self.tables.failing.len();
         }
         Some(page)
@@ -468,7 +475,7 @@ impl<'a> Listing<'a> {
             self.query.status,
             Some(Failing | Only(Health::Warning | Health::Critical))
         );
-        lists_only_failing && self.shows_all && !self.is_narrowed()
+        lists_only_failing && self.shows_whole_catalog && !self.is_narrowed()
     }
 
     /// Counts the rows, and builds the requested page. Exact matches of the search come first, and
@@ -537,7 +544,8 @@ impl<'a> Listing<'a> {
         let rows =
             rows.filter(move |row| only_node.is_none_or(|name| name == Folded(row.node.as_str())));
         rows.filter(move |row| {
-            if self.shows_all && !self.is_narrowed() {
+            // Without ACL limits, a search or a filter, none of the three tests below can fail.
+            if self.shows_whole_catalog && !self.is_narrowed() {
                 return true;
             }
             self.permissions.shows_instance(row) && matches(row) && self.instance_passes_filter(row)
@@ -547,10 +555,15 @@ impl<'a> Listing<'a> {
     /// Returns the service instances that might match the query. Normally these are all instances.
     /// But if the filter accepts only certain service names, and the token may read everything,
     /// only the instances of those services are returned.
+    ///
+    /// Other tokens must visit all instances. Otherwise the flag that says "filtered by ACLs" would
+    /// reveal whether a hidden instance matches the filter.
     fn candidates(&self) -> Section<'a, &'a Arc<ServiceRow>> {
         let tables = self.tables;
         let possible_names = match &self.query.filter {
-            Some(filter) if self.shows_all => filter.possible_values(&["Service", "Service"]),
+            Some(filter) if self.shows_whole_catalog => {
+                filter.possible_values(&["Service", "Service"])
+            }
             _ => None,
         };
         let Some(names) = possible_names else {

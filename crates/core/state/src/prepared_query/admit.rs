@@ -25,8 +25,12 @@ pub(super) const VARIABLES_MAX: usize = 256;
 /// The name with which a template is rendered, only to find out whether it has mistakes.
 const TRIAL_NAME: &str = "";
 
-/// Checks the permissions for a write and validates it. Returns an outcome if the write is refused,
-/// and `None` if it should be proposed. An update needs permission for the old and the new name.
+/// Checks the permissions for a write and validates it. An update needs permission for the old and
+/// the new name. The result is one of:
+///
+/// - `Err`: the token lacks a permission. This takes precedence.
+/// - `Ok(Some)`: the write is invalid, and the outcome says why.
+/// - `Ok(None)`: the write should be proposed.
 pub(crate) fn admit(
     tables: &Tables,
     permissions: &Permissions,
@@ -58,6 +62,7 @@ pub(crate) fn admit(
 fn require_write(permissions: &Permissions, row: &PreparedRow) -> Result<(), Denial> {
     match row.need(Access::Write) {
         Some(need) => permissions.require(need),
+        // A query that has no name and is not a template is protected only by its secret id.
         None => Ok(()),
     }
 }

@@ -11,11 +11,9 @@ use crate::acl::{Resource, RowFilter};
 use crate::history::KeyOrPrefix;
 use crate::store::Tables;
 
-/// When an operator stops a rollout (a KV change that reaches the nodes in steps), its error
-/// message begins with this text.
+/// When an operator stops a rollout, its error message begins with this text.
 pub const STOPPED_BY_HAND: &str = "it was stopped by hand";
-/// The error message for a rollout (a KV change that reaches the nodes in steps) that was cancelled
-/// by a restore.
+/// The error message for a rollout that was cancelled by a restore.
 pub(super) const RESTORED: &str = "a backup was restored";
 
 /// Replaces an error message that the caller's token may not read.
@@ -25,21 +23,19 @@ const HIDDEN: &str =
 /// it might quote a KV value that must not be kept.
 const PURGED: &str = "the error may contain values that are purged or have no history";
 
-/// Why a rollout (a KV change that reaches the nodes in steps) has ended. The log and the snapshots
-/// store only an error message, so this value is parsed from that message.
+/// Why a rollout has ended. The log and the snapshots store only an error message, so this value is
+/// parsed from that message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EndReason<'a> {
     /// The KV change has been rolled out to all nodes without an error.
     Completed,
-    /// An operator has cancelled the rollout (a KV change that reaches the nodes in steps), either
-    /// directly or by restoring a backup.
+    /// An operator has cancelled the rollout, either directly or by restoring a backup.
     Requested,
     /// One of the keys that were being rolled out to the nodes was changed by an unrelated write.
     Conflict,
     /// The node with this name failed while a KV change was being rolled out to it.
     NodeFailed(&'a str),
-    /// The rollout (a KV change that reaches the nodes in steps) has failed, but the cause could
-    /// not be parsed from its error message.
+    /// The rollout has failed, but the cause could not be parsed from its error message.
     Unknown,
 }
 
@@ -68,8 +64,7 @@ impl<'a> EndReason<'a> {
     }
 }
 
-/// Returns true if a rollout (a KV change that reaches the nodes in steps) has ended early, for any
-/// reason other than a manual stop or a restore.
+/// Returns true if a rollout has ended early, for any reason other than a manual stop or a restore.
 pub fn has_failed(rollout: &Rollout) -> bool {
     match EndReason::of(rollout) {
         Some(EndReason::Conflict | EndReason::NodeFailed(_) | EndReason::Unknown) => true,
@@ -77,9 +72,9 @@ pub fn has_failed(rollout: &Rollout) -> bool {
     }
 }
 
-/// Returns a copy of a rollout (a KV change that reaches the nodes in steps) for showing to a
-/// caller. Node names that the caller's token may not read are removed. A node's error message is
-/// hidden unless the token may read the node and its keys.
+/// Returns a copy of a rollout for showing to a caller. Node names that the caller's token may not
+/// read are removed. A node's error message is hidden unless the token may read the node and its
+/// keys.
 pub(super) fn filtered(rollout: &Rollout, filter: &RowFilter<'_>) -> Rollout {
     let mut visible = rollout.clone();
     if !filter.shows_all(Resource::Node) {
@@ -99,11 +94,11 @@ pub(super) fn filtered(rollout: &Rollout, filter: &RowFilter<'_>) -> Rollout {
     visible
 }
 
-/// Erases stored error messages that might reveal old KV values. When a node fails during a rollout
-/// (a KV change that reaches the nodes in steps), its error message may quote the values that it
-/// uses.
+/// Erases stored error messages that might reveal old KV values. When a node fails during a
+/// rollout, its error message may quote the values that it uses.
 ///
 /// A message is erased if it might quote a key in `target`, or a key whose history is turned off.
+/// If `target` is `None`, only the second rule applies.
 pub(crate) fn purge(tables: &mut Tables, target: Option<&KeyOrPrefix>) {
     // Older versions of Tribune did not erase error messages. Log entries from that time must give
     // the same result when they are replayed, so erase nothing for them.
@@ -142,6 +137,7 @@ fn applies_keys_without_history(tables: &Tables, rollout: &Rollout, scope: &KeyO
         // Find the keys that are under both `prefix_off` and `scope`. For `a/` and `a/b/`, these
         // are the keys under `a/b/`. The longer prefix sorts last, so `max` picks it.
         let overlap = prefix_off.max(&scope.key);
+        // A longer prefix may have its own rule that turns the history on again, so check `is_off`.
         if !scope.overlaps(prefix_off) || !tables.history.is_off(&overlap.0) {
             return false;
         }
@@ -150,8 +146,7 @@ fn applies_keys_without_history(tables: &Tables, rollout: &Rollout, scope: &KeyO
     })
 }
 
-/// If a rollout (a KV change that reaches the nodes in steps) ended because a node failed, returns
-/// that node's name.
+/// If a rollout ended because a node failed, returns that node's name.
 fn failed_node(rollout: &Rollout) -> Option<&str> {
     let EndReason::NodeFailed(node) = EndReason::of(rollout)? else {
         return None;
@@ -159,9 +154,9 @@ fn failed_node(rollout: &Rollout) -> Option<&str> {
     Some(node)
 }
 
-/// Returns the key prefix whose values might appear in the error message of `rollout` (a KV change
-/// that reaches the nodes in steps). The message may come from a failed node, and can quote any
-/// value that the node reads. If the prefix is unknown, the result covers all keys.
+/// Returns the key prefix whose values might appear in the error message of `rollout`. The message
+/// may come from a failed node, and can quote any value that the node reads. If the prefix is
+/// unknown, the result covers all keys.
 fn scope(rollout: &Rollout) -> KeyOrPrefix {
     KeyOrPrefix::prefix(rollout.scope.clone().unwrap_or_default())
 }

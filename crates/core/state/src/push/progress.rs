@@ -1,9 +1,10 @@
 //! Compares what nodes report with the keys that they should have applied. Only the leader holds
 //! the reports. The state knows which nodes must send one, so that a silent node can be identified.
 //!
-//! A *sync* delivers the keys under a prefix to files or to a program on a node. A *rollout* is a
-//! change of keys that reaches the nodes in steps. A reported version lists the rollouts whose
-//! values the node uses in its field `pushes`.
+//! A *sync* delivers the keys under a prefix to files or to a program on a node. A *push* writes
+//! many keys at once, and a *rollout* is a push that reaches the nodes in steps. A rollout's id is
+//! the `Index` at which it began. A reported version lists, in its field `pushes`, the ids of the
+//! rollouts whose values the node uses on top of the stored keys.
 
 use std::sync::Arc;
 
@@ -156,9 +157,12 @@ impl TargetVersion {
         match self {
             TargetVersion::Index(index) => {
                 let has_all_changes = version.index >= index.min(newest).0;
+                // A node that still lists an ended rollout is out of date: the values may have been
+                // taken back. The values of a running rollout are fine.
                 let is_running = |id: &u64| running.contains(&Index(*id));
                 has_all_changes && version.pushes.iter().all(is_running)
             }
+            // The node needs exactly the values at `index`, with no rollout's values on top.
             TargetVersion::Replaced(index) => version.index == index.0 && version.pushes.is_empty(),
             TargetVersion::Rollout(id) => version.pushes.contains(&id.0),
         }
@@ -202,10 +206,12 @@ pub fn progress(
         }
     }
 
+    // The errors so far come from the syncs. These cases concern the node as a whole.
     if follower.is_down && result.state != NodeState::Current {
         result.state = NodeState::Down;
         result.error = "the node is down".to_owned();
     } else if matches!(goal, TargetVersion::Replaced(_)) && result.state == NodeState::Behind {
+        // Waiting cannot help even a slow node, because its next read gets the later values.
         result.state = NodeState::Failed;
         result.error = "a later write has replaced the values".to_owned();
     } else if result.error.is_empty() && result.state == NodeState::Silent {
@@ -229,6 +235,8 @@ fn sync_state(sync: &SyncStatus, reaches_goal: &dyn Fn(&KeysVersion) -> bool) ->
     // The index 0 means that the failure is not specific to one set of KV values. For example, the
     // node may lack permission to read the keys.
     let fails_every_version = failed.index == 0;
+    // A success clears `failed`, so a sync that has applied the goal has failed since. Otherwise, a
+    // failure of an older version leaves the sync merely behind, because the goal may still work.
     if has_applied_goal || fails_every_version || reaches_goal(failed) {
         NodeState::Failed
     } else {

@@ -4,7 +4,8 @@
 //! the nodes of each step see its edits early, and the KV store gets them only after the last step.
 //! A *follower* is a node that syncs keys to local files or programs.
 //!
-//! Each answer comes with the index that a blocking query waits on.
+//! Each answer comes with the index that a blocking query waits on. A rollout's id is the `Index`
+//! at which it began, and `KeysVersion::pushes` lists such ids.
 
 use std::sync::Arc;
 
@@ -170,7 +171,8 @@ pub(crate) fn answer(
     filter: &RowFilter<'_>,
 ) -> (Index, PushBody) {
     // Report at least this index, so that a blocking query's index does not go backwards when old
-    // records are evicted from `tables.pushes`.
+    // rollouts are evicted. `Intact`, `Origin` and `Followers` report only this index. It does not
+    // follow their data, so blocking on them would miss changes.
     let floor = tables.pushes.floor;
     match query {
         PushQuery::Rollouts(prefix) => {
@@ -218,6 +220,7 @@ fn visible_rollouts(
         if !overlaps || !shows_prefix(filter, &rollout.prefix) {
             continue;
         }
+        // A rollout last changed when it ended or, if it still runs, when its latest step began.
         if let Some(end) = &rollout.end {
             index = index.max(end.index);
         } else if let Some(step_index) = rollout.begun.last() {
@@ -248,11 +251,14 @@ fn node_steps(
         };
 
         if let Some(written_at) = rollout.written() {
+            // The values are in the KV store, so the node must read the keys at least that fresh.
             index = index.max(written_at);
             steps.keys_index_min = steps.keys_index_min.max(written_at);
         } else if let Some(end) = &rollout.end {
+            // The rollout was stopped before it wrote anything, so the node loses the edits.
             index = index.max(end.index);
         } else {
+            // The rollout has reached this node, but not yet the KV store.
             index = index.max(selected_at);
             let edits = rollout
                 .edits_under(&prefix.0)
@@ -266,7 +272,8 @@ fn node_steps(
 }
 
 /// Returns the nodes that sync keys under `prefix` to local files or programs. Nodes that ACLs hide
-/// from the caller are replaced by a single nameless entry at the end.
+/// from the caller are replaced by a single nameless entry at the end. It tells the caller that the
+/// list is incomplete, without revealing how many nodes are missing.
 fn visible_followers(tables: &Tables, prefix: &Key, filter: &RowFilter<'_>) -> Vec<Follower> {
     let mut followers = all_followers(tables, prefix);
     let unfiltered_count = followers.len();
@@ -281,7 +288,8 @@ fn visible_followers(tables: &Tables, prefix: &Key, filter: &RowFilter<'_>) -> V
     followers
 }
 
-/// True if the caller may read every key under `prefix`.
+/// True if the caller may read every key under `prefix`. Otherwise it also marks the answer as
+/// filtered by ACLs, which may safely happen more than once.
 fn shows_prefix(filter: &RowFilter<'_>, prefix: &Key) -> bool {
     filter.shows_all_of(&KeyOrPrefix::prefix(prefix.clone()))
 }

@@ -79,17 +79,17 @@ pub struct Rollout {
     pub by: Authorship,
     /// The number of keys that the rollout writes or deletes.
     pub keys: u64,
-    /// The index at which each step of `plan` began, for the steps that have begun so far.
+    /// The index at which each step began, for the steps that have begun so far. The final step,
+    /// which writes the keys, is not in `plan`, so this list can be one longer than `plan.steps`.
     pub begun: Vec<Index>,
     /// `None` while the rollout is running.
     pub end: Option<End>,
-    /// The health checks that were already critical when this rollout (a KV change that reaches the
-    /// nodes in steps) began. Unlike checks that turn critical later, they do not make the rollout
-    /// fail.
+    /// The health checks that were already critical when this rollout began. Unlike checks that
+    /// turn critical later, they do not make the rollout fail.
     #[serde(skip)]
     pub critical: Arc<SortedSet<(NodeName, CheckId)>>,
     /// Key writes and deletions, sorted by key. Their meaning depends on the progress of this
-    /// rollout (a KV change that reaches the nodes in steps):
+    /// rollout:
     ///
     /// - At first, they are the change itself.
     /// - After the change is written to the KV store, they are the edits that would undo it.
@@ -99,6 +99,9 @@ pub struct Rollout {
     /// The nodes that have received this rollout's new KV values, by lower-case name. Each maps to
     /// the services that it was running at that moment. If one of those services disappears, the
     /// new values may have broken it. The map is emptied when the rollout ends.
+    ///
+    /// Before the final step, these are the nodes of `selected`. The final step adds all other live
+    /// nodes that sync a changed key.
     #[serde(skip)]
     pub witnesses: Arc<SortedMap<NodeName, Instances>>,
     /// The key prefix whose values might appear in a failing node's error message, or `None` if it
@@ -114,8 +117,7 @@ pub struct Rollout {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct End {
     pub index: Index,
-    /// Why the rollout (a KV change that reaches the nodes in steps) was stopped, or an empty
-    /// string if it succeeded.
+    /// Why the rollout was stopped, or an empty string if it succeeded.
     pub error: String,
     /// True if the rollout was stopped, and the keys have their old values.
     pub is_undone: bool,
@@ -157,15 +159,18 @@ impl Rollout {
         self.edits_under(prefix).next().is_some()
     }
 
-    /// Returns true if `self.edits` writes or deletes a key of `target`.
+    /// Returns true if `self.edits` writes or deletes a key of `target`. Unlike `concerns`, this
+    /// also accepts a single key. One edit decides, because a key sorts before all others that
+    /// begin with it.
     pub(super) fn changes(&self, target: &KeyOrPrefix) -> bool {
         self.edits_under(&target.key.0)
             .next()
             .is_some_and(|edit| target.has(edit.row.key()))
     }
 
-    /// Returns an error message if someone else has changed one of the keys in `self.edits` since
-    /// those edits were prepared.
+    /// Returns an error message if someone else has changed one of the keys in `self.edits`. Before
+    /// the final step, that means since the rollout began. After it, the edits are those for an
+    /// undo, so it means since the rollout wrote the keys.
     pub fn conflict(&self, kv: &KvTables) -> Option<String> {
         conflict(&self.edits, |key| kv.get(key))
     }
@@ -207,6 +212,9 @@ impl Rollout {
     /// Returns a `Follower` that lists the key prefixes for which `node` must confirm the new KV
     /// values. A prefix is listed if the node copies it to files or a program, and this rollout
     /// changes a key under it. If no prefix qualifies, the prefix `fallback` is listed, if given.
+    ///
+    /// Nodes that have been given the values get a fallback. Such a node must confirm them even if
+    /// it has stopped syncing, and with no prefix it would count as up to date.
     fn follower(
         &self,
         catalog: &CatalogTables,
@@ -293,8 +301,7 @@ pub struct PushTables {
     /// The bulk writes that span several log entries and are still waiting for their last one, by
     /// their random ids.
     pub(super) staged: Table<u64, Staged>,
-    /// The running and the most recently ended rollouts (KV changes that reach the nodes in steps),
-    /// by id.
+    /// The running and the most recently ended rollouts, by id.
     pub(super) rollouts: Table<Index, Arc<Rollout>>,
     /// Old entries are evicted from `rollouts`, and this is the index at which the last evicted one
     /// ended. Queries of that table report at least this index, so that an eviction cannot make

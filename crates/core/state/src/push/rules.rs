@@ -27,9 +27,8 @@ pub(crate) fn require_no_rollout(tables: &Tables, target: &KeyOrPrefix) -> Resul
     refuse_running(tables, |rollout| target.overlaps(&rollout.prefix))
 }
 
-/// Refuses to erase the old values of `target` while a rollout (a KV change that reaches the nodes
-/// in steps) has overwritten them and is still running. The rollout keeps a copy of the old values,
-/// and writes them back if it fails.
+/// Refuses to erase the old values of `target` while a rollout has overwritten them and is still
+/// running. The rollout keeps a copy of the old values, and writes them back if it fails.
 pub(crate) fn allow_purge(tables: &Tables, target: &KeyOrPrefix) -> Result<(), Refusal> {
     refuse_running(tables, |rollout| {
         let has_overwritten_keys = rollout.written().is_some();
@@ -37,8 +36,8 @@ pub(crate) fn allow_purge(tables: &Tables, target: &KeyOrPrefix) -> Result<(), R
     })
 }
 
-/// Refuses an operation that would interfere with a running rollout (a KV change that reaches the
-/// nodes in steps). `is_in_the_way` decides whether a given rollout conflicts with the operation.
+/// Refuses an operation that would interfere with a running rollout. `is_in_the_way` decides
+/// whether a given rollout conflicts with the operation.
 fn refuse_running(
     tables: &Tables,
     is_in_the_way: impl Fn(&Rollout) -> bool,
@@ -60,9 +59,9 @@ fn refuse_running(
 
 /// Checks a `kv undo` without `-index`, which reverts the newest change, `last`.
 ///
-/// A rollout (a KV change that reaches the nodes in steps) reverts itself when it fails. In a
-/// script such as `kv push || kv undo`, the undo would then revert an earlier, good change, or
-/// bring the failed values back. This function refuses both.
+/// A rollout reverts itself when it fails. In a script such as `kv push || kv undo`, the undo would
+/// then revert an earlier, good change, or bring the failed values back. This function refuses
+/// both.
 pub(crate) fn allow_undo_of_last(
     tables: &Tables,
     target: &KeyOrPrefix,
@@ -77,9 +76,9 @@ pub(crate) fn allow_undo_of_last(
             return Err(undo_refusal(rollout.id, obstacle, last));
         }
     }
-    // `last`, the change to undo, may itself be the rollback of a failed rollout (a KV change that
-    // reaches the nodes in steps). The loop above detects that only for recent rollouts. For older
-    // ones, check the reason text that is stored with `last`.
+    // `last`, the change to undo, may itself be the rollback of a failed rollout. The loop above
+    // detects that only for recent rollouts. For older ones, check the reason text that is stored
+    // with `last`.
     if let ChangeReason::RolloutUndo(id) = ChangeReason::decode(&last.by.reason) {
         return Err(undo_refusal(id, ALREADY_UNDONE, last));
     }
@@ -88,8 +87,7 @@ pub(crate) fn allow_undo_of_last(
 
 /// Returns a reason to refuse undoing the KV change `last`, or `None` if `rollout` gives none.
 ///
-/// A rollout is a KV change that reaches the nodes in steps. If it has failed, the undo is refused
-/// in two cases:
+/// If the rollout has failed, the undo is refused in two cases:
 ///
 /// - The rollout has already reverted itself, and the keys have not changed since.
 /// - The undo would bring back the values that made the rollout fail.
@@ -100,19 +98,22 @@ fn undo_obstacle(
     differences: &[KeyDiff],
 ) -> Option<&'static str> {
     let end = rollout.end.as_ref()?;
+    // Only a rollout that has completed ends without an error message.
     let has_failed = !end.error.is_empty();
     if !has_failed || !rollout.changes(target) {
         return None;
     }
 
     // True if `rollout` is the last thing that happened to the keys. Their newest change (`last`)
-    // then either dates from before `rollout` began, or is the write that reverted `rollout`.
+    // then either is the write that reverted `rollout`, or dates from before `rollout.id`, the
+    // index at which the rollout began.
     let is_unchanged_since = last.index < rollout.id || last.index == end.index;
     if end.is_undone && is_unchanged_since {
         return Some(ALREADY_UNDONE);
     }
 
     let written_at = rollout.written()?;
+    // `difference.before` is the row that the undo would write back.
     let restores_failed_values = differences
         .iter()
         .filter_map(|difference| difference.before.as_ref())
@@ -131,8 +132,7 @@ fn undo_refusal(rollout_id: Index, obstacle: &str, last: &Change) -> Refusal {
     ))
 }
 
-/// Returns the reason text for the KV history when a rollout (a KV change that reaches the nodes in
-/// steps) is stopped and reverted.
+/// Returns the reason text for the KV history when a rollout is stopped and reverted.
 ///
 /// The text contains the rollout's id, which [`ChangeReason::decode`] reads back. `Change` cannot
 /// get a separate field for the id, because existing snapshots and backups depend on its encoding.
@@ -144,7 +144,7 @@ pub(super) fn undo_reason(rollout_id: Index) -> String {
 /// that is stored with each change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChangeReason {
-    /// The change reverted the rollout (a KV change that reaches the nodes in steps) with this id.
+    /// The change reverted the rollout with this id.
     RolloutUndo(Index),
     Other,
 }

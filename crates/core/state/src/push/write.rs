@@ -32,16 +32,14 @@ use crate::store::{Tables, Writer};
 const PAUSE_MS_MAX: u64 = 60_000;
 /// A large push (an atomic write of many keys) arrives in several parts, which are stored until the
 /// last one is there. At most this many pushes can be incomplete at the same time.
-const STAGED_MAX: usize = 64;
+const INCOMPLETE_MAX: usize = 64;
 /// Limits the total size of the pushes (atomic writes of many keys) that have only partly arrived.
 /// Four pushes of the maximum size fit. The factor is 6 to leave room for long key names, which
 /// `PUSH_BYTES_MAX` does not count.
-const STAGED_BYTES_MAX: u64 = 6 * PUSH_BYTES_MAX as u64;
-/// The maximum number of staged rollouts (KV changes that reach the nodes in steps) that may run at
-/// the same time.
+const INCOMPLETE_BYTES_MAX: u64 = 6 * PUSH_BYTES_MAX as u64;
+/// The maximum number of staged rollouts that may run at the same time.
 const RUNNING_MAX: usize = 8;
-/// How many staged rollouts (KV changes that reach the nodes in steps) stay in the state after they
-/// have finished or been stopped.
+/// How many staged rollouts stay in the state after they have finished or been stopped.
 const ENDED_MAX: usize = 16;
 /// The modify index that stands for a key that does not exist.
 const NO_SUCH_KEY: Index = Index(0);
@@ -71,11 +69,11 @@ pub enum PushCommand {
         edits: Vec<Edit>,
         plan: Option<Arc<RolloutPlan>>,
     },
-    /// Records that one step of a staged rollout (a KV change that reaches the nodes in steps) has
-    /// succeeded, so that the rollout can continue. Steps are counted from 1.
+    /// Records that one step of a staged rollout has succeeded, so that the rollout can continue.
+    /// Steps are counted from 1.
     Pass { id: Index, step: u64 },
-    /// Stops and undoes the staged rollout (a KV change that reaches the nodes in steps) that is
-    /// running for `prefix`. If `id` is given, the rollout must also have that id.
+    /// Stops and undoes the staged rollout that is running for `prefix`. If `id` is given, the
+    /// rollout must also have that id.
     Stop {
         prefix: Key,
         id: Option<Index>,
@@ -133,9 +131,8 @@ impl PushCommand {
 }
 
 /// Applies a `PushCommand`. `by` holds the author and the reason that the KV history will record
-/// for this log entry. If the entry writes the keys at the end of a staged rollout (a KV change
-/// that reaches the nodes in steps), `by` is replaced by the author and reason with which the
-/// rollout was started.
+/// for this log entry. If the entry writes the keys at the end of a staged rollout, `by` is
+/// replaced by the author and reason with which the rollout was started.
 pub(crate) fn apply(
     writer: &mut Writer<'_>,
     command: &PushCommand,
@@ -150,7 +147,12 @@ pub(crate) fn apply(
     }
 }
 
-/// Applies a command, and returns the count of changed keys for `Outcome::Written`.
+/// Applies a command, and returns the count of keys for `Outcome::Written`:
+///
+/// - `Finish` counts the keys that it writes, or that its rollout will write.
+/// - `Stop` counts the keys that it restores.
+/// - All other commands count none. That includes the `Pass` that writes a rollout's keys, which
+///   `Finish` has already counted.
 fn try_apply(
     writer: &mut Writer<'_>,
     command: &PushCommand,
@@ -204,10 +206,10 @@ fn try_apply(
             let is_named = |rollout: &Rollout| {
                 rollout.prefix == *prefix && id.is_none_or(|id| id == rollout.id)
             };
+            // `why` may quote a secret KV value, so it goes only into the rollout's error message.
+            // Both branches replace `by.reason`, which goes into the KV history. ACLs protect that
+            // less strictly.
             if let Some(rollout) = find_running(writer.tables, is_named) {
-                // `why` may quote a secret KV value, so it goes only into the rollout's error
-                // message. It stays out of the KV history's `reason` field, which ACLs protect less
-                // strictly.
                 by.reason = rules::undo_reason(rollout.id);
                 Ok(stop(writer, rollout, why))
             } else {
@@ -247,15 +249,15 @@ pub(crate) fn drop_abandoned(tables: &mut Tables) {
     let now_ms = tables.system.running_ms();
     let incomplete_pushes = tables.pushes.staged.clone();
     for (id, push) in incomplete_pushes.iter() {
+        // Despite its name, `wall_ms` is also a value of `running_ms`.
         if now_ms.abs_diff(push.wall_ms) > PAUSE_MS_MAX {
             tables.pushes.staged.remove(id);
         }
     }
 }
 
-/// Ends all running staged rollouts (KV changes that reach the nodes in steps) without writing any
-/// key. A restore from a backup calls this, because it replaces the keys that the rollouts would
-/// change.
+/// Ends all running staged rollouts without writing any key. A restore from a backup calls this,
+/// because it replaces the keys that the rollouts would change.
 pub(crate) fn stop_all(writer: &mut Writer<'_>) {
     let running: Vec<_> = writer.tables.pushes.running().cloned().collect();
     for rollout in running {
@@ -293,7 +295,8 @@ fn store_part(
     push.wall_ms = tables.system.running_ms();
     push.bytes += encoded_bytes(&edits) as u64;
     let others_bytes: u64 = incomplete_pushes.values().map(|other| other.bytes).sum();
-    if incomplete_pushes.len() >= STAGED_MAX || push.bytes + others_bytes > STAGED_BYTES_MAX {
+    if incomplete_pushes.len() >= INCOMPLETE_MAX || push.bytes + others_bytes > INCOMPLETE_BYTES_MAX
+    {
         return Err(Refusal::Conflict(
             "too many large pushes are under way".to_owned(),
         ));
@@ -454,6 +457,8 @@ fn begin(
     // checks that are critical already, so that they do not stop it.
     let already_critical =
         critical_checks(catalog).filter(|(node, _)| pushes.follows.contains_key(*node));
+    // Entries from before `LEVEL_SAFETY` must replay with their original result. They record no
+    // scope (the prefix whose values an error may quote).
     let scope = if writer.tables.has_safety_rules() {
         Some(prefix.clone())
     } else {
@@ -478,6 +483,8 @@ fn begin(
         witnesses: Arc::default(),
         scope,
     };
+    // `advance` could only replace the authorship with the rollout's, which is the same here. So a
+    // throwaway copy will do.
     advance(writer, rollout, &mut by.clone());
     Ok(keys)
 }
@@ -485,7 +492,8 @@ fn begin(
 /// Begins the next step, or ends the rollout after its last one. Returns the number of keys that
 /// were restored because a conflicting write has stopped the rollout.
 fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -> usize {
-    if rollout.written().is_some() {
+    let has_passed_final_step = rollout.written().is_some();
+    if has_passed_final_step {
         end(writer, rollout, Ending::Completed);
         return 0;
     }
@@ -494,12 +502,15 @@ fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -
     }
 
     rollout.begun.push(writer.index);
+    // `written` becomes `Some` when the step that has just begun is the one after the plan's last.
     let is_writing_step = rollout.written().is_some();
     if is_writing_step {
         by.clone_from(&rollout.by);
         let undo_edits = write_edits(writer, &rollout.edits);
         rollout.edits = Arc::new(undo_edits);
     }
+    // Record the nodes and services that must not disappear. Entries from before `LEVEL_SAFETY` did
+    // not, and must replay with their original result.
     if writer.tables.has_safety_rules() {
         witnesses::add(writer.tables, &mut rollout);
     }
@@ -507,9 +518,9 @@ fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -
     0
 }
 
-/// Aborts a staged rollout (a KV change that reaches the nodes in steps). If the rollout has
-/// already written its keys, their old values are restored, unless another write has changed one of
-/// the keys since. Returns the number of restored keys.
+/// Aborts a staged rollout. If the rollout has already written its keys, their old values are
+/// restored, unless another write has changed one of the keys since. Returns the number of restored
+/// keys.
 fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
     if rollout.written().is_none() {
         end(writer, rollout, Ending::Undone(cause.to_owned()));
@@ -517,6 +528,8 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
     }
 
     if let Some(conflict) = rollout.conflict(&writer.tables.kv) {
+        // Avoid naming the same conflict twice. Entries from before `LEVEL_SAFETY` keep the longer
+        // text, because it is a part of the replicated state.
         let error = if conflict == cause && writer.tables.has_safety_rules() {
             format!("{cause}, so it is not undone")
         } else {
@@ -533,19 +546,17 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
     restored_keys
 }
 
-/// How a staged rollout (a KV change that reaches the nodes in steps) ends. The strings are error
-/// messages.
+/// How a staged rollout ends. The strings are error messages.
 enum Ending {
     Completed,
-    /// The staged rollout (a KV change that reaches the nodes in steps) was stopped, and the keys
-    /// have their old values.
+    /// The staged rollout was stopped, and the keys have their old values.
     Undone(String),
     /// The rollout was stopped, but the values that it has written stay.
     NotUndone(String),
 }
 
-/// Marks a staged rollout (a KV change that reaches the nodes in steps) as ended. If more than
-/// `ENDED_MAX` ended rollouts are then stored, removes the oldest.
+/// Marks a staged rollout as ended. If more than `ENDED_MAX` ended rollouts are then stored,
+/// removes the oldest.
 fn end(writer: &mut Writer<'_>, mut rollout: Rollout, ending: Ending) {
     let is_undone = matches!(ending, Ending::Undone(_));
     let error = match ending {
@@ -589,8 +600,7 @@ fn evict_oldest_ended(tables: &mut Tables) {
     }
 }
 
-/// Stores a staged rollout (a KV change that reaches the nodes in steps), and widens its `scope` if
-/// necessary.
+/// Stores a staged rollout, and widens its `scope` if necessary.
 ///
 /// The scope is the key prefix whose values might appear in the rollout's error message. A failing
 /// node can quote any key that it watches. So if the scope is `app/db/` and a node watches `app/`,
@@ -603,6 +613,7 @@ fn put(writer: &mut Writer<'_>, mut rollout: Rollout) {
             .follows
             .values()
             .flat_map(|prefixes| prefixes.iter());
+        // All candidates are prefixes of `scope`, so the one that sorts first is the shortest.
         let shortest = watched_prefixes
             .filter(|prefix| scope.0.starts_with(&prefix.0))
             .min();

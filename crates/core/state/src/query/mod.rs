@@ -147,6 +147,9 @@ impl Query {
 /// The two indexes of a query's result: `answer` is reported with the result, and `change` decides
 /// when a blocking query wakes up. They differ if `answer` also advances when unrelated rows
 /// change.
+///
+/// `answer` equals `Answer::index`. `change` is not a part of an `Answer`, and is unrelated to
+/// `Answer::index_without_wait`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndexes {
     /// The index that is reported to the client with the query's result. The result cannot change
@@ -205,7 +208,8 @@ pub enum Body {
     BackupSchedule(Option<std::sync::Arc<backup::Schedule>>),
     /// Tokens, policies or other ACL objects.
     Acl(Vec<acl::AclRow>),
-    /// The ACL rules of the caller's token, or `None` if ACLs are disabled on the server.
+    /// The answer to `AclQuery::OwnRules`: the ACL rules of the caller's token, or `None` if ACLs
+    /// are disabled on the server.
     Rules(Option<acl::TokenRules>),
     /// A page of a list.
     List(listing::Listed),

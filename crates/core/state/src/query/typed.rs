@@ -54,8 +54,9 @@ pub type NodeServices = Option<(Arc<NodeRow>, Vec<Arc<ServiceRow>>)>;
 /// Defines one constructor for each line of the form `name(arguments) = query => Variant: Type;`,
 /// where `Variant` is the variant of the answer that contains the result.
 ///
-/// The header `Query: Body::Kv(body) => body;` says that the queries have the type `Query`, and
-/// that `Variant` is nested in `Body::Kv`. With `body => body`, it is a variant of `Body` itself.
+/// The header has the form `QueryType: pattern => binding;`. The pattern is matched against the
+/// answer's `Body`, and `Variant` is then looked for in the binding. So `Body::Kv(body) => body`
+/// looks inside `Body::Kv`, and `body => body` looks at the `Body` itself.
 macro_rules! queries {
     ($query_type:ty: $body_pattern:pat => $inner_body:ident; $(
         $name:ident($($argument:ident: $argument_type:ty),*)
@@ -117,16 +118,19 @@ queries! { Query: Body::History(body) => body;
     kv_diff(target: KeyOrPrefix, from: Option<Index>, to: Option<Index>)
         = HistoryQuery::Diff { target, from, to }.into()
         => HistoryBody::Diff: Result<Vec<KeyDiff>, String>;
+    // What a single KV write would change.
     kv_dry_run(command: KvCommand) = HistoryQuery::DryRun(command).into()
         => HistoryBody::Diff: Result<Vec<KeyDiff>, String>;
     kv_versions_after(target: KeyOrPrefix, after: Index, limit: usize, has_values: bool)
         = HistoryQuery::VersionsAfter { target, after, limit, has_values }.into()
         => HistoryBody::Versions: Vec<Version>;
+    // Whether an undo or a write of many keys would be allowed, and what the undo would change.
     kv_trial(trial: DryRunRequest) = HistoryQuery::Trial(trial).into()
         => HistoryBody::Trial: Result<Vec<KeyDiff>, Refusal>;
     session_deletions(after: Index, cause: EndCause)
         = HistoryQuery::SessionDeletions { after, cause }.into()
         => HistoryBody::SessionDeletions: Vec<SessionDeletion>;
+    // The limits of each configured prefix, with the bytes that its history occupies.
     history_rules() = HistoryQuery::Rules.into() => HistoryBody::Rules: Vec<(Rule, u64)>;
 }
 
@@ -136,6 +140,7 @@ queries! { Query: Body::Push(body) => body;
         => PushBody::Rollouts: Vec<Arc<Rollout>>;
     node_steps(prefix: Key, node: NodeName) = PushQuery::Steps(prefix, node).into()
         => PushBody::Steps: NodeSteps;
+    // The number of keys under `prefix` that still have the change made at `index`.
     intact_keys(prefix: Key, index: Index) = PushQuery::Intact(prefix, index).into()
         => PushBody::Intact: u64;
     keys_origin(prefix: Key) = PushQuery::Origin(prefix).into() => PushBody::Origin: OriginProof;
@@ -150,6 +155,7 @@ queries! { Catalog: Body::Catalog(body) => body;
     node(name: NodeName) = Catalog::Node(name) => CatalogBody::Node: NodeServices;
     node_at(address: IpAddr) = Catalog::Address(address) => CatalogBody::Node: NodeServices;
     node_infos() = Catalog::NodeInfos => CatalogBody::NodeInfos: Vec<NodeInfo>;
+    // Every node with its services and checks, reduced to the fields needed to count them.
     census() = Catalog::Census => CatalogBody::NodeInfos: Vec<NodeInfo>;
     node_info(name: NodeName) = Catalog::NodeInfo(name) => CatalogBody::NodeInfos: Vec<NodeInfo>;
     services() = Catalog::Services => CatalogBody::Services: BTreeMap<ServiceName, Vec<String>>;
@@ -158,6 +164,7 @@ queries! { Catalog: Body::Catalog(body) => body;
     all_instances() = Catalog::Dump => CatalogBody::Instances: Vec<Instance>;
     neighbourhood(of: Neighbourhood) = Catalog::Neighbourhood(of)
         => CatalogBody::Instances: Vec<Instance>;
+    // An empty answer, for data that never exists here, such as the services of another cluster.
     nothing() = Catalog::Nothing => CatalogBody::Instances: Vec<Instance>;
     statuses(of: ServiceRead) = Catalog::ServiceStatus(of)
         => CatalogBody::InstanceStatuses: Vec<InstanceStatus>;

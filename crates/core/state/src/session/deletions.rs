@@ -139,6 +139,10 @@ impl RecentDeletions {
 
 /// Finds the sessions whose keys were deleted when they ended, and returns each with its keys. This
 /// relies on the event for the end of a session directly following the events for its keys.
+///
+/// `released` lists the keys that the session held, whether they were deleted or only unlocked.
+/// Each of them has an event. So if there are any, the event before the session's is for its last
+/// key, never an unrelated one, and tells which of the two happened.
 pub(crate) fn deleted_with_sessions(events: &[Event]) -> impl Iterator<Item = (SessionId, &[Key])> {
     events.windows(2).filter_map(|pair| match pair {
         [

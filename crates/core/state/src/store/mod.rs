@@ -227,6 +227,8 @@ impl Store {
         if must_wake_subscribers {
             applied.events.push(Event::JournalTurned);
         }
+        // The journal holds old values too, so erase it with them. Its subscribers have then lost
+        // their position, and the same event wakes them.
         if matches!(&entry.command, Command::History(command) if command.forgets_values()) {
             self.journal.clear(applied.index);
             applied.events.push(Event::JournalTurned);
@@ -258,6 +260,7 @@ impl Store {
         } else {
             Answers::Counted
         };
+        // This entry's changes are not recorded, so the journal would have a gap. Drop it instead.
         self.journal = FeedJournal::default();
         let (applied, _) = self.run(entry, answers);
         applied.events
@@ -290,6 +293,7 @@ impl Store {
         copies::track(&mut writer, &entry.command, &outcome);
         record_history(&mut writer, &entry.command, authorship);
         let Writer { events, keys, .. } = writer;
+        // Lock delays are a part of the replicated state only from `LEVEL_SAFETY` on.
         if self.tables.has_safety_rules() {
             self.tables
                 .sessions
@@ -337,7 +341,7 @@ impl Store {
     }
 
     /// Continues as a new cluster after the loss of most servers. Returns `None` if the indexes
-    /// would grow too large.
+    /// would grow too large. The store may have changed by then, and must be discarded.
     ///
     /// The log position jumps ahead by `RECOVERY_GAP`, because the lost servers may have had
     /// entries that this state lacks, and clients may have seen their indexes.
@@ -450,6 +454,8 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
     }
     if tables.history.has_begun() {
         let index_and_time = (*index, tables.system.stamp_ms);
+        // Deletions are attributed to the end of a session only for these commands, and only from
+        // `LEVEL_LOCKS` on (`has_lock_rule`), so that older entries replay with the same history.
         let may_end_session = matches!(
             command,
             Command::Session(_) | Command::Catalog(_) | Command::Txn(_)
@@ -483,19 +489,24 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
                 .history
                 .record(&tables.kv, index_and_time, ages, authorship, keys);
         }
+        // This is not about the history, but must also run for every entry: it drops the parts of
+        // large writes whose sender has gone silent.
         push::drop_abandoned(tables);
     } else if tables.system.level >= level::LEVEL_HISTORY {
-        // The cluster has just been upgraded to a format version that supports the history of KV
-        // changes. Start recording with an empty history.
-        tables.history = tables.history.emptied(tables.kv.index);
-        if tables.has_safety_rules() {
-            // HashiCorp Vault can store its secrets in the KV store, under `vault/`. Record no old
-            // values there, or a secret would survive in the KV history after Vault has destroyed
-            // it.
-            tables
-                .history
-                .turn_off(*index, &history::VAULT_PREFIX.into());
-        }
+        begin_history(tables, *index);
+    }
+}
+
+/// Starts an empty KV history, when the cluster has just been upgraded to a format version that
+/// supports one.
+fn begin_history(tables: &mut Tables, index: Index) {
+    tables.history = tables.history.emptied(tables.kv.index);
+    if tables.has_safety_rules() {
+        // HashiCorp Vault can store its secrets in the KV store, under `vault/`. Record no old
+        // values there, or a secret would survive in the KV history after Vault has destroyed it.
+        tables
+            .history
+            .turn_off(index, &history::VAULT_PREFIX.into());
     }
 }
 

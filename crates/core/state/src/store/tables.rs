@@ -83,13 +83,14 @@ impl Tables {
     /// that was once far ahead would otherwise freeze the cluster's time.
     pub(super) fn set_time(&mut self, wall_ms: u64) {
         let behind_ms = self.system.stamp_ms.saturating_sub(wall_ms);
-        if behind_ms == 0 {
+        let is_same_or_later = wall_ms >= self.system.stamp_ms;
+        if is_same_or_later {
             self.system.stamp_ms = wall_ms;
         } else if behind_ms > CLOCK_SKEW_MS_MAX && self.has_safety_rules() {
             self.system.stamp_ms = wall_ms;
-            // The clock has just jumped back by `behind_ms`. Unless the cluster has an `age_clock`,
-            // lock delays end at a wall-clock time. Move those end times back equally, or the jump
-            // would lengthen the delays.
+            // Without an `age_clock`, lock delays end at a wall-clock time. Move those times back
+            // too, or the jump would lengthen the delays. With one, they end at a running time,
+            // which never jumps back.
             if self.system.age_clock.is_none() {
                 self.sessions.lock_delays.move_back(behind_ms);
             }
@@ -151,6 +152,8 @@ impl Writer<'_> {
         self.events.append(&mut trial.events);
         self.keys.append(&mut trial.keys);
         self.global_rows.append(&mut trial.global_rows);
+        // `touched_nodes` is not merged. It only saves work, so a later change merely raises the
+        // same indexes again.
         *self.tables = tables;
         Ok(result)
     }

@@ -66,6 +66,8 @@ pub(super) fn leave(
 ) -> bool {
     let previous = left_servers.get(&raft_id).cloned();
     let is_member = servers.get(&raft_id).is_some();
+    // A pruned server that is still a member is listed below, so that the leader removes it from
+    // Raft. `remove_server` then drops it from the list.
     if reason == LeaveReason::Pruned && !is_member {
         let was_listed = left_servers.remove(&raft_id).is_some();
         return was_listed;

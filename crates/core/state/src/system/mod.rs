@@ -96,8 +96,11 @@ pub(crate) fn info(tables: &Tables) -> SystemInfo {
     }
 }
 
-/// Applies a command. The flag in the outcome says whether anything has changed, except for feature
-/// gates, where it says whether the check-and-set condition held.
+/// Applies a command. The outcome depends on the command:
+///
+/// - `ReapOldest` and `Barrier` return `Done`, and wake no query of the cluster's own data.
+/// - `FeatureGates` returns a flag that says whether its check-and-set condition held.
+/// - All others return a flag that says whether anything has changed.
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome {
     let system = &mut writer.tables.system;
     let is_changed = match command {
@@ -139,6 +142,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         }
         SystemCommand::FeatureGates(set) => {
             match feature_gates::set(&mut writer.tables.settings.feature_gates, set, writer.index) {
+                // The gates have changed.
                 Some(true) => true,
                 // The feature flags already have the requested values, which counts as success.
                 Some(false) => return Outcome::Flag(true),
@@ -167,8 +171,8 @@ fn raise_level(writer: &mut Writer<'_>, level: Level) {
 }
 
 /// Removes a server from the cluster's members, and returns true if it was one. The server normally
-/// stays in `left_servers`, the list of servers that have left. If it left with the reason
-/// `Pruned`, it is removed from that list too.
+/// stays in `left_servers`, the list of servers that have left. The reason `Pruned` asks for the
+/// server to be forgotten, so it was listed there only until this removal.
 fn remove_server(members: &mut Members, raft_id: u64) -> bool {
     let is_pruned = members
         .left_servers

@@ -1,11 +1,12 @@
 //! Persistent ordered tables. Clones share their structure, so a clone copies only a few pointers.
+//! Only this module uses imbl. Most keys are pairs, so that all entries with the same first part
+//! are next to each other.
 //!
-//! Only this module uses imbl; all tables and secondary indexes are built from these types.
-//! Most keys are pairs, so that all entries with the same first part are next to each other.
-//!
-//! Use [`Table`] and [`Set`], unless a hot path such as a KV put or a DNS lookup needs the table.
-//! imbl keeps some keys in its branches after their entries are gone, so the key of a [`HotTable`]
-//! must not own a row. Store pointers to rows as its values, or in a [`Tree`] or a [`RowSet`].
+//! - [`Table`] and [`Set`] are the default. They add little compiled code for each type.
+//! - [`HotTable`] and `HotSet` are imbl's types, which are faster but add much more code. Use them
+//!   for a hot path, such as a KV put or a DNS lookup.
+//! - [`Tree`] and [`RowSet`] are for items that own a row. A key of a `HotTable` must not own one,
+//!   because imbl keeps some removed keys in its branches, which would keep the row in memory.
 
 mod map;
 mod queue;

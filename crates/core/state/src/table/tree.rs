@@ -212,7 +212,8 @@ impl<T> Node<T> {
         }))
     }
 
-    /// Returns the items of a leaf or, for a branch, the first item below each child.
+    /// Returns the sorted items that a search in this node compares with, and that the size limits
+    /// count: the items of a leaf or, for a branch, the first item below each child.
     fn items(&self) -> &[T] {
         match self {
             Node::Leaf(items) => items,
@@ -266,8 +267,7 @@ impl<T: Clone + Ord> Node<T> {
 #[derive(Clone)]
 struct Branch<T> {
     /// The first item below each child. Few writes change this list, so clones of a branch share it
-    /// through an `Arc`. A clone then increments one reference count per child instead of two, and
-    /// touches no row.
+    /// through an `Arc`. Copying it would touch the reference count of every row in it.
     firsts: Arc<[T]>,
     children: Box<[Node<T>]>,
 }
@@ -283,7 +283,8 @@ impl<T: Clone> Branch<T> {
         let at = child_at(found);
         let child = self.children.get_mut(at)?;
         let old = change(child);
-        // The child's first item can change only if the key equals it, or precedes all items.
+        // The child's first item can change only if the key equals it (`Ok`), or precedes all items
+        // of the branch (`Err(0)`). Any other key sorts after the child's first item.
         let may_have_new_first = matches!(found, Ok(_) | Err(0));
         if child.items().len() > NODE_ITEMS_MAX {
             self.regroup(at..at + 1);
@@ -308,7 +309,8 @@ impl<T: Clone> Branch<T> {
     }
 }
 
-/// Merges neighbouring nodes into one node, or into two halves if one node would be too large.
+/// Redistributes the content of neighbouring nodes into one node, or into two halves if one would
+/// be too large. So it splits a single overfull node, and merges or evens out a pair.
 fn regrouped<T: Clone>(nodes: &[Node<T>]) -> Vec<Node<T>> {
     let mut items = Vec::new();
     let mut children = Vec::new();

@@ -15,7 +15,8 @@ use crate::kv::{self, KvCommand, KvRow, KvTables};
 use crate::outcome::Outcome;
 use crate::store::{Tables, Writer};
 
-/// Runs a transaction. If any of its operations fails, nothing changes.
+/// Runs a transaction. If any of its operations fails, nothing changes. `answers` says whether the
+/// result rows are kept for a client, or only counted, as when the log is replayed.
 pub(crate) fn apply(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
     let committed = writer.all_or_nothing(|writer| {
         let outcome = run(writer, ops, answers);
@@ -62,6 +63,7 @@ fn run(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
             outcome.errors.push((position, error.to_string()));
         }
         if results.is_too_long() {
+            // The operation that crossed the limit has failed, so the transaction is not committed.
             break;
         }
         let has_written = writer.events.len() > events_before;

@@ -106,7 +106,9 @@ impl File {
         }
     }
 
-    /// Splits the unsynced writes in the middle of their sectors, so that half of one may be lost.
+    /// Splits the unsynced writes into pieces of at most half a sector, so that a part of a sector
+    /// may be lost. The pieces are counted from the start of each write, not from a sector
+    /// boundary.
     pub fn split_sectors(&mut self) {
         for change in std::mem::take(&mut self.unsynced) {
             let Change::Write { offset, bytes } = change else {
@@ -140,6 +142,8 @@ impl File {
                 PowerLoss::Kept => true,
                 PowerLoss::Prefix => position < kept_prefix_len,
                 PowerLoss::Reordered => rng.chance(HALF_PER_MILLE),
+                // A torn change is neither kept nor lost as a whole, so it is applied and counted
+                // here.
                 PowerLoss::Torn => {
                     match change.apply_torn(&mut self.durable, rng) {
                         KeptSectors::All => counts.kept += 1,

@@ -72,7 +72,8 @@ pub struct DiskFaults {
     pub planned: Option<Fault>,
 }
 
-/// A planned fault. `calls` counts down with each write or sync, and the fault occurs at zero.
+/// A planned fault. `calls` counts down with each write or sync. `SyncFailure` and `FullDisk` can
+/// hit the call that reaches zero, whereas `PowerLoss` lets it pass and hits the next one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// The power fails, and every later write or sync fails.
@@ -200,6 +201,8 @@ impl DiskState {
             let kind = POWER_LOSSES[rng.index_below(POWER_LOSSES.len())];
             file.power_loss(kind, &mut rng);
         }
+        // The files have no unsynced changes left, so `power_loss` only deals with the directory
+        // and restarts the machine.
         self.rng = rng;
         self.power_loss();
     }
@@ -411,6 +414,8 @@ impl DiskState {
     /// Simulates that a failed write may have written some of its bytes. The file never grows.
     fn maybe_write_part(&mut self, name: &str, at: u64, bytes: &[u8]) {
         let written_len = self.rng.index_below(bytes.len() + 1);
+        // A planned fault has an exact effect, such as a read-only disk that writes nothing. So no
+        // random part is added while one is set.
         let leaves_part = self.faults.planned.is_none() && self.rng.chance(HALF_PER_MILLE);
         if leaves_part
             && let Ok(file) = self.file_mut(name)

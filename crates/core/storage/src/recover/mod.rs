@@ -1,7 +1,7 @@
 //! Recovery: reads the newest intact snapshot and the log after it when a server starts.
 //!
 //! The log is a series of numbered files (*segments*). Each batch of entries is stored in one
-//! *frame*, whose header also records how far the log had been synced when it was written.
+//! *frame* (or record), whose header also says how far the log had been synced when it was written.
 //!
 //! An invalid frame is either the torn end of a batch that was never acknowledged, or damage to an
 //! acknowledged batch. The log writes a batch only after the sync of the batch before it. So if a
@@ -89,6 +89,8 @@ pub(crate) fn run(
         disk.remove(&segment_file::name(number))?;
         disk.sync_dir()?;
     }
+    // Sync even if no segment was deleted. That makes the removal of temporary files durable, and
+    // any names that the previous process had not synced.
     disk.sync_dir()?;
     repair(disk, &state, &scan, &mut recovered.report)?;
     Ok((state, recovered))
@@ -268,6 +270,8 @@ impl Scan {
         let mut offset = FRAMES_OFFSET;
         while let Some((header, entries)) = read_frame(&segment, file, bytes, offset)? {
             if is_past_end_of_log {
+                // An empty segment has ended the log, so this frame is not read. `synced_past`
+                // below reports damage if the frame proves that durable ones are missing.
                 break;
             }
             self.check_order(&header.meta, segment.number, file, offset)?;
@@ -342,14 +346,17 @@ impl Scan {
     fn damaged_batch(&self, synced: Position, file: &str, offset: u64) -> OpenError {
         let reason = "a later batch proves that this one was durable";
         if self.last_frame.is_none() {
+            // No frame is valid so far, so the damage is where reading has stopped.
             corrupt(file, offset, reason)
         } else if synced.segment == self.end.segment {
+            // The lost frame directly follows the last valid one, in the same segment.
             corrupt(
                 &segment_file::name(self.end.segment),
                 self.end.offset,
                 reason,
             )
         } else {
+            // The synced data reached into a later segment, which has no valid first frame.
             corrupt(&segment_file::name(synced.segment), FRAMES_OFFSET, reason)
         }
     }
@@ -407,15 +414,16 @@ impl Scan {
         let Some(previous_index) = first_index.checked_sub(1) else {
             return Err(corrupt(file, offset, "it holds an entry of index 0"));
         };
-        let base_index = *self.base_index.get_or_insert(previous_index);
+        let mut base_index = *self.base_index.get_or_insert(previous_index);
         if previous_index < base_index {
             // This record overwrites the log from an index before the first entry read so far. That
             // can happen if compaction has deleted the file with the earlier entries. All entries
             // read so far are overwritten, so discard them.
-            self.base_index = Some(previous_index);
+            base_index = previous_index;
+            self.base_index = Some(base_index);
             self.entries.clear();
         }
-        let kept_count = to_usize(previous_index.saturating_sub(base_index));
+        let kept_count = to_usize(previous_index - base_index);
         if kept_count > self.entries.len() {
             return Err(corrupt(
                 file,
@@ -433,7 +441,7 @@ impl Scan {
     }
 
     /// Combines the snapshot and the log. Returns the state of the log and the entries after the
-    /// snapshot.
+    /// snapshot. This moves `entries` and `segments` out of the scan; `repair` needs neither.
     fn combine(
         &mut self,
         snapshot: Option<&SnapshotMeta>,
@@ -442,6 +450,8 @@ impl Scan {
         let last_meta = self.last_frame.map(|(meta, _)| meta).unwrap_or_default();
         let snapshot_index = snapshot.map_or(0, |snapshot| snapshot.index);
         let snapshot_term = snapshot.map_or(0, |snapshot| snapshot.term);
+        // The log may lack the entries up to the last frame's `floor_index`, and has none up to
+        // `base_index`. The snapshot must contain all of those.
         let log_start_index = self.base_index.unwrap_or(0).max(last_meta.floor_index);
         if snapshot_index < log_start_index {
             let damaged = report.damaged_snapshots.clone();

@@ -24,6 +24,9 @@ pub struct Wal<D: Disk> {
     pub(crate) disk: D,
     options: WalOptions,
     state: LogState,
+    /// The file that reserves disk space. It `is_due` until its creation is first tried. Space is
+    /// low from when a full disk forces its release, or prevents its creation, until it is
+    /// restored.
     ballast: Ballast,
     /// The reason for the fatal error, if one has occurred.
     fatal: Option<String>,
@@ -37,7 +40,7 @@ pub(crate) struct LogState {
     pub segments: Segments,
     /// How many frames were written since the log was created.
     pub frames: u64,
-    /// The position after the last record that was written. The log is durable up to here.
+    /// The position after the last frame that was written. The log is durable up to here.
     pub synced: Position,
     pub hard_state: HardState,
     /// Entries up to this index might be missing from the log, because their files were deleted.
@@ -343,7 +346,7 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Writes one record to the log. If the disk is full, deletes the file that reserves emergency
+    /// Writes one frame to the log. If the disk is full, deletes the file that reserves emergency
     /// space, and tries once more.
     fn write_frame(&mut self, new: &NewFrame<'_>) -> Result<(), AppendError> {
         self.check_usable()?;
@@ -360,7 +363,7 @@ impl<D: Disk> Wal<D> {
         }
 
         // Keep the reserved emergency space if freeing it would not make enough room for this
-        // record.
+        // frame.
         if segments::segment_bytes(frame_bytes) > self.options.ballast_bytes {
             return result;
         }
@@ -439,21 +442,26 @@ impl<D: Disk> Wal<D> {
     fn record_frame(&mut self, new: &NewFrame<'_>, end_offset: u64) {
         let state = &mut self.state;
         let first_index = new.entries.first().map(|entry| entry.index);
-        let last_index = new.entries.last().map(|entry| entry.index);
+        let last_entry_index = new.entries.last().map(|entry| entry.index);
+        // `supersede` notes that the stored entries from an index on are obsolete, so that they do
+        // not keep their segments from being deleted.
         if new.is_reset() {
-            // A frame with `FLAG_RESET` restarts the log after a snapshot, so it makes all earlier
-            // entries obsolete.
+            // The log restarts after a snapshot, which ends at `floor_index`.
             let first_index_of_log = 1;
             state.segments.supersede(first_index_of_log);
+            state.floor_index = new.floor_index;
+            state.compacted_index = new.floor_index;
+            state.last_index = new.floor_index;
         } else if let Some(first_index) = first_index
             && first_index <= state.last_index
         {
             state.segments.supersede(first_index);
         }
 
+        let no_entries = 0;
         state
             .segments
-            .add_frame(end_offset, last_index.unwrap_or(0));
+            .add_frame(end_offset, last_entry_index.unwrap_or(no_entries));
         state.synced = Position {
             segment: state.segments.active().number,
             offset: end_offset,
@@ -461,12 +469,7 @@ impl<D: Disk> Wal<D> {
         state.frames += 1;
         state.hard_state = new.hard_state;
         state.closed = new.is_closing();
-        if new.is_reset() {
-            state.floor_index = new.floor_index;
-            state.compacted_index = new.floor_index;
-            state.last_index = new.floor_index;
-        }
-        state.last_index = last_index.unwrap_or(state.last_index);
+        state.last_index = last_entry_index.unwrap_or(state.last_index);
 
         if self.scratch.capacity() > SCRATCH_BYTES_KEPT {
             self.scratch = Vec::new();
@@ -494,8 +497,9 @@ impl<D: Disk> Wal<D> {
         self.disk.sync(name).map_err(|error| self.fail(&error))
     }
 
-    /// Converts a disk error that occurred before any part of a batch was written. An error that
-    /// the operator cannot fix while the server runs makes the log refuse all further batches.
+    /// Converts a disk error from preparing a segment or writing a frame. A disk that is full,
+    /// removed or read-only can be fixed while the server runs, so the batch may be retried. Any
+    /// other error makes the log refuse all further batches.
     fn classify_error(&mut self, error: &DiskError) -> AppendError {
         match error {
             DiskError::Full => AppendError::Full,

@@ -14,6 +14,12 @@ use super::{BootstrapError, ProxyOptions, embedded, link, listen_address};
 
 /// A template for the regular expressions that extract labels from the name of a cluster's metric.
 /// `<LABEL:` opens the group with the value of a label, and `>` closes it.
+///
+/// For example, the metric `cluster.v1.db.default.dc1.internal.abc.consul.upstream_rq` has:
+///
+/// - `service_subset` v1, `service` db, `namespace` default and `datacenter` dc1;
+/// - `routing_type` internal and `trust_domain` abc;
+/// - `target`, from v1 to dc1, and `full_target`, from v1 to abc.
 const CLUSTER_TEMPLATE: &str = concat!(
     r"^cluster\.(<full_target:(?:<custom_hash:[^.]+>~)?<target:(?:<service_subset:[^.~]+>\.)?",
     r"<service:[^.~]+>\.<namespace:default>\.<datacenter:[^.]+>>",
@@ -31,6 +37,8 @@ pub(super) fn telemetry(
     config: &ProxyConfig,
     options: &ProxyOptions<'_>,
 ) -> Result<Telemetry, BootstrapError> {
+    // `embedded` parses a setting into a list of JSON objects, which is empty if it is not set.
+    // Where Envoy takes only one object, `pop` picks the last.
     let stats_config = match embedded("envoy_stats_config_json", &config.stats_config_json)?.pop() {
         Some(user_config) => GeneratedOrCustom::Users(user_config),
         None => GeneratedOrCustom::Own(labels(service, config, options)),

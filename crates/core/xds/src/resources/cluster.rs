@@ -120,6 +120,8 @@ pub(super) fn for_grpc(name: &str, target: &Target, endpoints: &Endpoints) -> Cl
     cluster.circuit_breakers = Some(CircuitBreakers {
         thresholds: vec![unlimited],
     });
+    // gRPC resolves a host name only in a `LogicalDns` cluster, which holds exactly one. So
+    // instances with IP addresses are preferred. Envoy, in contrast, accepts any mix of the two.
     let has_only_host_names = !endpoints.is_empty() && !endpoints.hosts().any(is_ip);
     if has_only_host_names {
         embed_instances(
@@ -195,7 +197,7 @@ fn embed_instances(cluster: &mut Cluster, kind: DiscoveryType, endpoints: &Endpo
 }
 
 /// Converts the limits of an upstream. A missing limit leaves Envoy's default of 1,024, as in
-/// Consul.
+/// Consul. So does one that is zero or negative. A huge one is capped at `u32::MAX`.
 fn circuit_breakers(limits: &UpstreamLimits) -> CircuitBreakers {
     let limit = |given: Option<i64>| {
         let non_negative = u64::try_from(given?).ok()?;

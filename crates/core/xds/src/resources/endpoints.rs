@@ -31,13 +31,13 @@ pub(super) struct Endpoints {
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     /// True if the instance is reported to Envoy as degraded. Envoy then avoids it as long as any
-    /// failover target has a healthy instance.
+    /// failover target has a healthy instance. Only `of_proxy` sets this.
     is_degraded: bool,
     /// True if the catalog reports the instance as unhealthy, but it is still sent to Envoy because
     /// its agent may only be restarting.
     is_agent_away: bool,
     /// 0 for an instance of the requested service, 1 for an instance of its first failover
-    /// destination, and so on.
+    /// destination, and so on. It is always 0 for a proxy, whose clusters have one pool each.
     failover: usize,
     is_drained: bool,
     has_no_weight: bool,
@@ -67,6 +67,9 @@ impl Endpoints {
     pub fn of_proxy(pool: Option<&Pool>) -> Endpoints {
         let no_zone = "";
         let mut endpoints = Endpoints::of_direct(pool.as_slice(), no_zone);
+        // A proxy has a separate cluster for each failover target, and ranks count only within a
+        // cluster. So only the degraded status can send its traffic to another target. The order
+        // stays valid, because `is_agent_away` is the same for all instances of a pool.
         for (rank, _) in &mut endpoints.ranked {
             rank.is_degraded = rank.is_agent_away;
         }

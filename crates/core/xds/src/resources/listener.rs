@@ -66,7 +66,7 @@ impl Listeners<'_> {
     }
 
     /// Builds the resource of a listener, and adds the listener's routes and clusters to the
-    /// snapshot.
+    /// snapshot. A second call for the same listener adds identical ones, which changes nothing.
     fn build(
         &self,
         name: &str,
@@ -75,7 +75,9 @@ impl Listeners<'_> {
         add_split: AddSplit<'_>,
     ) -> Resource {
         let mut listener = self.without_filters(name, planned);
+        // The clusters of the TCP sites. The listener is not sent until Envoy has them.
         let mut clusters = Vec::new();
+        // Only an ingress listener gets this chain, and such a listener has just one site.
         let mut trusted_chain = None;
         for site in &planned.sites {
             let is_inbound = planned.role == Role::Inbound;
@@ -297,6 +299,8 @@ impl Listeners<'_> {
         if role != Role::Upstream {
             route::remove_claimed_identities(&mut table);
         }
+        // An ingress gateway takes requests from outside the mesh. Unless it merges slashes, a
+        // request for `//admin` would slip past the route for `/admin`.
         if role.is_ingress() && !self.merges_slashes() {
             route::refuse_hidden_routes(&mut table);
         }
@@ -460,8 +464,9 @@ fn filter(name: &str, typed_config: Any) -> Filter {
     })
 }
 
-/// Returns true if the listener belongs to a terminating gateway. These listeners are recognised by
-/// having an SNI name for every service behind them.
+/// Returns true if the listener belongs to a terminating gateway. Its role is `Inbound`, like a
+/// sidecar's, so it is recognised by having an SNI name for every service behind it. A listener
+/// without services counts too, as for a gateway to which none is linked yet.
 fn is_terminating(listener: &Listener) -> bool {
     listener
         .sites
@@ -479,10 +484,10 @@ pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     let labels = plan.listeners.iter().map(label).chain([INBOUND.to_owned()]);
     let mut prefixes: Vec<_> = labels.map(|label| label + ":").collect();
     if plan.is_draining {
-        // The proxy was deregistered, so more listeners must be removed. A sidecar (a proxy with a
-        // service identity) loses the listeners for its exposed HTTP paths, but keeps those for its
-        // upstreams. Any other proxy loses all listeners, because the empty prefix matches every
-        // name.
+        // The proxy was deregistered, so more listeners must be removed. A proxy with a service
+        // identity loses the listeners for its exposed HTTP paths, but keeps those for its
+        // upstreams. That covers every sidecar and ingress gateway, and a terminating gateway with
+        // a linked service. Any other proxy loses all listeners, as the empty prefix matches all.
         prefixes.push(if plan.identities.is_empty() {
             String::new()
         } else {
@@ -500,11 +505,12 @@ fn label(listener: &Listener) -> String {
         listener.sites.first()
     };
     match (listener.role, site) {
+        // A terminating gateway, or a listener without a service.
         (_, None) => "default".to_owned(),
         (Role::Inbound, _) => INBOUND.to_owned(),
         (Role::Upstream, Some(site)) => site.service.clone(),
         (Role::Ingress | Role::TlsIngress, Some(site)) => site.protocol.to_string(),
-        (_, Some(site)) => {
+        (Role::ExposedPath | Role::ExposedCheck | Role::Metrics, Some(site)) => {
             let path = site
                 .routes
                 .first()
@@ -530,6 +536,7 @@ fn stat_prefix(listener: &Listener, site: &Site) -> String {
         role if role == Role::Upstream || is_terminating(listener) => {
             format!("upstream.{service}.default.default.{datacenter}")
         }
+        // A sidecar's inbound listener, or an exposed path.
         _ => label(listener),
     }
 }

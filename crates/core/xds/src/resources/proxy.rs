@@ -21,6 +21,8 @@ pub fn of_proxy(inputs: &Inputs) -> Snapshot {
         return Snapshot::loading();
     };
     let mut snapshot = Snapshot::default();
+    // A partial plan has only the inbound listeners, so Envoy must keep its other resources. A
+    // listener that the plan lacks is removed only if its name has one of `listener_prefixes`.
     if plan.is_partial {
         snapshot.is_partial = true;
         snapshot.listener_prefixes = listener::replaced_by(plan);
@@ -72,12 +74,12 @@ impl Clusters<'_> {
         &self,
         split: &Split,
         listener: &Listener,
-        server_name: &str,
+        site_server_name: &str,
         snapshot: &mut Snapshot,
     ) -> Option<String> {
         let mut members = Vec::new();
         for target in self.plan.targets_of(split) {
-            let name = self.cluster_name(target, listener, server_name);
+            let name = self.cluster_name(target, listener, site_server_name);
             members.push(self.add_target(target, &name, snapshot));
         }
         if members.len() < 2 {
@@ -91,7 +93,11 @@ impl Clusters<'_> {
     }
 
     /// Returns the name that Consul gives to the cluster of a target.
-    fn cluster_name(&self, target: &Target, listener: &Listener, server_name: &str) -> String {
+    ///
+    /// A target in the mesh is named after the SNI name that this proxy sends. One behind a
+    /// terminating gateway is named after `site_server_name`, which the gateway's callers send.
+    /// Both SNI names end in a dot.
+    fn cluster_name(&self, target: &Target, listener: &Listener, site_server_name: &str) -> String {
         let domain = self.trust_domain;
         let source = &target.source;
         match source.kind {
@@ -107,12 +113,12 @@ impl Clusters<'_> {
                     source.name, source.datacenter
                 )
             }
-            SourceKind::Catalog => format!("{server_name}{domain}"),
+            SourceKind::Catalog => format!("{site_server_name}{domain}"),
         }
     }
 
     /// Adds the cluster and the endpoints of a target, and returns the cluster's final name.
-    fn add_target(&self, target: &Target, name: &str, snapshot: &mut Snapshot) -> String {
+    fn add_target(&self, target: &Target, wanted_name: &str, snapshot: &mut Snapshot) -> String {
         let pool = self.inputs.pool(&target.source);
         let is_local = target.source.kind == SourceKind::Address;
         let mut endpoints = if is_local {
@@ -120,6 +126,8 @@ impl Clusters<'_> {
         } else {
             Endpoints::of_proxy(pool)
         };
+        // Mutual TLS needs a certificate of the proxy's own, named by its first identity. In all
+        // other cases, TLS is used only if the target has a CA file.
         let transport_socket = match (target.source.kind, self.plan.identities.first()) {
             (SourceKind::Mesh | SourceKind::PreparedQuery, Some(caller)) => {
                 let service = pool.map_or(&target.source.name, |pool| &pool.service);
@@ -131,6 +139,7 @@ impl Clusters<'_> {
         // restarting. Mark the resources as placeholders then, so that a reconnecting Envoy keeps
         // its old ones.
         let is_placeholder = !is_local && pool.is_none_or(Pool::is_doubtful);
+        // The limit keeps a connection from outliving its certificate, so a plain one needs none.
         let reuse_time = transport_socket
             .is_some()
             .then(|| self.lifetimes.for_new_requests());
@@ -138,14 +147,15 @@ impl Clusters<'_> {
             target.source.kind,
             SourceKind::Address | SourceKind::Catalog
         );
-        let name = add_cluster(snapshot, name, &|name| {
+        let name = add_cluster(snapshot, wanted_name, &|candidate_name| {
             let transport_socket = transport_socket.clone();
-            let plain = cluster::for_envoy(name, target, &endpoints, reuse_time);
+            let plain = cluster::for_envoy(candidate_name, target, &endpoints, reuse_time);
             let mut cluster = Cluster {
                 transport_socket,
                 ..plain
             };
             tls::verify_host_names(&mut cluster, target);
+            // These clusters carry the proxy's inbound calls, which its listener already limits.
             if is_outside_mesh {
                 cluster.circuit_breakers = Some(cluster::without_limits());
             }

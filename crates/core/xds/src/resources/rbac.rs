@@ -1,9 +1,11 @@
 //! Translates intentions into Envoy's RBAC policies. Intentions are ordered and policies are not,
 //! so each policy explicitly excludes what earlier intentions match.
 //!
-//! Every condition, whether on the caller or on the request, is built as an Envoy `Principal`, and
-//! the functions `all`, `any` and `not` combine them. `message!` builds a protobuf message, with
-//! default values for the fields that it does not list.
+//! A `Rule` is one intention, and an `entry::Permission` allows or denies some of its HTTP
+//! requests. Every test, whether of the caller or of the request, becomes a *matcher*: an Envoy
+//! `Principal`. The functions `all`, `any` and `not` combine matchers. Envoy's own `Permission` is
+//! not used to test anything, and its field `any` means "always". `message!` builds a protobuf
+//! message, with default values for the fields that it does not list.
 
 use std::collections::BTreeSet;
 
@@ -120,6 +122,7 @@ fn allowed_requests(rule: &Rule, is_http: bool) -> Option<Principal> {
         .map(Run::of)
         .collect();
     if rule.allows {
+        // The requests that match no permission are allowed.
         runs.push(Run::Allow(None));
     }
     let alternatives = allowed(&runs, guards);
@@ -130,16 +133,19 @@ fn allowed_requests(rule: &Rule, is_http: bool) -> Option<Principal> {
 }
 
 /// Returns the matchers that keep a caller from evading `permissions` with an unusual spelling of
-/// the path. `conditions` holds the condition of each permission.
+/// the path. They apply to every request, whereas `request_matcher` hardens a single permission.
+/// `conditions` holds the condition of each permission.
 fn path_guards(
     permissions: &[entry::Permission],
     conditions: &[RequestCondition],
 ) -> Vec<Principal> {
     let mut guards = Vec::new();
+    // Every request has a path, so `Present` is the test of a permission that names none.
     let tests_path = conditions
         .iter()
         .any(|condition| condition.path.test != TextTest::Present);
     if tests_path {
+        // Refuse `.` and `..` segments that Envoy has not resolved, as in `/public/..;/admin`.
         guards.push(not(path(hidden_dots())));
     }
     // A deny rule on the `:path` header matches only the exact spelling, so a caller could bypass
@@ -178,37 +184,40 @@ impl Run {
     }
 }
 
-/// Translates an ordered list of allow and deny rules (`runs`) into Envoy matchers. A request
-/// matches at least one of the returned matchers if it meets all `conditions` and the first rule
-/// that applies to it is an allow.
-fn allowed(runs: &[Run], mut conditions: Vec<Principal>) -> Vec<Principal> {
-    // The matcher for each allow rule must repeat all earlier deny rules, so the output grows
-    // quadratically. To avoid that, split a long list in halves: the denies of the first half are
-    // then repeated only once for the whole second half.
+/// Translates ordered runs into Envoy matchers. A request matches at least one of the returned
+/// matchers if it matches all of `required`, and the first run that applies to it allows it.
+///
+/// For example, the runs "deny A, allow B, deny C, allow D" give the two matchers "not A and B" and
+/// "not A and not C and D".
+fn allowed(runs: &[Run], mut required: Vec<Principal>) -> Vec<Principal> {
+    // The matcher for each allowing run must repeat all earlier denying runs, so the output grows
+    // quadratically. To avoid that, split a long list in halves. A request is allowed if the first
+    // half allows it, or if the first half does not deny it and the second half allows it.
     if runs.len() > FLAT_RUNS_MAX {
         let (first, second) = runs.split_at(runs.len() / 2);
-        let mut second_conditions: Vec<Principal> = first
+        let mut second_half: Vec<Principal> = first
             .iter()
             .filter_map(|run| match run {
                 Run::Deny(matches) => Some(not(matches.clone())),
                 Run::Allow(_) => None,
             })
             .collect();
-        second_conditions.push(any(allowed(second, Vec::new())));
+        second_half.push(any(allowed(second, Vec::new())));
         let mut alternatives = allowed(first, Vec::new());
-        alternatives.push(all(second_conditions));
-        if conditions.is_empty() {
+        alternatives.push(all(second_half));
+        if required.is_empty() {
             return alternatives;
         }
-        conditions.push(any(alternatives));
-        return vec![all(conditions)];
+        required.push(any(alternatives));
+        return vec![all(required)];
     }
     let mut alternatives = Vec::new();
     for run in runs {
         match run {
-            Run::Deny(matches) => conditions.push(not(matches.clone())),
+            Run::Deny(matches) => required.push(not(matches.clone())),
             Run::Allow(matches) => {
-                alternatives.push(all([&conditions, matches.as_slice()].concat()))
+                // `matches.as_slice()` is empty for a run that allows all requests.
+                alternatives.push(all([&required, matches.as_slice()].concat()))
             }
         }
     }
@@ -246,7 +255,8 @@ fn request_matcher(condition: &RequestCondition, denies: bool) -> Principal {
     all(conditions)
 }
 
-/// True if `test` is a regular expression that does not end in `.*` or `.+`.
+/// True if `test` is a regular expression that does not end in `.*` or `.+`. Closing anchors,
+/// parentheses and `?` are ignored, so `/api(/.*)?$` also accepts any end.
 fn constrains_suffix(test: &TextTest) -> bool {
     let TextTest::Regex(pattern) = test else {
         return false;

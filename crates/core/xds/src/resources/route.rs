@@ -207,6 +207,8 @@ fn action(route: &plan::Route, targets: &[&Target], clusters: Vec<ClusterWeight>
         .iter()
         .map(|target| &target.balancing.hash_policies)
         .find(|policies| !policies.is_empty());
+    // A fixed address is always that of the application behind a sidecar. It is the only instance,
+    // so its route gets no retries.
     let is_local_application = targets
         .iter()
         .all(|target| target.source.kind == SourceKind::Address);
@@ -246,6 +248,7 @@ fn retry_policy(route: &plan::Route) -> RetryPolicy {
     });
     RetryPolicy {
         retry_on: conditions.join(","),
+        // `SAFE_RETRIES` need one retry even if the route asks for none.
         num_retries: count(route.retries.clamp(1, RETRIES_MAX)),
         retry_host_predicate: vec![previous_hosts],
         host_selection_retry_max_attempts: HOST_DRAWS_MAX,
@@ -277,6 +280,7 @@ fn hash_policy(policy: &entry::HashPolicy) -> HashPolicy {
                 path: cookie.path
             }));
         }
+        // Validation accepts a policy without a known field only if it sets `SourceIP`.
         None => built.connection_properties = Some(HashSource { source_ip: true }),
     }
     built

@@ -39,7 +39,10 @@ pub(super) fn double_slash() -> StringMatcher {
 
 /// Builds a regular expression that matches the same paths as `route`, but allows each slash to be
 /// repeated. For example, a route for `/a/b` gives a pattern that also matches `//a///b`.
+///
+/// An ingress gateway uses the pattern to refuse requests that would slip past `route`.
 pub(super) fn with_more_slashes(route: &RouteMatch) -> RegexMatcher {
+    // A route has only one of `safe_regex`, `path` and `prefix`. The others are empty.
     let original = match &route.safe_regex {
         Some(pattern) => pattern.regex.clone(),
         None => {
@@ -59,6 +62,7 @@ pub(super) fn with_more_slashes(route: &RouteMatch) -> RegexMatcher {
         "/" | r"\/" => "(?:/+)".to_owned(),
         _ => atom.to_owned(),
     });
+    // The pattern must match the whole path, so a prefix needs a wildcard after it.
     let ending = if route.prefix.is_empty() {
         ""
     } else {
@@ -71,14 +75,19 @@ pub(super) fn with_more_slashes(route: &RouteMatch) -> RegexMatcher {
 
 /// Widens a path matcher to the spellings that an application may treat as the same path: repeated
 /// or escaped slashes, segment parameters, and percent-encoded punctuation.
+///
+/// Intentions that deny a path use this. For example, the exact path `/a/b` then also matches
+/// `//a%2Fb` and `/a;v=1/b;v=2`.
 pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
+    // A path matcher has only one of `safe_regex`, `exact` and `prefix`. The others are empty.
     let original = path
         .safe_regex
         .as_ref()
         .map_or(escape(&path.exact) + &escape(&path.prefix), |pattern| {
             pattern.regex.clone()
         });
-    // Counts down the two hex digits after a `%`, which match in either case.
+    // The two hex digits after a `%` match in either case. Atoms arrive from left to right, so this
+    // counts how many of those digits are still to come.
     let mut digits_left = 0_u8;
     let pattern = rewritten(&original, &mut |atom| {
         let is_hex_digit = digits_left > 0;
@@ -93,6 +102,7 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
             _ => with_escapes(atom),
         }
     });
+    // Anything may follow a prefix. Only parameters may follow an exact path or a pattern.
     let ending = if path.prefix.is_empty() {
         PARAMETERS
     } else {
@@ -104,6 +114,7 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
 /// Widens a header matcher so that it matches any one value of a repeated header. Envoy joins those
 /// values with commas before it matches them.
 pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
+    // Widening the pattern of an inverted matcher would make it deny fewer requests.
     if header.invert_match {
         return header;
     }
@@ -123,11 +134,14 @@ pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
             escape(&matcher.suffix)
         ),
     };
+    // A denied method is denied in any case, as in Tribune's own proxy: `delete` must not evade a
+    // rule for `DELETE`.
     let flags = if matcher.ignore_case || header.name == ":method" {
         "i"
     } else {
         ""
     };
+    // The value may have other values before and after it, separated by commas.
     let pattern = format!("(?:{ANYTHING},)?(?{flags}:{value})(?:,{ANYTHING})?");
     HeaderMatcher {
         string_match: Some(regex(pattern)),
@@ -160,6 +174,9 @@ fn with_escapes(atom: &str) -> String {
 
 /// Rewrites a regular expression by passing each character and class through `replace`. Anchors are
 /// removed, because the result becomes part of a longer expression.
+///
+/// A pattern that cannot be parsed is returned unchanged, so it covers no further spellings. An
+/// intention with an invalid pattern never gets here, because it allows no request at all.
 fn rewritten(pattern: &str, replace: &mut dyn FnMut(&str) -> String) -> String {
     let Ok(tree) = ast::parse::Parser::new().parse(pattern) else {
         return pattern.to_owned();

@@ -62,6 +62,8 @@ pub(super) fn add_file_secrets(target: &Target, snapshot: &mut Snapshot) {
     let respelled_secrets = file_secrets(target, &with_dot_segment);
     for (secret, respelled_secret) in secrets.zip(respelled_secrets) {
         let mut resource = Resource::from(secret.packed());
+        // `Subscription::next_spelling` picks the form to send. Both have the same version, so a
+        // client that holds either form counts as up to date.
         let respelled = Resource {
             version: resource.version.clone(),
             ..Resource::from(respelled_secret.packed())
@@ -175,6 +177,7 @@ pub(super) fn to_mesh(
     let mut context = context_with_leaf(caller, target.needs_tls13);
     let expected_server = identity(trust_domain, datacenter, Some(service));
     context.combined_validation_context = Some(mesh_validation(expected_server));
+    // The server name of a target in the mesh ends in a dot.
     let server_name = format!("{}{trust_domain}", target.server_name).to_lowercase();
     let sni = if is_valid_sni(&server_name) {
         server_name.as_str()
@@ -250,7 +253,8 @@ fn host_label(host_name: &str) -> Struct {
     }
 }
 
-/// Builds TLS settings that trust a target's CA file and present its client certificate.
+/// Builds TLS settings that trust a target's CA file and present its client certificate. The target
+/// must have a CA file, which both callers check.
 fn socket_with_files(target: &Target, expected_name: Option<&str>) -> TransportSocket {
     let mut secrets = file_secrets(target, &str::to_owned).map(|secret| {
         message!(SdsConfig {

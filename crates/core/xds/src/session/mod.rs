@@ -60,9 +60,10 @@ pub enum Reaction {
 /// The new or changed resources of one type that can be sent now.
 struct DueResources {
     resources: Resources,
-    /// False if some routes or listeners were held back, because the client does not yet have the
-    /// Envoy clusters that they refer to.
-    is_complete: bool,
+    /// False if some resources were held back, because the client does not yet have the Envoy
+    /// clusters that they refer to. This matters only for listeners and clusters, where it delays
+    /// removals and an empty first response.
+    is_all_sendable: bool,
 }
 
 impl Session {
@@ -249,6 +250,7 @@ impl Session {
         for subscription in self.subscriptions.values_mut() {
             for held in subscription.held.values_mut() {
                 if held.status == Delivery::Rejected {
+                    // An empty version equals no real one, so the resource is sent again.
                     held.version.clear();
                 }
             }
@@ -283,23 +285,30 @@ impl Session {
         let is_first = kind.is_root() && !subscription.has_responded;
         let DueResources {
             mut resources,
-            is_complete,
+            is_all_sendable,
         } = self.due(kind, subscription, snapshot);
 
         // The first response on a stream removes no cluster. A client that has reconnected may
         // still have old routes that use the cluster. Those routes cannot be replaced until the
         // client subscribes to them again.
-        let may_remove = snapshot.is_whole()
-            && is_complete
-            && match kind {
-                Listeners => true,
-                Clusters => !is_first && self.has_current_routes(snapshot),
-                Secrets | Endpoints | Routes => false,
-            };
+        let may_remove_clusters = kind == Clusters
+            && snapshot.is_whole()
+            && is_all_sendable
+            && !is_first
+            && self.has_current_routes(snapshot);
         let is_obsolete = |name: &String| match kind {
-            Clusters => may_remove && self.unused_clusters.get(name).is_some_and(|at| *at <= now),
-            Listeners if snapshot.is_partial => is_complete && is_deleted_listener(name, snapshot),
-            _ => may_remove && !snapshot.of(kind).contains_key(name),
+            Clusters => {
+                may_remove_clusters && self.unused_clusters.get(name).is_some_and(|at| *at <= now)
+            }
+            // No listener is removed while another one is held back.
+            Listeners if snapshot.is_partial => {
+                is_all_sendable && is_deleted_listener(name, snapshot)
+            }
+            Listeners => {
+                is_all_sendable && snapshot.is_whole() && !snapshot.of(kind).contains_key(name)
+            }
+            // The client drops these by itself, once no other resource refers to them.
+            Secrets | Endpoints | Routes => false,
         };
         let removed: Vec<_> = subscription
             .held
@@ -309,11 +318,13 @@ impl Session {
             .collect();
 
         // The first response for listeners or clusters is sent even if it is empty.
-        let is_first_due = is_first && is_complete;
-        let has_news = !resources.is_empty() || !removed.is_empty() || is_first_due;
+        let must_answer_first = is_first && is_all_sendable;
+        let has_news = !resources.is_empty() || !removed.is_empty() || must_answer_first;
         // In the state-of-the-world protocol, a response would delete the resources that a partial
         // snapshot lacks.
         let would_delete = snapshot.is_partial && self.protocol.lists_all(kind);
+        // The first response waits for the real resources, so that the client does not start with
+        // an empty configuration.
         let is_too_early = is_first && snapshot.is_loading;
         if !has_news || would_delete || is_too_early {
             return None;
@@ -340,6 +351,7 @@ impl Session {
                 resources.insert(name, resource);
             }
         }
+        // `respond` advances `last_nonce` when it records this response.
         let nonce = (self.last_nonce + 1).to_string();
         Some(Response {
             kind,
@@ -362,19 +374,22 @@ impl Session {
         let cannot_wait = self.protocol.lists_all(kind) && !subscription.has_responded;
         // gRPC learns the names of its clusters from its routes, so routes cannot wait for
         // clusters.
-        let asks_by_name = kind == Routes && !self.wants_all(Clusters);
+        let is_grpc_route = kind == Routes && !self.wants_all(Clusters);
         let mut due = Resources::new();
-        let mut is_complete = true;
+        let mut is_all_sendable = true;
         for (name, resource) in subscription.lacking(snapshot.of(kind)) {
+            // A preview repeats the routes that this stream has sent, with dummy routes added for
+            // the new clusters. It is impossible if no routes were sent on this stream.
             let is_new = subscription
                 .held
                 .get(name)
                 .is_none_or(|held| held.resource.is_none());
             let may_skip_preview = is_new || !self.needs_preview;
-            let is_sent_ahead = asks_by_name && may_skip_preview;
+            let is_sent_ahead = is_grpc_route && may_skip_preview;
             if cannot_wait || is_sent_ahead || self.has_clusters_of(resource, snapshot) {
+                // `next_spelling` changes only a TLS secret that is sent a second time.
                 due.insert(name.clone(), subscription.next_spelling(name, resource));
-            } else if asks_by_name {
+            } else if is_grpc_route {
                 // The new routes use clusters that the gRPC client has not loaded, so calls would
                 // fail. First send its current routes again, with added dummy routes that make it
                 // load those clusters.
@@ -382,7 +397,7 @@ impl Session {
                     due.insert(name.clone(), preview);
                 }
             } else {
-                is_complete = false;
+                is_all_sendable = false;
             }
         }
 
@@ -399,12 +414,12 @@ impl Session {
         }
         DueResources {
             resources: due,
-            is_complete,
+            is_all_sendable,
         }
     }
 
     /// Returns what to send for a resource that no longer exists, but that the client still
-    /// subscribes to.
+    /// subscribes to: an empty placeholder, or the endpoints that the client was last sent.
     fn stand_in_for_deleted(
         &self,
         kind: ResourceType,
@@ -445,6 +460,7 @@ impl Session {
     /// Returns true if the client has everything that it needs to send traffic to a cluster.
     fn is_ready(&self, cluster: &str, snapshot: &Snapshot) -> bool {
         let Some(clusters) = self.subscriptions.get(&Clusters) else {
+            // The client has not asked for any cluster, so there is none to wait for.
             return true;
         };
         let has_answered = |kind| {
@@ -453,6 +469,8 @@ impl Session {
         };
         let is_rejected = clusters.has_rejected(cluster);
         let Some(resource) = snapshot.of(Clusters).get(cluster) else {
+            // Once loading is over, a missing cluster will not arrive. It is then enough that the
+            // client has asked for the cluster.
             return !snapshot.is_loading && clusters.wants(cluster);
         };
 
@@ -466,6 +484,8 @@ impl Session {
             .of(Endpoints)
             .get(cluster)
             .map(|resource| &resource.version);
+        // A placeholder with the current version has the same content as the real endpoints, so
+        // nothing more will be sent.
         let has_endpoints = has_answered(Endpoints)
             && placeholder.is_none_or(|placeholder| current_version == Some(&placeholder.version));
         let awaits_endpoints = resource.needs_endpoints && !has_endpoints && !is_rejected;

@@ -1,8 +1,8 @@
 //! One resource type on an xDS stream: the names that the client wants, and the versions that it
 //! has.
 //!
-//! The client accepts or rejects each response as a whole. After a rejection, the resources are
-//! sent again one at a time, to find the faulty one.
+//! The client accepts or rejects each response as a whole. After a rejection, `Session::response`
+//! sends the resources again one at a time, to find the faulty one.
 //!
 //! Invariant: a rejected resource never holds up another one, which might deny access.
 
@@ -25,7 +25,7 @@ pub(super) struct Subscription {
     pub names: BTreeSet<String>,
     /// The resources that the client has or was sent, by name.
     pub held: SortedMap<String, Held>,
-    /// The nonce of the last response, until the client reacts.
+    /// The nonce of the last response. `Session::receive` clears it when the client reacts.
     pub unanswered: Option<String>,
     /// The error message from the client's last rejection (NACK). It is cleared once no resource of
     /// this type is rejected or waiting for an ACK.
@@ -33,8 +33,9 @@ pub(super) struct Subscription {
     pub has_responded: bool,
     /// The names of the resources that the last response removes.
     removing: Vec<String>,
-    /// The name of a resource that the client has just rejected, and the replacement to send next.
-    /// For example, a route table is replaced by one whose intentions use no regular expressions.
+    /// The name of a resource that the client has just rejected, and the replacement that
+    /// `Session::fallback` takes and sends next. For example, a route table is replaced by one
+    /// whose intentions use no regular expressions.
     pub fallback: Option<(String, Arc<Resource>)>,
 }
 
@@ -43,14 +44,15 @@ pub(super) struct Held {
     /// The version that was sent to the client, or an empty string if the resource must be sent
     /// again.
     pub version: String,
-    /// The resource that was sent, or `None` if the client has it from an earlier stream.
+    /// The resource that was sent. It is `None` if only the client has the content: from an earlier
+    /// stream, or because the client has rejected the resource's removal.
     pub resource: Option<Arc<Resource>>,
     pub status: Delivery,
 }
 
 impl Held {
-    /// Describes a resource that the client received on an earlier xDS stream, before it
-    /// reconnected.
+    /// Describes a resource that the client has, but whose content this stream does not know.
+    /// Usually the client received it on an earlier stream, before it reconnected.
     pub fn earlier(version: String) -> Held {
         Held {
             version,
@@ -86,6 +88,8 @@ impl Subscription {
             ..
         } = request;
         match protocol {
+            // An empty list means "all" for a client that began with one. For a client that has
+            // listed names, it means "none".
             Protocol::StateOfTheWorld if subscribe.is_empty() => {
                 self.names.retain(|name| name == WILDCARD)
             }
@@ -128,7 +132,8 @@ impl Subscription {
             // An ACK does not prove that Envoy has loaded a secret. If Envoy has rejected the same
             // bytes before, perhaps on an earlier stream, it acknowledges them without reading the
             // secret's files. To force a real check, send the secret again with its file paths
-            // spelled differently (`respelled`).
+            // spelled differently (`respelled`). That form has no `respelled` of its own, so its
+            // ACK is final.
             let is_unproven = held
                 .resource
                 .as_ref()
@@ -149,6 +154,8 @@ impl Subscription {
             .collect();
         let sent_count = sent.len();
         if sent_count == 0 {
+            // No resource is at fault, as in a response with only removals. Those stay forgotten:
+            // holding them again would repeat the same rejected response.
             return;
         }
         self.rejection = Some(reason.to_owned());
@@ -220,6 +227,8 @@ impl Subscription {
                 // loaded yet.
                 Some(Held { resource: None, .. }) if resource.is_placeholder => false,
                 Some(held) => held.version != resource.version,
+                // Only this arm needs the test, because `change_names` drops unwanted names from
+                // `held`.
                 None => self.wants(name),
             })
     }

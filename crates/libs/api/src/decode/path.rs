@@ -85,6 +85,9 @@ impl ValuePath<'_> {
     }
 
     /// Converts this path to the form that Go uses, which consists of field names only.
+    ///
+    /// For example, `Checks[1].Name` becomes `Checks.Name`. At a struct in `ALIASED`, the path
+    /// restarts: its field `Port` becomes `Alias.Port`, and there is no struct name from then on.
     fn go_field(&self) -> GoField {
         let mut field = GoField::default();
         let mut is_inside_alias = false;

@@ -139,7 +139,7 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        let visited = match self.value {
+        let visited: Result<V::Value, DecodeError> = match self.value {
             Value::Array(_) => return self.deserialize_seq(visitor),
             Value::Object(_) => return self.deserialize_map(visitor),
             Value::Null => visitor.visit_unit(),
@@ -151,7 +151,10 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
                 (None, None) => visitor.visit_f64(number.as_f64().unwrap_or_default()),
             },
         };
-        visited.map_err(|error: DecodeError| error.at(&self.at))
+        match visited {
+            Ok(value) => Ok(value),
+            Err(error) => Err(error.at(&self.at)),
+        }
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
@@ -209,7 +212,10 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
     fn deserialize_map<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, DecodeError> {
         let entries = self.take_entries(type_name::<V::Value>())?;
         let visited = visitor.visit_map(entries_of(entries, self.unknown, &self.at));
-        visited.map_err(|error: DecodeError| error.at(&self.at))
+        match visited {
+            Ok(value) => Ok(value),
+            Err(error) => Err(error.at(&self.at)),
+        }
     }
 
     // `inline(never)` saves compile time. It lets other crates reuse a struct's decoder that one of
@@ -322,6 +328,8 @@ fn match_fields(
         if value.is_null() {
             continue;
         }
+        // `fields` includes aliases, such as `socket_path` for `SocketPath`. `is_same_field`
+        // ignores underscores and case, so it equates the two.
         let earlier_spelling = matched
             .iter_mut()
             .find(|(field, _)| is_same_field(field, field_name));

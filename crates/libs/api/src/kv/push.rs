@@ -121,7 +121,7 @@ pub struct NodeKeysWithOrigin {
 pub struct KeysVersion {
     pub index: u64,
     /// The ids of the staged rollouts whose new values the node sees on top of the stored keys. A
-    /// staged rollout gives a KV change to one group of nodes after another.
+    /// staged rollout is a push that reaches the nodes in steps. Other pushes are never listed.
     pub pushes: Vec<u64>,
 }
 
@@ -138,11 +138,11 @@ pub struct SyncStatus {
     /// The SHA-256 hash of the content that was last written to the files, or passed to the
     /// program.
     pub hash: String,
-    /// The version of the KV values that could not be delivered to the files or the program.
-    /// `error` gives the reason.
+    /// What could not be delivered to the files or the program. `error` gives the reason.
     ///
-    /// The version's index is 0 if every version would fail, for example because reading the keys
-    /// is denied. After a temporary error, this field stays `None`.
+    /// - `None`: nothing has failed, or the error is temporary.
+    /// - A version with index 0: every version would fail, for example because reading is denied.
+    /// - Any other version: the KV values of that version have failed.
     pub failed: Option<KeysVersion>,
     pub error: String,
 }
@@ -163,9 +163,9 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Returns true if this client watches the KV key `key`. If `recurse` is true, `key` is a
+    /// Returns true if this client watches the KV key `key`. If `is_prefix` is true, `key` is a
     /// prefix, and watching any key below it is enough.
-    pub fn follows(&self, key: &[u8], recurse: bool) -> bool {
+    pub fn follows(&self, key: &[u8], is_prefix: bool) -> bool {
         let watched = self.key.as_bytes();
         if watched == key {
             return true;
@@ -173,7 +173,7 @@ impl Listener {
         if self.recurse && key.starts_with(watched) {
             return true;
         }
-        recurse && watched.starts_with(key)
+        is_prefix && watched.starts_with(key)
     }
 }
 
