@@ -355,8 +355,8 @@ impl Responder {
             }
             Ok(CallOutcome::Executed(Ok(found))) => Some(found),
             // A query that the server reports as unknown or invalid has no instances.
-            // `UnknownRequest` comes from a server that is too
-            // old to support prepared queries at all.
+            // `UnknownRequest` comes from a server that is too old to support prepared queries at
+            // all.
             Ok(_) | Err(ClusterError::UnknownRequest) => Some(Execution::default()),
             Err(_) => None,
         }

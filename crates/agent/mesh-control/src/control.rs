@@ -267,7 +267,7 @@ impl MeshControl {
     pub(crate) fn permissions_change(&self, caller: Caller, before: Permissions) -> Task {
         let control = self.clone();
         boxed(async move {
-            // `All` means that ACLs are off, so no change of a token can restrict the caller.
+            // `All` does not come from a token, so no change of a token can restrict the caller.
             if before == Permissions::All {
                 return std::future::pending().await;
             }

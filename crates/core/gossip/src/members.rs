@@ -464,8 +464,8 @@ pub(crate) fn merge(state: &mut State, other: &SerfState<'_>) -> Result<(), Wire
         }
         // The push/pull partner lists this member as left, so mark it as left here too. Add to the
         // Lamport time, because `on_leave_intent` ignores a leave message that is no newer than the
-        // last one it saw for the member. Adding 2 keeps the time odd or even, which is what tells
-        // leave intents from join intents.
+        // last one it saw for the member. Adding 2 keeps the time odd or even, so that a leave
+        // intent and a join intent never tie.
         let intent = LeaveIntent {
             time: time.saturating_add(2),
             node,

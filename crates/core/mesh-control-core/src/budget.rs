@@ -2,7 +2,7 @@
 //! memory from three places, in this order:
 //! 1. The first 70 to 90 percent of the budget, depending on its `Holder`.
 //! 2. The headroom, which is the rest. It is kept for the updates of reservations that exist
-//! already.
+//!    already.
 //! 3. The spare pool, a small reserve on top of the budget, with which proxies can still reconnect.
 //!
 //! When the spare pool is full too, a proxy that reconnects is refused, and its health check

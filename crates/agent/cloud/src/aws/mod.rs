@@ -68,8 +68,8 @@ pub(crate) async fn discover(
     // the regions in use, and a name such as `auto`, meant for an S3-compatible store, does not
     // exist in AWS.
     //
-    // There is no fallback if the entry sets the region, or if the machine's region
-    // is unknown or the same.
+    // There is no fallback if the entry sets the region, or if the machine's region is unknown or
+    // the same.
     let Some(machine_region) = region.fallback(&settings).await else {
         return configured_result;
     };

@@ -146,9 +146,9 @@ pub(super) fn can_believe(report: &ModeReport, progress: Progress) -> bool {
 /// Whether the Consul servers that were started for `migrate back` have made contact with Tribune's
 /// gossip pool.
 ///
-/// Only `-undo` uses this, because it must also work while Consul's servers are down. Otherwise
-/// their silence is an error, and `Facts::is_apart` suffices. Unlike `Progress::Joined`, which is
-/// saved, a contact is observed afresh.
+/// This decides whether `-undo` is safe, which must also work while Consul's servers are down.
+/// In the other steps, their silence is an error, and `Facts::is_apart` suffices. Unlike
+/// `Progress::Joined`, which is saved, a contact is observed afresh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Contact {
     /// Consul's servers are running, but have had no contact with the members of Tribune's gossip

@@ -71,7 +71,7 @@ impl Compaction {
     pub fn new(snapshot_index: u64, snapshot_bytes: u64) -> Compaction {
         Compaction {
             snapshot_index,
-            last_snapshot_bytes: snapshot_bytes,
+            snapshot_bytes,
             ..Compaction::default()
         }
     }
@@ -209,7 +209,7 @@ mod tests {
         let snapshot_bytes = 256 << 20;
         let config = ReplicaConfig {
             snapshot_entries,
-            last_snapshot_bytes: snapshot_bytes,
+            snapshot_bytes,
             ..ReplicaConfig::default()
         };
         compaction.due(now, applied, &config, disk, false)
@@ -296,7 +296,7 @@ mod tests {
         let snapshot_bytes = 256 << 20;
         let config = ReplicaConfig {
             snapshot_entries,
-            last_snapshot_bytes: snapshot_bytes,
+            snapshot_bytes,
             ..ReplicaConfig::default()
         };
         for (snapshot_mib, changes) in [(0, 16_384), (32, 16_384), (40, 20_480), (400, 204_800)] {

@@ -122,7 +122,7 @@ impl Tail {
     ///
     /// All followers have the entries up to index `replicated`, so those are removed down to
     /// `TAIL_BYTES_MIN`. Later entries are removed only above a higher limit, which is highest
-    /// while a follower needs a snapshot.
+    /// while a follower needs a snapshot. A single server keeps no applied entries.
     pub fn trim(&mut self, applied: u64, replicated: u64) {
         let is_only_server = self.members.only().is_some();
         let bytes_max = if is_only_server {

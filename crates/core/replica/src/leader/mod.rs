@@ -155,8 +155,9 @@ impl Leader {
         }
         self.refused_writes = !accepts_writes;
 
-        // Tasks that change what clients see need `accepts_writes`. Tasks that only add data and
-        // can wait need `has_ample_space`. Cleaning up and watching a restore need neither.
+        // Tasks that change what clients see need `accepts_writes`, except for this server's own
+        // registration. Tasks that only add data and can wait need `has_ample_space`. Cleaning up
+        // and watching a restore need neither.
         let has_ample_space = disk_space == DiskSpace::Ample;
         let mut commands = Vec::new();
         if accepts_writes {

@@ -108,7 +108,7 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
 }
 
 /// True if the cluster could be abandoned without loss: it has only just started, and contains no
-/// data of users. This is stricter than `is_unused`, because the data will be deleted: every
+/// data of users. The data will be deleted, so every
 /// configuration entry must be one that was written automatically.
 fn is_disposable(replica: &ReplicaState) -> bool {
     if !is_young(replica) {

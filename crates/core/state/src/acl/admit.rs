@@ -45,7 +45,7 @@ pub fn admit(
         Command::Prepared(command) => {
             return prepared_query::admit(view.tables(), permissions, command);
         }
-        // Access control is off, or a server is writing. Every arm below checks a token.
+        // Access control is off, or a server is writing.
         _ if *permissions == Permissions::All => {}
         Command::Kv(command) => kv(permissions, command)?,
         Command::Copies(command) => copies::admit(permissions, command)?,

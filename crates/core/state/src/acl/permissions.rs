@@ -162,8 +162,8 @@ pub struct TokenRules {
     pub allows_by_default: bool,
 }
 
-/// The placeholder accessor id of a token that no server could look up. Its only effect is to
-/// select the message of a denial.
+/// The placeholder accessor id of a token that no server could look up. It selects the
+/// message of a denial, and lets callers tell an outage from a revoked token.
 const UNCHECKED: &str = "unchecked";
 
 impl TokenRules {

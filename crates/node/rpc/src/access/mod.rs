@@ -261,7 +261,8 @@ impl PortAccess {
     ) -> io::Result<OpenConnection> {
         let mut tls_changes = self.tls.clone();
         let tls = tls_changes.borrow_and_update().clone();
-        // `WITH_WAN_KEY` needs no wait, because it is used only after a try with `CLIENT_AGENTS`.
+        // `WITH_WAN_KEY` needs no wait: this connection or an earlier one has already tried
+        // `CLIENT_AGENTS`, and has waited then.
         if tls.settings.has_auto_encrypt && purpose == CLIENT_AGENTS {
             // Wait until this agent has received its certificate. The wait cannot fail, because the
             // sender lives as long as the settings.
