@@ -652,7 +652,7 @@ fn a_service_in_the_mesh_has_a_virtual_address() {
     }
 }
 
-/// Source: recordings random/dns2, dns3, dns6, dns8, dns10.
+/// Source: Consul's behaviour, as recorded in transcripts/random/dns2, dns3, dns6, dns8, dns10.
 #[test]
 fn odd_questions_have_the_recorded_sections() {
     let mut store = recorded_agent(&[]);

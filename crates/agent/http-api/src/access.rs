@@ -175,7 +175,7 @@ pub async fn run(
     tracing::debug!(route = route.pattern, %denial, "access control refused a request");
     let Denial::Missing(missing) = denial else {
         // Consul's event route reports an unknown token with status 500.
-        // Source: recording random/acl4.
+        // Source: Consul's behaviour, as recorded in transcripts/random/acl4.
         if route.pattern == EVENT_PATTERN {
             error.status = StatusCode::INTERNAL_SERVER_ERROR;
         }

@@ -75,7 +75,7 @@ fn to_wire_node(api: &Api, node_info: &NodeInfo) -> wire::NodeInfo {
     let mut node = Node::from(&*node_info.node);
     // This agent's own node always shows the agent's version, even if another client registered
     // the node without one.
-    // Source: recordings random/catalog5, random/query10.
+    // Source: Consul's behaviour, as recorded in transcripts/random/catalog5, random/query10.
     let own_name = NodeName::from(api.config.node.name.as_str());
     let is_own_node = node_info.node.node.folded() == own_name.folded();
     if is_own_node {

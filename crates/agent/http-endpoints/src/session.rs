@@ -58,7 +58,8 @@ fn lock_delay_warning(request: &SessionRequest) -> Option<String> {
 /// Decodes a request to create a session, and fills in defaults as Consul does: an absent field
 /// gets its default, but an empty or `null` list of checks does not.
 ///
-/// Source: recordings random/session1, random/session5, random/session7.
+/// Source: Consul's behaviour, as recorded in transcripts/random/session1, random/session5,
+/// random/session7.
 fn decode_request(body: &[u8], own_node: &str) -> Result<SessionRequest, DecodeError> {
     let mut value = if body.is_empty() {
         Value::Null
@@ -172,7 +173,8 @@ async fn list_of(
     options: &Options,
     query: SessionQuery,
 ) -> Result<Reply, HttpError> {
-    // Errors carry the query metadata headers too. Source: recording random/session2.
+    // Errors carry the query metadata headers too. Source: Consul's behaviour, as recorded in
+    // transcripts/random/session2.
     let rows = api
         .read(query::sessions(query), options)
         .await

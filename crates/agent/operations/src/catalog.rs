@@ -90,7 +90,7 @@ fn convert_registration(
     }
 
     // As in Consul, the `Check` field comes after the `Checks` list.
-    // Source: recording random/catalog5.
+    // Source: Consul's behaviour, as recorded in transcripts/random/catalog5.
     let checks: Vec<_> = body
         .checks
         .into_iter()

@@ -121,8 +121,8 @@ fn bucket_of(time: Duration) -> usize {
     usize::try_from(bucket).unwrap_or(BUCKETS).min(BUCKETS - 1)
 }
 
-/// Returns the exclusive upper bound of a histogram bucket. For example, bucket 26 ends at (27 - 2
-/// * 8) * 4 µs = 44 µs.
+/// Returns the exclusive upper bound of a histogram bucket.
+/// For example, bucket 26 ends at `(27 - 2 * 8) * 4 µs = 44 µs`.
 fn end_of(bucket: usize) -> Duration {
     // A bucket ends where the next one starts, so invert `bucket_of` for the next one.
     let next_bucket = u64::try_from(bucket).unwrap_or_default() + 1;

@@ -149,7 +149,7 @@ impl Finder<'_> {
                 }
                 // A node has no records of other types, so the reply is empty whether or not the
                 // node exists.
-                // Source: recordings random/dns6, random/dns8.
+                // Source: Consul's behaviour, as recorded in transcripts/random/dns6, random/dns8.
                 None => Reply::empty(Code::NoError),
             },
             Lookup::Address(ip) => {

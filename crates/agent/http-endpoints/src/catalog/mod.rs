@@ -180,8 +180,8 @@ pub async fn node_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError
             return NodeServiceList::default();
         };
         let listed: Vec<_> = services.iter().map(|row| convert::service(row)).collect();
-        // With a filter, an empty list is `[]`, not `null`. Source: recordings random/catalog9,
-        // catalog10.
+        // With a filter, an empty list is `[]`, not `null`. Source: Consul's behaviour, as recorded
+        // in transcripts/random/catalog9, catalog10.
         let services = (is_filtered || !listed.is_empty()).then_some(listed);
         NodeServiceList {
             node: Some(node.as_ref().into()),

@@ -28,7 +28,7 @@ const ROUNDS: usize = 2;
 /// check with a missing target, recomputing is postponed until the check has been written to the
 /// catalog.
 ///
-/// Source: recordings random/agent1, random/agent8.
+/// Source: Consul's behaviour, as recorded in transcripts/random/agent1, random/agent8.
 pub(crate) fn follow(state: &mut State) {
     let mut postponed = SortedSet::new();
     for _ in 0..ROUNDS {

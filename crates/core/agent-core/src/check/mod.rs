@@ -112,7 +112,7 @@ impl Check {
     /// only when the check is registered, so a later change of the service leaves the old values
     /// there.
     ///
-    /// Source: recordings random/agent2, random/agent4.
+    /// Source: Consul's behaviour, as recorded in transcripts/random/agent2, random/agent4.
     pub fn name_service(&mut self, service: &Service) {
         let row = Arc::make_mut(&mut self.row);
         row.service_name = service.row.service.clone();

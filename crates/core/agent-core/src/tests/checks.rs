@@ -472,7 +472,8 @@ fn maintenance_mode_is_a_critical_check_with_a_reason() {
     assert_eq!(check.service_tags, Some(vec!["a".to_owned()]));
     world.register(r#"{"ID":"web1","Name":"web"}"#).unwrap();
     assert!(world.checks.contains_key("_service_maintenance:web1"));
-    // Replacing all checks ends maintenance mode. Source: recording random/agent2.
+    // Replacing all checks ends maintenance mode. Source: Consul's behaviour, as recorded in
+    // transcripts/random/agent2.
     world
         .register_replacing(r#"{"ID":"web1","Name":"web"}"#, true)
         .unwrap();
@@ -486,7 +487,7 @@ fn maintenance_mode_is_a_critical_check_with_a_reason() {
     assert!(world.checks.is_empty());
 }
 
-/// Source: recordings random/agent2, random/agent4.
+/// Source: Consul's behaviour, as recorded in transcripts/random/agent2, random/agent4.
 #[test]
 fn a_check_keeps_the_name_and_tags_that_its_service_had_when_it_was_registered() {
     let mut world = World::new();

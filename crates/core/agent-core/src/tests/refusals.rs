@@ -469,7 +469,8 @@ fn the_largest_service_reaches_the_catalog() {
     assert_eq!(in_catalog.notes, notes);
 }
 
-/// Source: recordings random/agent8, random/agent10, random/dns6.
+/// Source: Consul's behaviour, as recorded in transcripts/random/agent8, random/agent10,
+/// random/dns6.
 #[test]
 fn validation_errors_come_before_disabled_scripts() {
     let mut world = World::new();

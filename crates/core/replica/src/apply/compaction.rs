@@ -71,7 +71,7 @@ impl Compaction {
     pub fn new(snapshot_index: u64, snapshot_bytes: u64) -> Compaction {
         Compaction {
             snapshot_index,
-            snapshot_bytes,
+            last_snapshot_bytes: snapshot_bytes,
             ..Compaction::default()
         }
     }

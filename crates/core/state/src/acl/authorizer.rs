@@ -180,7 +180,7 @@ impl Authorizer {
         match compiled {
             Some(compiled) => compiled.rule.access.includes(need.access),
             // A default policy of "allow" never covers ACLs, or anybody could create a token.
-            // Source: recording random/acl4.
+            // Source: Consul's behaviour, as recorded in transcripts/random/acl4.
             None => self.allows_by_default && need.resource != Resource::Acl,
         }
     }

@@ -75,7 +75,8 @@ impl From<NodeService> for ServiceRow {
         sent.connect.sidecar_service = None;
         sent.ports = sent.ports.filter(|ports| !ports.is_empty());
         // Invalid weights are treated as absent, because the official Go client sends zeros when
-        // no weights are set. Source: recordings random/catalog7, random/catalog10.
+        // no weights are set. Source: Consul's behaviour, as recorded in
+        // transcripts/random/catalog7, random/catalog10.
         let valid_weights =
             take(&mut sent.weights).filter(|weights| weights_complaint(*weights).is_none());
         let weights = valid_weights.unwrap_or(api::Weights::ONE);

@@ -22,7 +22,7 @@ use crate::{coordinate, session};
 /// Registers or updates a node. An identical registration changes nothing. The node's name keeps
 /// the upper and lower case of the latest registration.
 ///
-/// Source: recording random/catalog1.
+/// Source: Consul's behaviour, as recorded in transcripts/random/catalog1.
 pub(crate) fn put_node(writer: &mut Writer<'_>, desired: &NodeRow) -> Result<(), Refusal> {
     let renamed_from = check_name_and_id(writer.tables, desired)?;
     if let Some(renamed) = &renamed_from {

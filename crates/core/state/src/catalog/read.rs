@@ -104,7 +104,8 @@ pub(crate) fn indexes(tables: &CatalogTables, query: &CatalogQuery) -> ReadIndex
 /// list of services and for checks by state, Consul reports an index that ignores changes to nodes,
 /// so this function does the same.
 ///
-/// Source: recordings random/catalog2, random/catalog3, random/catalog8.
+/// Source: Consul's behaviour, as recorded in transcripts/random/catalog2, random/catalog3,
+/// random/catalog8.
 pub(crate) fn index_without_wait(
     tables: &CatalogTables,
     query: &CatalogQuery,

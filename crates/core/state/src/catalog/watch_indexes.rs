@@ -73,7 +73,7 @@ impl WatchIndexes {
     /// A service without endpoints reports the index at which any service last disappeared from the
     /// catalog. If no service has ever disappeared, it reports the same index as `of_service`.
     ///
-    /// Source: recording random/catalog8.
+    /// Source: Consul's behaviour, as recorded in transcripts/random/catalog8.
     pub fn of_connect(&self, service: &ServiceName) -> Index {
         match self.by_connect.get(&service.folded()) {
             Some(index) => *index,

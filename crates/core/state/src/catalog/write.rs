@@ -143,7 +143,7 @@ fn apply_register(writer: &mut Writer<'_>, register: &Register) -> Result<(), Re
 ///
 /// # Errors
 /// Returns a refusal that names the first such check.
-/// Source: recordings random/catalog4, random/catalog7.
+/// Source: Consul's behaviour, as recorded in transcripts/random/catalog4, random/catalog7.
 pub fn refuse_strange_checks(
     has_service: impl Fn(&ServiceId) -> bool,
     register: &Register,
@@ -247,7 +247,7 @@ fn service_event(row: &ServiceRow, service: &ServiceName, change: RowChange) -> 
 /// now find them under the new name. The check rows keep the service name and the tags that they
 /// were registered with.
 ///
-/// Source: recording random/agent2.
+/// Source: Consul's behaviour, as recorded in transcripts/random/agent2.
 fn touch_checks_of(writer: &mut Writer<'_>, row: &ServiceRow) {
     let Writer {
         tables,

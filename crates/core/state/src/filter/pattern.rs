@@ -202,7 +202,7 @@ fn with_ascii_classes(text: &str) -> String {
 }
 
 /// Converts an error of the regex crate. The most common mistakes get the same messages as in Go.
-/// Source: recording random/catalog3.
+/// Source: Consul's behaviour, as recorded in transcripts/random/catalog3.
 pub(super) fn to_filter_error(text: &str, error: &regex::Error) -> FilterError {
     if let regex::Error::CompiledTooBig(limit) = error {
         return FilterError::Limit {

@@ -115,7 +115,7 @@ pub fn list_index(tables: &KvTables, prefix: &Key) -> Index {
 /// The index of the whole table is returned in two cases: if the prefix is the empty string, and if
 /// it has no keys and no tombstones except those left by a recursive delete of a shorter prefix.
 ///
-/// Source: recordings random/kv1, random/kv2.
+/// Source: Consul's behaviour, as recorded in transcripts/random/kv1, random/kv2.
 fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index {
     if prefix.is_empty() {
         return tables.index;

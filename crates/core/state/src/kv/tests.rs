@@ -44,7 +44,7 @@ fn a_prefix_index_moves_when_a_key_below_it_is_deleted() {
     assert_eq!(index, Index(7), "reaping raises the floor");
 }
 
-/// Source: recordings random/kv1, random/kv2.
+/// Source: Consul's behaviour, as recorded in transcripts/random/kv1, random/kv2.
 #[test]
 fn an_empty_prefix_has_the_index_of_its_own_deletions_or_else_of_the_table() {
     let mut kv = KvTables::default();

@@ -149,7 +149,7 @@ pub(crate) fn apply(
 
 /// Applies a command, and returns the count of keys for `Outcome::Written`:
 ///
-/// - `Finish` counts the keys that it writes, or that its rollout will write.
+/// - `Finish` and `FinishIf` count the keys that they write, or that their rollout will write.
 /// - `Stop` counts the keys that it restores.
 /// - All other commands count none. That includes the `Pass` that writes a rollout's keys, which
 ///   `Finish` has already counted.

@@ -489,7 +489,7 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
                 .history
                 .record(&tables.kv, index_and_time, ages, authorship, keys);
         }
-        // This is not about the history, but must also run for every entry: it drops the parts of
+        // This is not about the history, but runs whenever the history does: it drops the parts of
         // large writes whose sender has gone silent.
         push::drop_abandoned(tables);
     } else if tables.system.level >= level::LEVEL_HISTORY {

@@ -131,7 +131,7 @@ fn apply_check(
     };
     let put = |writer: &mut Writer<'_>| match put_check(writer, node, desired) {
         // Consul reports no error when the write of a check-and-set on a health check is refused.
-        // Source: recordings random/txn1, random/txn9.
+        // Source: Consul's behaviour, as recorded in transcripts/random/txn1, random/txn9.
         Err(_) if verb == Verb::Cas => Ok(()),
         result => result,
     };

@@ -44,7 +44,8 @@ pub struct AgentCheck {
     #[serde(rename = "ServiceID")]
     pub service_id: String,
     pub service_name: String,
-    /// A service without tags has `None` here, not an empty list. Source: recording random/agent2.
+    /// A service without tags has `None` here, not an empty list. Source: Consul's behaviour, as
+    /// recorded in transcripts/random/agent2.
     pub service_tags: Option<Vec<String>>,
     #[serde(rename = "Type")]
     pub kind: String,

@@ -7,6 +7,7 @@
 //!
 //! `contact.at` and `wakes_at` are times. `seen_at` and `shown_at` are Raft log positions: the
 //! highest that a server's message has reported, and the highest that a client may have been shown.
+//!
 //! Invariant: the state is never locked while a request waits.
 
 mod answer;
