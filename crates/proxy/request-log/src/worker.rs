@@ -75,7 +75,7 @@ pub(crate) fn flush<'a>(workers: impl Iterator<Item = &'a Worker>) {
         .iter()
         .map(|signal| signal.raise(WakePriority::Flush))
         .collect();
-    let deadline = Instant::now() + FLUSH_TIME_MAX;
+    let deadline = Instant::now() + FINAL_FLUSH_TIME_MAX;
     let all_finished = signals
         .iter()
         .zip(rounds)
@@ -197,7 +197,7 @@ impl Signal {
 
 /// How long a flush waits. This is well within the time that service managers give a process to
 /// stop.
-const FLUSH_TIME_MAX: Duration = Duration::from_secs(3);
+const FINAL_FLUSH_TIME_MAX: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {

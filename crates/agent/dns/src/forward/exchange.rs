@@ -91,7 +91,9 @@ fn encode(question: &Question<'_>) -> Vec<u8> {
     let mut writer = Writer::new(compresses_names);
 
     // The header ends with the number of entries in each of the four sections.
-    let (questions, answers, authorities) = (1, 0, 0);
+    let questions = 1;
+    let answers = 0;
+    let authorities = 0;
     let additionals = u16::from(edns.is_some());
     for word in [
         id,
