@@ -15,7 +15,7 @@ use tribune_mesh_rules::validation::validate;
 use tribune_mesh_rules::warnings;
 use tribune_mesh_rules::write::EntryWrite;
 use tribune_replica::AutomaticEntries;
-use tribune_server::{Server, copies};
+use tribune_server::{Server, federation_driver};
 use tribune_state::Caller;
 
 /// How often a server checks whether it has become the leader. Only the leader writes the
@@ -178,7 +178,7 @@ async fn write_missing(server: &Server, api: &Api, mut entries: Vec<Entry>) {
     while !entries.is_empty() {
         // After another datacenter has been promoted, the configuration files may still name this
         // one as the primary, so check the server's state.
-        while !api.cluster.status().is_leader || !copies::is_primary(server) {
+        while !api.cluster.status().is_leader || !federation_driver::is_primary(server) {
             sleep(LEADER_POLL_INTERVAL).await;
         }
         let missing_before = entries.len();

@@ -38,7 +38,7 @@ use tribune_pki::built_in::Lifetimes;
 use tribune_replica::clusters::{ClusterTag, OwnCluster};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_rpc::{ConsulConnection, PortAccess};
-use tribune_server::copies::CopiesState;
+use tribune_server::federation_driver::CopiesState;
 use tribune_server::{
     CallSettings, DataDir, DiagnosisState, Identity, RpcConfig, Server, ServerConfig,
     ServerControl, ServerFailure,

@@ -6,8 +6,8 @@ use tribune_auth::agent_tokens::AgentAccess;
 use tribune_config::RuntimeConfig;
 use tribune_http_api::ApiHandle;
 use tribune_ordering::CollectOrdered as _;
-use tribune_server::copies::Settings;
-use tribune_server::{Server, copies};
+use tribune_server::federation_driver::Settings;
+use tribune_server::{Server, federation_driver};
 
 /// Collects the replication settings from the configuration and the agent's current tokens.
 pub fn settings(config: &RuntimeConfig, access: &AgentAccess) -> Settings {
@@ -48,7 +48,7 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
     let follow_settings = async {
         loop {
             let current = settings(&config.borrow_and_update(), access);
-            copies::state(&server).set_settings(current);
+            federation_driver::state(&server).set_settings(current);
             // Wait for either change. `else` is reached once both senders have been dropped.
             tokio::select! {
                 Ok(()) = config.changed() => {}
@@ -59,6 +59,6 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
     };
     tokio::join!(
         follow_settings,
-        copies::run(server.clone(), api.monitoring.telemetry.registry())
+        federation_driver::run(server.clone(), api.monitoring.telemetry.registry())
     );
 }

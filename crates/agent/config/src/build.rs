@@ -13,7 +13,7 @@ use super::error::Findings;
 use super::runtime::{Host, RuntimeConfig};
 use super::settings::Settings;
 use super::tls::{GrpcConfig, RpcTls, TlsListener};
-use super::{network, rules, table, tls};
+use super::{known_keys, network, rules, tls};
 
 /// Builds the configuration and checks every rule, so that one run reports all mistakes.
 pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> RuntimeConfig {
@@ -23,25 +23,25 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Runtim
     let https = TlsListener::read(settings, "https", findings);
     let mut config = RuntimeConfig {
         dev: settings.is_dev(),
-        node: table::NodeConfig::read(get_setting),
-        role: table::RoleConfig::read(get_setting),
-        autopilot: table::AutopilotConfig::read(get_setting),
-        backup: table::BackupConfig::read(get_setting),
+        node: known_keys::NodeConfig::read(get_setting),
+        role: known_keys::RoleConfig::read(get_setting),
+        autopilot: known_keys::AutopilotConfig::read(get_setting),
+        backup: known_keys::BackupConfig::read(get_setting),
         feature_gates: rules::feature_gates::read(settings, findings),
         network: network::build(settings, host, findings),
-        join: table::JoinConfig::read(get_setting),
+        join: known_keys::JoinConfig::read(get_setting),
         ca: rules::certificates::lifetimes(settings, findings),
         audit: rules::audit::read(settings, findings),
         encrypt: Secret::new(rules::encryption_key(settings, findings)),
-        http: table::HttpConfig::read(get_setting),
-        dns: table::DnsConfig::read(get_setting),
-        limits: table::LimitsConfig::read(get_setting),
-        checks: table::ChecksConfig::read(get_setting),
-        flap: table::FlapConfig::read(get_setting),
-        security: table::SecurityConfig::read(get_setting),
-        ui: table::UiConfig::read(get_setting),
-        log: table::LogConfig::read(get_setting),
-        telemetry: table::TelemetryConfig::read(get_setting),
+        http: known_keys::HttpConfig::read(get_setting),
+        dns: known_keys::DnsConfig::read(get_setting),
+        limits: known_keys::LimitsConfig::read(get_setting),
+        checks: known_keys::ChecksConfig::read(get_setting),
+        flap: known_keys::FlapConfig::read(get_setting),
+        security: known_keys::SecurityConfig::read(get_setting),
+        ui: known_keys::UiConfig::read(get_setting),
+        log: known_keys::LogConfig::read(get_setting),
+        telemetry: known_keys::TelemetryConfig::read(get_setting),
         grpc: GrpcConfig::read(settings, &https, findings),
         https,
         check_tls: tls::for_checks(settings, &rpc_tls),

@@ -4,9 +4,9 @@ use serde_json::{Map, Value as Json};
 use tribune_api::duration::GoDuration;
 use tribune_balancer_core::matcher::url::replace_login;
 
+use super::known_keys::{KeyType, find};
 use super::network::cloud::CloudJoin;
 use super::settings::Settings;
-use super::table::{KeyType, find};
 
 /// Returns the value to show for a key. A key that is not set shows its default if the agent uses
 /// the key, and yields `None` otherwise.

@@ -12,16 +12,16 @@ use tribune_file_sync::SyncSettings;
 use tribune_send_sync::SendSync;
 use tribune_state::Secret;
 
+pub use super::known_keys::values::LogLevel;
+pub use super::known_keys::{
+    AutopilotConfig, BackupConfig, ChecksConfig, DnsConfig, FlapConfig, HttpConfig, JoinConfig,
+    LimitsConfig, LogConfig, NodeConfig, RoleConfig, SecurityConfig, TelemetryConfig, UiConfig,
+};
 pub use super::network::{Host, ListenAddress, NetworkConfig, PortClaim, UnixSockets};
 pub use super::rules::adjusted::{KEEPALIVE_TIME_MIN, UDP_ANSWERS_MAX};
 pub use super::rules::audit::{AuditConfig, AuditSink};
 pub use super::rules::load_balancers::{BalancerConfig, BalancerError, FrontDoorConfig};
 use super::settings::Settings;
-pub use super::table::values::LogLevel;
-pub use super::table::{
-    AutopilotConfig, BackupConfig, ChecksConfig, DnsConfig, FlapConfig, HttpConfig, JoinConfig,
-    LimitsConfig, LogConfig, NodeConfig, RoleConfig, SecurityConfig, TelemetryConfig, UiConfig,
-};
 use super::tls::{GrpcConfig, RpcTls, TlsListener};
 
 #[derive(Clone, Debug, PartialEq, SendSync)]

@@ -9,8 +9,8 @@ use std::fmt;
 use serde_json::Value as Json;
 use tribune_sorted::{SortedMap, SortedSet};
 
-use super::table::values::FromSetting;
-use super::table::{self, Row, parse};
+use super::known_keys::values::FromSetting;
+use super::known_keys::{self, Row, parse};
 
 /// Configuration values by key, either from a single source or merged from all sources.
 #[derive(Clone, Default, PartialEq)]
@@ -117,7 +117,7 @@ impl Settings {
     pub fn rows(&self) -> impl Iterator<Item = (&'static Row, &Json)> {
         self.values
             .iter()
-            .filter_map(|(key, value)| Some((table::find(key)?, value)))
+            .filter_map(|(key, value)| Some((known_keys::find(key)?, value)))
     }
 
     /// Returns the value of a key, or else its default. If the key has neither, the result is
@@ -135,7 +135,7 @@ impl Settings {
             return Some(value.clone());
         }
 
-        let row = table::find(key);
+        let row = known_keys::find(key);
         assert!(row.is_some(), "the table lacks {key}");
         let row = row?;
         let default = match row.dev_default {
@@ -189,7 +189,7 @@ impl Settings {
     /// the keys whose change was undone, leaving out those that have no effect anyway.
     pub fn keep_what_needs_a_restart(&mut self, running: &Settings) -> Vec<&'static str> {
         let mut changed = Vec::new();
-        for row in table::rows().filter(|row| !row.reloadable) {
+        for row in known_keys::rows().filter(|row| !row.reloadable) {
             let running_value = running.values.get(row.key);
             if self.values.get(row.key) == running_value {
                 continue;
@@ -220,7 +220,7 @@ mod tests {
     fn settings(values: Json) -> Settings {
         let mut settings = Settings::new(false);
         for (key, value) in values.as_object().unwrap() {
-            settings.set(table::find(key).unwrap().key, value.clone());
+            settings.set(known_keys::find(key).unwrap().key, value.clone());
         }
         settings
     }

@@ -13,8 +13,8 @@ use tribune_ordering::Order as _;
 use super::environment::Environment;
 use super::error::Findings;
 use super::flags::AgentArgs;
+use super::known_keys::KeyType;
 use super::settings::Settings;
-use super::table::KeyType;
 use super::value::SyntaxError;
 use super::{hcl, json, schema};
 

@@ -25,8 +25,8 @@ pub mod options;
 pub mod read_both;
 pub mod relay;
 pub mod route;
+pub mod serve_ui;
 pub mod silent_proxies;
-pub mod ui;
 
 pub use self::api::Api;
 pub use self::call::{Call, json_body};

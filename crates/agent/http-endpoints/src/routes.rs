@@ -77,7 +77,7 @@ macro_rules! routes {
 routes! {
     "/robots.txt" Quick [GET: Open => unsupported::robots],
     "/debug/pprof/" Quick [GET: Needs(Operator, Read) => agent::pprof::serve],
-    "/ui/" Long [GET: Rows(Service) => tribune_http_api::ui::serve],
+    "/ui/" Long [GET: Rows(Service) => tribune_http_api::serve_ui::serve],
     "/v1/kv/" Quick [
         GET: Named(&[Key], Read) => kv::read,
         PUT: Named(&[Key], Write) => kv::put,

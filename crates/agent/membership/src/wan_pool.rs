@@ -26,7 +26,7 @@ use tribune_gossip_driver::keys::PoolKeys;
 use tribune_gossip_driver::known_agents::{KnownServer, WAN};
 use tribune_gossip_driver::{Gossip, GossipSockets, PoolHandle, known_agents};
 use tribune_replica::agents::{PRIMARY, PROMOTION, is_server};
-use tribune_server::{Identity, Server, copies};
+use tribune_server::{Identity, Server, federation_driver};
 use tribune_sorted::SortedSet;
 
 use crate::joining::{JoinError, join_one, keep_joining_agent};
@@ -236,7 +236,7 @@ impl WanPool {
                 crate::wan_clusters::run(
                     gossip,
                     server.watch_cluster(),
-                    copies::state(&server).announcement(),
+                    federation_driver::state(&server).announcement(),
                     self.removed.subscribe(),
                 )
                 .await;

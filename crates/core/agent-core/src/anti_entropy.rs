@@ -25,8 +25,8 @@ use crate::check::history::Inheritance;
 use crate::effect::{Change, Effect, Note};
 use crate::input::{CatalogSnapshot, WriteResult};
 use crate::journal::Line;
-use crate::schedule::timer_queue::Timer;
 use crate::state::State;
+use crate::timers::timer_queue::Timer;
 use crate::{catalog_tokens, size_limits};
 
 /// A row of the catalog to write or to remove.

@@ -21,8 +21,8 @@ use tribune_state::ids::ServiceId;
 use crate::anti_entropy::Item;
 use crate::check::Check;
 use crate::check::plan::Run;
-use crate::schedule::timer_queue::Timer;
 use crate::state::State;
+use crate::timers::timer_queue::Timer;
 
 /// The tokens for writes to the catalog.
 #[derive(Debug, Default)]

@@ -13,8 +13,8 @@ use crate::anti_entropy::Item;
 use crate::check::Check;
 use crate::check::history::RunState;
 use crate::check::plan::Run;
-use crate::schedule::timer_queue::Timer;
 use crate::state::State;
+use crate::timers::timer_queue::Timer;
 
 /// Returns diagnostics about the runs of a service's checks and of the node's checks.
 pub(crate) fn of(state: &State, now: Duration, service: &ServiceId) -> BTreeMap<CheckId, WhyRuns> {

@@ -30,13 +30,13 @@ mod maintenance;
 mod register;
 mod registration_file;
 mod restore;
-mod schedule;
 mod service;
 pub mod settings;
 mod size_limits;
 mod state;
 #[cfg(test)]
 mod tests;
+mod timers;
 pub mod views;
 
 use std::collections::BTreeMap;
@@ -62,10 +62,10 @@ pub use self::input::{
     ProxyFacts, ReloadedSettings, Request, RequestId, SeenIndexes, TtlUpdate, WriteResult,
 };
 pub use self::journal::{RestoreError, import};
-pub use self::schedule::probe_limiter::ProbesMax;
-use self::schedule::timer_queue::Timer;
 pub use self::settings::{CheckDelays, ProxyPorts, Scripts, Settings};
 use self::state::State;
+pub use self::timers::probe_limiter::ProbesMax;
+use self::timers::timer_queue::Timer;
 pub use crate::catalog_tokens::Registration;
 use crate::check::remote_alias;
 pub use crate::maintenance::maintenance_check;

@@ -28,11 +28,11 @@ use crate::check::{Check, PersistedCheck, Stage, run};
 use crate::effect::{Effect, Effects, Note};
 use crate::error::RequestError;
 use crate::journal::{Line, PersistedState, RegistrationLine};
-use crate::schedule::timer_queue::Timer;
 use crate::service::sidecar_ports::SidecarPorts;
 use crate::service::{Service, sidecar, validate};
 use crate::settings::Scripts;
 use crate::state::State;
+use crate::timers::timer_queue::Timer;
 use crate::{catalog_tokens, size_limits};
 
 /// Where a definition comes from.

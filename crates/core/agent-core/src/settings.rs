@@ -7,7 +7,7 @@ use tribune_state::catalog::NodeRow;
 
 use crate::check::flap::FlapSettings;
 use crate::input::Declarations;
-use crate::schedule::probe_limiter::ProbesMax;
+use crate::timers::probe_limiter::ProbesMax;
 
 /// The settings of one agent.
 #[derive(Clone, Debug)]

@@ -15,10 +15,10 @@ use crate::check::table::CheckTable;
 use crate::effect::{Change, Effects};
 use crate::input::ProxyFacts;
 use crate::journal::Journal;
-use crate::schedule::Schedule;
-use crate::schedule::timer_queue::Timer;
 use crate::service::Service;
 use crate::settings::Settings;
+use crate::timers::Schedule;
+use crate::timers::timer_queue::Timer;
 
 /// Everything that the agent tracks about its node's services and checks.
 #[derive(Debug)]

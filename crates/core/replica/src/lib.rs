@@ -28,15 +28,15 @@ mod fatal;
 mod foreign_servers;
 mod forwarding;
 mod input;
+mod known_servers;
 mod leader;
-mod membership;
 mod message;
 pub mod name_conflicts;
 mod no_leader;
 mod processes;
+pub mod reads;
 mod replica;
 mod request_types;
-pub mod requests;
 #[cfg(test)]
 mod tests;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tribune_sorted::SortedMap;
 
-use crate::membership::GONE_AFTER;
+use crate::known_servers::GONE_AFTER;
 use crate::message::Hello;
 
 /// The maximum number of servers to remember. At the limit, the server that has been silent for the

@@ -27,7 +27,7 @@ use tribune_replica::NO_LEADER;
 use tribune_replica::clusters::ClusterTag;
 use tribune_replica::consul_members::{ConsulQuorum, ServingPolicy, needs_current_data};
 use tribune_replica::disk_health::DiskHealth;
-use tribune_replica::requests::{
+use tribune_replica::reads::{
     Priority, RateVerdict, ReadRequest, ReadStep, RequestLimits, RequestSender, ServerAccess,
     Wakeup, check_datacenter,
 };

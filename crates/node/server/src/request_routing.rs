@@ -13,14 +13,14 @@ use tribune_cluster::{
     Cluster, ClusterError, Consistency, Memory, NoMemory, PendingResult, Read, Signal,
     SignalOutcome, Write,
 };
-use tribune_replica::requests::{ServerAccess as _, current_view};
+use tribune_replica::reads::{ServerAccess as _, current_view};
 use tribune_state::stamp::Origin;
 use tribune_state::{Caller, Command, Outcome, Permissions, Query, Source};
 
-use super::copies::writes::{self, WriteSender};
-use super::{Server, access, calls, copies};
+use super::federation_driver::writes::{self, WriteSender};
+use super::{Server, access, calls, federation_driver};
 use crate::backup_export;
-use crate::copies::token_lookup;
+use crate::federation_driver::token_lookup;
 
 /// Applies a write here, or routes it to the datacenter that owns its rows. `origin` identifies the
 /// write, so that it is applied only once if a client agent sends it again.
@@ -103,7 +103,9 @@ impl Cluster for Server {
                 Box::pin(calls::ask_for_tokens(self)).await;
             }
             if let SignalOutcome::Tokens(tokens) = &mut outcome {
-                tokens.extend(Box::pin(copies::calls::replication_tokens(self, &caller)).await);
+                tokens.extend(
+                    Box::pin(federation_driver::calls::replication_tokens(self, &caller)).await,
+                );
             }
             Ok(outcome)
         }))

@@ -6,7 +6,7 @@ use tokio::net::TcpListener;
 use tribune_api::json::Layout;
 use tribune_config::runtime::TelemetryConfig;
 pub use tribune_http_api::api::balancers::Observers;
-use tribune_http_api::{HttpError, ui};
+use tribune_http_api::{HttpError, serve_ui};
 use tribune_http_server::params::Params;
 use tribune_http_server::reply::TYPE_HTML;
 use tribune_http_server::{Reply, pages};
@@ -30,7 +30,7 @@ pub async fn serve(listener: TcpListener, observers: Observers, config: &Telemet
 fn respond(url: &Uri, observers: &Observers, telemetry: &Telemetry) -> Reply {
     let params = Params::parse(url.query().unwrap_or_default());
     match url.path() {
-        "/" => ok_reply(TYPE_HTML, ui::balancers_page(observers)),
+        "/" => ok_reply(TYPE_HTML, serve_ui::balancers_page(observers)),
         "/json" => Reply::json(&observers.status(), Layout::Compact),
         "/metrics" => match telemetry.prometheus() {
             Some(metrics) => ok_reply(TYPE_METRICS, metrics),

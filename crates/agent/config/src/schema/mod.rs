@@ -15,9 +15,9 @@ use tribune_api::visible;
 
 use super::definitions;
 use super::error::{ConfigError, Findings, TEXT_CHARS_MAX, error_list, shortened};
+use super::known_keys::{self, KeyType, Row};
 use super::rules::load_balancers;
 use super::settings::Settings;
-use super::table::{self, KeyType, Row};
 use super::value::{Data, Member, Position, Value};
 
 /// The path of the top level of a file.
@@ -80,9 +80,9 @@ impl Reader<'_> {
         for member in members {
             let spelled_path = join(spelled_path, &member.key);
             let path = join(path, &member.key.to_lowercase());
-            if let Some(row) = table::find(&path) {
+            if let Some(row) = known_keys::find(&path) {
                 self.read_key(row, &spelled_path, &path, member);
-            } else if table::is_block(&path) {
+            } else if known_keys::is_block(&path) {
                 self.read_block(&spelled_path, &path, &member.value);
             } else {
                 let advice = || advice::unknown_key(&path);

@@ -109,13 +109,13 @@ fn find_route(
         Matched::Redirect(to) => {
             let is_ui = to == api.config.ui.content_path;
             let to = if is_ui {
-                crate::ui::public_path(&api.config, call)
+                crate::serve_ui::public_path(&api.config, call)
             } else {
                 to
             };
             return Err(redirect(StatusCode::TEMPORARY_REDIRECT, &to, call).into());
         }
-        Matched::Unknown => match crate::ui::below_root(&api.config, &decoded) {
+        Matched::Unknown => match crate::serve_ui::below_root(&api.config, &decoded) {
             Some(rest) => {
                 call.rest = rest.to_vec();
                 let mut routes = api.router.routes.iter().enumerate();
@@ -289,7 +289,7 @@ fn ui_redirect(api: &Api, call: &Call) -> Reply {
     if api.config.ui.enabled {
         return redirect(
             StatusCode::MOVED_PERMANENTLY,
-            &crate::ui::public_path(&api.config, call),
+            &crate::serve_ui::public_path(&api.config, call),
             call,
         );
     }

@@ -21,7 +21,7 @@ pub(crate) fn redirect(status: StatusCode, to: &str, call: &Call) -> Reply {
     let mut reply = Reply::status(status).with_text(LOCATION, &location);
     if call.method == Method::GET {
         let reason = status.canonical_reason().unwrap_or_default();
-        let href = crate::ui::escape(&location);
+        let href = crate::serve_ui::escape(&location);
         reply.headers.insert(CONTENT_TYPE, TYPE_HTML);
         reply.body = Bytes::from(format!("<a href=\"{href}\">{reason}</a>.\n"));
     }

@@ -166,7 +166,7 @@ const TARGET_COPIES: usize = 8;
 
 /// The headers that handlers read.
 static HANDLER_HEADERS: [HeaderName; 9] = [
-    HeaderName::from_static(crate::ui::PROXY_PREFIX),
+    HeaderName::from_static(crate::serve_ui::PROXY_PREFIX),
     HeaderName::from_static("last-event-id"),
     HeaderName::from_static("x-forwarded-for"),
     hyper::header::IF_NONE_MATCH,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value as Json;
 use tribune_cli_base::{Failure, failed};
-use tribune_config::table::{self, KeyType, Row};
+use tribune_config::known_keys::{self, KeyType, Row};
 use tribune_config::value::{Data, Position, Value};
 use tribune_config::{Environment as _, Machine, hcl, json};
 use tribune_ordering::Order as _;
@@ -86,7 +86,7 @@ impl OldConfig {
     pub fn rows(&self) -> impl Iterator<Item = (&'static Row, &Json)> {
         self.values
             .iter()
-            .filter_map(|(key, value)| Some((table::find(key)?, value)))
+            .filter_map(|(key, value)| Some((known_keys::find(key)?, value)))
     }
 
     /// Adds the settings in a block, or in a list of blocks. `prefix` is the block's full key with
@@ -107,9 +107,11 @@ impl OldConfig {
                 continue;
             }
             let key = format!("{prefix}{}", member.key.to_lowercase());
-            match table::find(&key) {
+            match known_keys::find(&key) {
                 Some(row) => self.set(row, &member.value),
-                None if table::is_block(&key) => self.add_block(&format!("{key}."), &member.value),
+                None if known_keys::is_block(&key) => {
+                    self.add_block(&format!("{key}."), &member.value)
+                }
                 None => {
                     self.unknown.insert(key);
                 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use tribune_cli_base::decode;
-use tribune_config::table::{self as keys, Guard};
+use tribune_config::known_keys::{self as keys, Guard};
 
 use super::*;
 use crate::plan::findings::Severity;
@@ -280,7 +280,7 @@ fn each_key_that_guards_an_agent_is_compared_or_has_a_reason() {
             &["disable_keyring_file", "disable_kv_key_validation"],
         ),
     ];
-    let compared: Vec<&str> = table::all()
+    let compared: Vec<&str> = known_keys::all()
         .flat_map(|setting| setting.keys)
         .copied()
         .collect();

@@ -17,8 +17,8 @@ use crate::check::plan::{INTERVAL_MIN, Run};
 use crate::check::{Check, run};
 use crate::input::{CatalogSnapshot, SeenIndexes};
 use crate::journal::Line;
-use crate::schedule::timer_queue::Timer;
 use crate::state::State;
+use crate::timers::timer_queue::Timer;
 
 /// After replacing a Consul agent, this agent delays its writes to the catalog until the checks
 /// with an unknown status have run once. This is the longest delay. It equals the default timeout

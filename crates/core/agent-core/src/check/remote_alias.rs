@@ -18,8 +18,8 @@ use crate::check::plan::Run;
 use crate::check::run;
 use crate::effect::{Effect, Follow};
 use crate::input::{FollowResult, FollowedNode, SeenIndexes};
-use crate::schedule::timer_queue::Timer;
 use crate::state::State;
+use crate::timers::timer_queue::Timer;
 
 /// The shortest time between two reads of one node. Without it, a node whose checks change often
 /// would be read again after every change.

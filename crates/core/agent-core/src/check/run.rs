@@ -23,9 +23,9 @@ use crate::check::{Check, Stage, expose};
 use crate::effect::{Effect, Note};
 use crate::input::ProbeResult;
 use crate::register;
-use crate::schedule::probe_limiter::{ProbeClass, SLOW};
-use crate::schedule::timer_queue::{Timer, pausing};
 use crate::state::State;
+use crate::timers::probe_limiter::{ProbeClass, SLOW};
+use crate::timers::timer_queue::{Timer, pausing};
 
 /// How often a newly registered check retries connecting to its service's port, while the service
 /// is still starting. This detects the service well within a second of its start, at negligible

@@ -12,8 +12,8 @@ use crate::check::plan::Run;
 use crate::check::run::{cut, on_report};
 use crate::error::RequestError;
 use crate::input::TtlUpdate;
-use crate::schedule::timer_queue::Timer;
 use crate::state::State;
+use crate::timers::timer_queue::Timer;
 
 /// Applies a client's report to a TTL check, and restarts its timer.
 pub(crate) fn on_update(state: &mut State, update: TtlUpdate) -> Result<(), RequestError> {

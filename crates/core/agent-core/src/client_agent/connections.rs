@@ -15,7 +15,7 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 use tribune_sorted::SortedMap;
 
 use super::ConnectionId;
-use crate::schedule::random;
+use crate::timers::random;
 
 /// How long a server has to accept a connection. The network may be slow, so each round in which
 /// all servers fail doubles this time, up to `DIAL_LONGEST`.

@@ -24,9 +24,9 @@ use crate::check::history::Inheritance;
 use crate::effect::Effect;
 use crate::error::RequestError;
 use crate::registration_file::{REGISTRATIONS_FILE, Save};
-use crate::schedule::timer_queue::Timer;
 use crate::service::PersistedService;
 use crate::state::State;
+use crate::timers::timer_queue::Timer;
 
 /// One JSON line of the file of registrations.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

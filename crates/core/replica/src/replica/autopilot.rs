@@ -22,8 +22,8 @@ use super::state::ReplicaState;
 use crate::consensus::members::{MemberChange, Members};
 use crate::consensus::message::RaftMessage;
 use crate::disk_health::DiskHealth;
+use crate::known_servers::GONE_AFTER;
 use crate::leader::Leader;
-use crate::membership::GONE_AFTER;
 
 /// The interval between the health checks that can mark a member as unhealthy. Checking more often
 /// would let a single late message make a member unhealthy too easily.

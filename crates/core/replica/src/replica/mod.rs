@@ -53,11 +53,11 @@ use crate::fatal::Fatal;
 use crate::foreign_servers::Refusal;
 use crate::forwarding::Forwarding;
 use crate::input::{Input, Proposal, RestoredState};
+use crate::known_servers::Membership;
 use crate::leader::Leader;
 use crate::leader::admission::Admission;
 use crate::leader::disk_space::DiskSpace;
 use crate::leader::writes::Writes;
-use crate::membership::Membership;
 use crate::message::{Hello, MessageBody, ServerMessage};
 use crate::request_types::LeaderWork;
 

@@ -4,9 +4,9 @@
 use crate::clock::{Clock, ClockSkew};
 use crate::config::ReplicaConfig;
 use crate::effect::Role;
+use crate::known_servers::Membership;
 use crate::leader::disk_space::DiskSpace;
 use crate::leader::{Leader, LeaderContext};
-use crate::membership::Membership;
 use crate::replica::leadership::Leadership;
 use crate::replica::log::ReplicatedLog;
 use crate::replica::open_requests::OpenRequests;

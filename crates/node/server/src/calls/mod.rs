@@ -44,8 +44,8 @@ pub use self::diagnosis::keep_diagnosing;
 pub use self::diagnosis::state::DiagnosisState;
 pub use self::mode::{NEW_LEADER_EVENT, await_current};
 pub use self::settings::{BackupRequest, CallSettings};
-use super::copies::{self, CurrentContext};
 use super::datacenters::{self, LocalServer, links};
+use super::federation_driver::{self, CurrentContext};
 use super::{Server, access, mesh};
 
 /// Why a server refuses a client agent. Both the server and the agent log the message.
@@ -110,7 +110,7 @@ pub(super) async fn call(
         ServerCall::NameConflicts => Ok(CallOutcome::NameConflicts(settings.name_conflicts())),
         ServerCall::Report(prefix) => {
             let permissions = permissions.await.ok();
-            Ok(CallOutcome::Report(copies::status::report(
+            Ok(CallOutcome::Report(federation_driver::status::report(
                 server,
                 &prefix,
                 permissions.as_ref(),
@@ -129,10 +129,11 @@ pub(super) async fn call(
             Box::pin(remove_datacenter(server, &name, caller)).await
         }
         ServerCall::Replication => {
-            let status = copies::status::of_tokens(server, permissions.await.ok().as_ref());
+            let status =
+                federation_driver::status::of_tokens(server, permissions.await.ok().as_ref());
             Ok(CallOutcome::Replication(status))
         }
-        ServerCall::Copies(call) => copies::calls::call(server, *call, caller).await,
+        ServerCall::Copies(call) => federation_driver::calls::call(server, *call, caller).await,
         ServerCall::Datacenters => Ok(CallOutcome::Datacenters(match &settings.wan {
             Some((pool, _)) => pool.datacenters().await,
             None => Vec::new(),
@@ -201,7 +202,7 @@ impl mesh::MeshHost for Server {
     }
 
     fn datacenter_names(&self) -> BTreeSet<String> {
-        let mut names = crate::copies::known_datacenters(self);
+        let mut names = crate::federation_driver::known_datacenters(self);
         names.insert(self.profile.datacenter.clone());
         names
     }
@@ -215,19 +216,19 @@ impl mesh::MeshHost for Server {
     }
 
     fn is_own(&self, id: &tribune_state::copies::RowId) -> bool {
-        copies::state(self).is_own(&self.view(), id)
+        federation_driver::state(self).is_own(&self.view(), id)
     }
 
     fn is_source(&self) -> bool {
-        copies::is_source(self)
+        federation_driver::is_source(self)
     }
 
     fn await_owner(&self, until: tokio::time::Instant) -> BoxFuture<'_, ()> {
-        Box::pin(copies::await_owner(self, until))
+        Box::pin(federation_driver::await_owner(self, until))
     }
 
     fn link<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Cluster>, ClusterError>> {
-        Box::pin(async { Ok(copies::link(self, name).await? as Arc<dyn Cluster>) })
+        Box::pin(async { Ok(federation_driver::link(self, name).await? as Arc<dyn Cluster>) })
     }
 }
 
@@ -246,7 +247,7 @@ fn local_server(server: &Server) -> LocalServer<'_> {
     LocalServer {
         cluster: server,
         datacenter,
-        primary: copies::status::primary(&CurrentContext::of(server)),
+        primary: federation_driver::status::primary(&CurrentContext::of(server)),
         raft_id: server.profile.raft_id,
         view: server.view(),
         wan: settings.wan.as_ref(),
@@ -642,7 +643,7 @@ fn new_node_token(server: &Server, request: &CertificateRequest) -> (String, Acl
     // and the datacenter. Older versions of Tribune used only the node's name, as the primary does.
     // A node that already has a token with that older id keeps the id.
     let existing_token = server.view().acl().get(AclKind::Token, &accessor).cloned();
-    let is_secondary = server.view().has_acl_copies() || !copies::is_primary(server);
+    let is_secondary = server.view().has_acl_copies() || !federation_driver::is_primary(server);
     let has_older_id = || {
         existing_token
             .as_ref()

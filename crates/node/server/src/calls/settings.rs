@@ -14,8 +14,8 @@ use tribune_rpc::PortAccess;
 
 use super::diagnosis::state::DiagnosisState;
 use crate::Server;
-use crate::copies::CopiesState;
 use crate::datacenters::DatacenterState;
+use crate::federation_driver::CopiesState;
 use crate::mesh::MeshState;
 
 #[derive(Clone, Debug, Default)]

@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use tribune_base::task::{BoxFuture, spawn_blocking};
 use tribune_cluster::shared_answer::SharedAnswer;
 use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Wait, Write};
-use tribune_replica::requests::{Priority, ServerAccess};
+use tribune_replica::reads::{Priority, ServerAccess};
 use tribune_rpc::agent_message::{
     AgentRead, AgentRequest, AgentWork, AnswerHead, Content, PART_BYTES, Reply,
 };
@@ -43,7 +43,7 @@ use self::frames::Frames;
 pub(super) use self::memory::AgentsMemory;
 use super::Server;
 use super::access::known_permissions;
-use super::copies::writes::WriteSender;
+use super::federation_driver::writes::WriteSender;
 use crate::backup_export::AgentExports;
 
 /// The maximum number of client agents that one server serves. Further agents must use another

@@ -35,7 +35,7 @@ use tribune_state::copies::RowId;
 use tribune_state::{Caller, Command, Outcome, Refusal, Source, View, query};
 
 pub use self::state::{MeshSettings, MeshState};
-use super::copies::{CurrentContext, MOVE_WAIT_MAX};
+use super::federation_driver::{CurrentContext, MOVE_WAIT_MAX};
 
 /// How long a write of configuration entries waits for other such writes to finish.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);

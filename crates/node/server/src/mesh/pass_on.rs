@@ -15,7 +15,7 @@ use tribune_state::config_entry::{EntryKey, EntryQuery};
 use tribune_state::{Caller, query};
 
 use super::{MeshError, MeshHost, ask_primary, store};
-use crate::copies::COPY_WAIT_MAX;
+use crate::federation_driver::COPY_WAIT_MAX;
 
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A check-and-set index that no entry has. A write is forwarded with this index if the primary's

@@ -22,8 +22,8 @@ use tribune_state::level::LEVEL_MESH;
 use tribune_state::{Caller, Index, Query, View, query};
 
 use super::{MeshError, MeshHost, ask_primary, ca, ledger};
-use crate::copies::CurrentContext;
-use crate::{Server, copies};
+use crate::federation_driver::CurrentContext;
+use crate::{Server, federation_driver};
 
 /// While the task that updates the CA roots is waiting, it checks this often whether the local CA
 /// or this server's role has changed. It also pauses this long after an error.
@@ -49,13 +49,15 @@ pub fn run(server: Server) -> Task {
         let mut last_logged = String::new();
         // Wakes this task when the primary datacenter changes. The channel also reports unrelated
         // changes, such as a failing replication token.
-        let mut primary_changes = copies::state(&server).announcement();
+        let mut primary_changes = federation_driver::state(&server).announcement();
         loop {
             primary_changes.mark_unchanged();
-            let is_primary = copies::is_primary(&server);
+            let is_primary = federation_driver::is_primary(&server);
             let failure = match update_roots_and_wait(&server, is_primary).await {
                 Ok(()) => None,
-                Err(MeshError::Cluster(error)) => Some(copies::source_error(error).to_string()),
+                Err(MeshError::Cluster(error)) => {
+                    Some(federation_driver::source_error(error).to_string())
+                }
                 Err(error) => Some(error.to_string()),
             };
             let failing_since = mesh.set_root_error(failure.clone());
@@ -291,7 +293,7 @@ async fn check_may_adopt_roots(
     if has_roots && trust_domain(&view.trust()) == trust_domain(primary_trust) {
         return Ok(());
     }
-    if !copies::is_current(server).await? {
+    if !federation_driver::is_current(server).await? {
         return Err("the primary's configuration entries are not copied yet".into());
     }
     if !has_roots {

@@ -26,14 +26,14 @@ use tribune_replica::agents::{
 use tribune_replica::clusters::{ClusterTag, OtherServers};
 use tribune_replica::consul_members::{ConsulQuorum, PoolCensus, awaits_data, is_consul};
 use tribune_replica::disk_health::DiskHealth;
-use tribune_replica::requests::ServerAccess as _;
+use tribune_replica::reads::ServerAccess as _;
 use tribune_state::connect::PairSelection;
 use tribune_state::{Caller, View};
 
 use super::state::{NotableChecks, lock};
 use super::{calls, probes};
 use crate::calls::mode;
-use crate::{Server, copies, mesh};
+use crate::{Server, federation_driver, mesh};
 
 /// How long a diagnosis of the cluster waits for the leader's answer. Within this time, followers
 /// replace a leader that is silent.
@@ -307,8 +307,8 @@ fn federation(server: &Server) -> FederationFacts {
         shared_names: conflicts
             .map(|conflict| (conflict.datacenter.clone(), conflict.to_string()))
             .collect(),
-        is_primary_disputed: copies::status::is_primary_disputed(server),
-        copies: copies::status::states(server),
+        is_primary_disputed: federation_driver::status::is_primary_disputed(server),
+        copies: federation_driver::status::states(server),
         awaited_by_ca: mesh::upkeep::awaited_datacenters(server),
     }
 }

@@ -14,7 +14,7 @@ use tribune_ordering::CollectOrdered as _;
 use tribune_state::Caller;
 
 use super::state::lock;
-use crate::{Server, copies};
+use crate::{Server, federation_driver};
 
 /// How often each datacenter is probed, and also how long it has to answer. This is long enough for
 /// the link to that datacenter to switch away from a server that hangs.
@@ -59,7 +59,7 @@ pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {
 async fn probe(server: &Server, name: String) {
     let asked_at_ms = wall_ms();
     let report = async {
-        let link = copies::link(server, &name).await?;
+        let link = federation_driver::link(server, &name).await?;
         let key_prefix = String::new();
         link.call(ServerCall::Report(key_prefix), Caller::Anonymous)
             .await

@@ -22,7 +22,7 @@ use tribune_http_server::Reply;
 use tribune_http_server::reply::TYPE_HTML;
 
 pub use self::balancers::page as balancers_page;
-pub use crate::ui::no_script_page::escape;
+pub use crate::serve_ui::no_script_page::escape;
 use crate::{Api, Call, HttpError};
 
 /// The header in which a reverse proxy gives the path under which it serves the agent.
