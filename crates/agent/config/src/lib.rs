@@ -1,8 +1,8 @@
 //! The agent's configuration: reads arguments and files into a [`RuntimeConfig`].
 //!
-//! To add a key, add a row to a file in `table/`, such as `session_ttl_min "session_ttl_min"
+//! To add a key, add a row to a file in `known_keys/`, such as `session_ttl_min "session_ttl_min"
 //! Duration "10s" : "shortest TTL of a session";`, and read `config.limits.session_ttl_min` where
-//! you need the value. [`table`] explains the parts of a row.
+//! you need the value. [`known_keys`] explains the parts of a row.
 //! If the value depends on others, or has a rule of its own, add lines to `rules` too.
 //!
 //! Later sources override earlier ones: defaults, `-dev` defaults, flags that hold lists, files in

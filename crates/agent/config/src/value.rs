@@ -1,5 +1,5 @@
 //! The generic tree that JSON and HCL are both parsed into, with a position on every node. This
-//! file knows nothing of configuration keys and their types, which the module `table` defines.
+//! file knows nothing of configuration keys and their types, which the module `known_keys` defines.
 //! Invariant: the same document in JSON and in HCL gives the same tree, except for the positions.
 
 use std::fmt;

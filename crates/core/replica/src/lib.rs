@@ -3,7 +3,7 @@
 //! to its own copy of the state. A driver does the IO, so that a simulator can run the same code.
 //!
 //! [`Replica::step`] takes inputs and the time since the node started, and returns the effects to
-//! carry out, in order. [`requests`] handles the part of a request before and after that.
+//! carry out, in order. [`reads`] answers reads and blocking queries outside of that step.
 //! Invariant: a batch is published before any of its writes is answered.
 //!
 //! Most steps have nothing to do, and their cost dominates idle servers and the simulator. That is
