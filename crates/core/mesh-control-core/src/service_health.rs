@@ -19,8 +19,9 @@ use tribune_sorted::SortedMap;
 /// Destinations are tried in the order of these variants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailoverRank {
-    /// There is no reason to move the destination back in the failover order. A destination without
-    /// healthy instances is `Normal` too, because the proxy skips it by itself.
+    /// The proxy tries the destination at its configured place in the failover order. A destination
+    /// without healthy instances is `Normal` too, because the proxy skips such a destination by
+    /// itself.
     #[default]
     Normal,
     /// The destination should get calls only as a last resort. Each of its healthy instances was
@@ -44,8 +45,10 @@ impl FailoverRank {
         behind_gateways: Option<&[CheckServiceNode]>,
         only_passing: bool,
     ) -> FailoverRank {
-        // A gateway is as good as the best instance behind it, which has the lowest rank. Without a
-        // usable instance it is `Failing`, which the proxy cannot see by itself.
+        // A terminating gateway only passes calls on to the service instances behind it, so it gets
+        // the rank of the most preferred of those instances (the lowest `FailoverRank`). If no
+        // instance is usable, the gateway gets the rank `Failing`. The calling proxy sees only the
+        // gateway's own health, and would otherwise keep sending calls to it.
         let gateway_rank = behind_gateways.map_or(FailoverRank::Normal, |instances| {
             let ranks = usable(instances, only_passing)
                 .into_iter()
@@ -60,8 +63,9 @@ impl FailoverRank {
                 own_rank
             }
         });
-        // The best endpoint decides. Without one, the rank is `Normal`, because the proxy skips
-        // such a destination by itself.
+        // The destination gets the failover priority of its most preferred endpoint, which is the
+        // lowest `FailoverRank`. If no endpoint is usable, the result is `Normal`, because the
+        // proxy skips a destination without usable endpoints by itself.
         ranks.min().unwrap_or_default()
     }
 
@@ -77,7 +81,9 @@ impl FailoverRank {
 /// Copies the failing health checks of each service instance to its sidecar in `endpoints`. The
 /// instance's load-balancing weights are copied too, unless the sidecar has its own.
 ///
-/// A sidecar whose instance is missing from `instances` is marked as a last resort for calls.
+/// If a sidecar's service instance is missing from `instances`, the sidecar is treated as if an
+/// operator had drained it. Load balancers then send calls to that sidecar only when no other
+/// endpoint is available.
 pub fn join_instances(endpoints: &mut [CheckServiceNode], instances: &[CheckServiceNode]) {
     let mut by_id = SortedMap::new();
     let mut by_port = SortedMap::new();
@@ -128,9 +134,10 @@ pub fn is_gateway(row: &CheckServiceNode) -> bool {
 }
 
 /// True if load balancers use this endpoint only when no other endpoint is available. Either an
-/// operator has drained it, or it is a sidecar whose service instance is not in the catalog.
+/// operator has drained the endpoint, or it is a sidecar whose service instance is not in the
+/// catalog.
 ///
-/// Both cases show as a drain check on the endpoint, and give it the rank `Drained`.
+/// In both cases, the endpoint has a health check whose id starts with `SERVICE_DRAIN_CHECK`.
 pub fn is_last_resort(row: &CheckServiceNode) -> bool {
     row.checks
         .iter()

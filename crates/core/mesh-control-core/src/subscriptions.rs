@@ -178,8 +178,9 @@ impl Subscriptions {
     pub fn plan_error(&self) -> Option<&ReadError> {
         for (Subscription { reader, topic }, slot) in self.slots.iter() {
             let Some(error) = &slot.error else { continue };
-            // Do not return the error that says that the proxy's token was revoked. The agent then
-            // reads with its own token, so the proxy's intentions stay up to date.
+            // If the proxy's ACL token was revoked, the query for that token's permissions is
+            // denied. Do not return that error. After a revocation, the agent reads the proxy's
+            // intentions with the agent's own token, so the intentions stay up to date.
             let is_revocation =
                 error.is_denial && *reader == Reader::Proxy && *topic == Topic::Permissions;
             if !topic.is_forwarded() && !is_revocation {

@@ -58,8 +58,12 @@ pub struct ProxyUpdater {
     has_announced_revocation: bool,
     has_announced_deregistration: bool,
     status: UpdaterStatus,
-    /// Set from a lack of memory until a complete configuration has been computed again. A revoked
-    /// token is a separate state, in `status.is_revoked`. Either can make `plan` partial.
+    /// `Some` if the proxy's complete configuration did not fit into the agent's memory budget. The
+    /// proxy then gets only intentions and certificates. This is reset to `None` once a complete
+    /// configuration has been computed again.
+    ///
+    /// A proxy whose ACL token was revoked also gets an incomplete configuration, but that is
+    /// recorded in `status.is_revoked` and not here.
     shortage: Option<Shortage>,
 }
 
@@ -107,8 +111,8 @@ pub enum Input {
     Registration(Option<Box<Registration>>),
     Read(SubscriptionId, Result<Reading, ReadError>),
     /// If true, treat the ACL token with which the proxy connected as revoked, whatever permissions
-    /// it has. This is sent, for example, if the proxy used the agent's default token, and that
-    /// token has been replaced.
+    /// it has. For example, the agent passes `true` if the proxy connected with the agent's default
+    /// token, and the default token has since been replaced.
     TokenWithdrawn(bool),
     /// Sent once at the start, and again whenever the time from [`ProxyUpdater::deadline_s`] has
     /// come.
@@ -121,9 +125,11 @@ pub enum Effect {
     Subscribe(SubscriptionId, Subscription),
     Unsubscribe(SubscriptionId),
     Send(Update),
-    /// Stop sending updates, because the proxy's token was revoked before the proxy ever got a
-    /// certificate. A proxy that has had a certificate may have open connections, so it keeps
-    /// getting intentions instead.
+    /// Stop sending updates to the proxy, because its ACL token was revoked before it ever got a
+    /// certificate.
+    ///
+    /// This effect is never used for a proxy that has had a certificate. Such a proxy may have open
+    /// connections, and needs current intentions to decide whether they are still allowed.
     End,
 }
 
@@ -244,7 +250,8 @@ impl ProxyUpdater {
             self.cut_down_to_intentions(effects, error, now_s);
         }
 
-        // Unlike `resize`, `overdraw` may exceed the budget, so that the intentions get through.
+        // The agent's memory budget is used up, but the proxy must still receive new intentions. So
+        // reserve the memory with `overdraw`, which unlike `resize` may exceed the budget.
         let has_room = memory.overdraw(self.bytes());
         if !has_room {
             self.deny_all_callers(effects, memory);
@@ -265,7 +272,8 @@ impl ProxyUpdater {
         self.plan = None;
         self.sent_plan = None;
         self.plan_bytes = 0;
-        // Compute the configuration again. With `shortage` set, `step` leaves out the upstreams.
+        // Compute the proxy's configuration again. `self.shortage` has just recorded the lack of
+        // memory, so this time `step` leaves out the upstreams.
         effects.append(&mut self.step(Input::Wake, now_s));
     }
 
@@ -277,8 +285,10 @@ impl ProxyUpdater {
             if let Effect::Send(Update::Plan(plan)) = effect {
                 plan.deny_for_lack_of_memory();
                 self.plan = Some(Plan::clone(plan));
-                // `sent_plan` has the real intentions, which the proxy does not get. Forget it, so
-                // that they count as a change the next time.
+                // `sent_plan` remembers the last configuration sent, so that the same one is not
+                // sent twice. It holds the intentions that were just replaced by a rule that denies
+                // everyone, although the proxy never receives them. Clear it, or those intentions
+                // would not be sent once there is enough memory again.
                 self.sent_plan = None;
                 self.plan_bytes = size::of_plan(plan);
                 _ = memory.overdraw(self.bytes());
@@ -336,9 +346,9 @@ impl ProxyUpdater {
     /// Updates the failover order with the result of a query for service instances. Returns true if
     /// the order may have changed.
     ///
-    /// If a remote datacenter does not answer or has no leader, its instances move back in the
-    /// order. Local instances never do, because an outage of the local servers would otherwise send
-    /// all calls to other datacenters.
+    /// If a remote datacenter does not answer or has no leader, the proxy tries the instances there
+    /// later than configured. This rule does not apply to the local datacenter. If it did, an
+    /// outage of the local servers would send all calls to other datacenters.
     fn note_for_failover(
         &mut self,
         id: SubscriptionId,
@@ -377,9 +387,12 @@ impl ProxyUpdater {
         };
         let had_error = slot.error.take().is_some();
         if slot.reading.as_ref() == Some(&reading) {
-            // The data is unchanged. But if the previous read failed, the proxy's configuration
-            // must be recomputed, which clears the error from the proxy's status. Certificates and
-            // instances are "forwarded": they go straight to the proxy, and need no recomputation.
+            // This read returned the same data as before, so there is usually nothing to do. But if
+            // the previous read failed, the proxy's status still shows that error, and only
+            // recomputing the proxy's configuration clears it.
+            //
+            // That does not apply to certificates and service instances (`is_forwarded`). They are
+            // sent straight to the proxy, and their errors never appear in its status.
             let is_plan_input = !topic.is_forwarded();
             return had_error && is_plan_input;
         }
@@ -402,7 +415,8 @@ impl ProxyUpdater {
                 }
                 updates.push(Update::Instances(instances));
             }
-            // All other data is an input to the configuration.
+            // The proxy's configuration is computed from everything except certificates and service
+            // instances. Return true, so that the caller recomputes the configuration.
             _ => return true,
         }
         false
@@ -507,8 +521,9 @@ impl ProxyUpdater {
         }
     }
 
-    /// Recomputes the proxy's configuration from data that is read with the proxy's own ACL token.
-    /// Keeps the old configuration if that data has not arrived yet.
+    /// Recomputes the proxy's configuration in the normal case, in which the proxy's ACL token is
+    /// valid. The data for the configuration is read with that token, not with the agent's. If the
+    /// data has not arrived yet, the old configuration is kept.
     fn plan_as_proxy(&mut self, permissions: &Permissions) {
         let lacks_memory = self.is_cut_down();
         let mut planner = Planner {
@@ -538,11 +553,13 @@ impl ProxyUpdater {
         }
     }
 
-    /// Keeps the intentions of a proxy up to date after its ACL token has been revoked, by reading
-    /// them with the agent's own token. The rest of the proxy's configuration is not updated.
+    /// Keeps a proxy's intentions up to date after the proxy's ACL token has been revoked, by
+    /// reading them with the agent's own token. The rest of the proxy's configuration is not
+    /// updated.
     ///
     /// Returns the services whose intentions the agent's token is not allowed to read. Returns
-    /// `None` if nothing was computed, because there are no callers or the data has not arrived.
+    /// `None` if nothing was computed, either because the proxy accepts no calls from other
+    /// services, or because the data has not arrived yet.
     fn plan_as_agent(&mut self, updates: &mut Vec<Update>) -> Option<Vec<String>> {
         let Subject::Proxy(proxy) = &self.subject else {
             return None;
@@ -569,8 +586,10 @@ impl ProxyUpdater {
             forbidden,
         } = planner.of_callers(proxy, &self.status.services, &permissions)?;
         match &mut self.plan {
-            // Merge if the old configuration has something to keep: its parts other than
-            // intentions, or the intentions that the agent's token may not read.
+            // `new_plan` holds only the intentions that the agent's token may read. Copy them into
+            // the proxy's old configuration if replacing that configuration would lose something.
+            // That is so if the old configuration is complete (it also has upstreams, for example),
+            // or if `new_plan` lacks the intentions of the `forbidden` services.
             Some(plan) if !plan.is_partial || !forbidden.is_empty() => {
                 plan.take_intentions(&new_plan, &forbidden)
             }
@@ -578,7 +597,9 @@ impl ProxyUpdater {
             // is no previous configuration to take them from. Send nothing, because the proxy would
             // deny all callers of any service that is missing from the update.
             None if !forbidden.is_empty() => {}
-            // `new_plan` has all intentions, and the old configuration, if any, has nothing else.
+            // The agent could read the intentions of all the proxy's services. The proxy's old
+            // configuration is either missing or holds only intentions, so nothing is lost by
+            // replacing it with `new_plan`.
             _ => self.plan = Some(new_plan),
         }
         Some(forbidden)
@@ -611,8 +632,10 @@ impl ProxyUpdater {
     /// configuration refers to.
     fn want_certificates_and_instances(&mut self) {
         let Some(plan) = &self.plan else { return };
-        // A configuration is partial after a revocation or a lack of memory. Only in the second
-        // case does the proxy still get certificates.
+        // A proxy's configuration is cut down to its intentions (`is_partial`) in two cases: the
+        // proxy's ACL token was revoked, or the agent is short of memory. A proxy whose token was
+        // revoked must get no more certificates. If the agent is only short of memory, the proxy
+        // still gets them.
         let is_left_from_revocation = plan.is_partial && self.shortage.is_none();
         if is_left_from_revocation {
             return;

@@ -50,9 +50,11 @@ pub struct Plan {
     /// The proxy then applies the new intentions, and keeps the rest of its current configuration.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_partial: bool,
-    /// True while the proxy is deregistered from its agent. It then stops accepting incoming calls,
-    /// but keeps its open connections. `set_draining` sets this flag along with those of the
-    /// listeners.
+    /// True while the proxy is deregistered from its agent. The proxy then stops accepting incoming
+    /// calls, but keeps its open connections.
+    ///
+    /// Each `Listener` has an `is_draining` flag too. `set_draining` updates all these flags
+    /// together.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_draining: bool,
     pub listeners: Vec<Listener>,
@@ -292,14 +294,20 @@ impl Plan {
     /// Downgrades this configuration for a proxy that understands only format versions up to
     /// `format`, by removing the parts that the proxy would reject.
     ///
-    /// `is_partial` stays, because an old proxy would take the plan for a complete one without it.
-    /// `Update::adapted_to` sends such a proxy a warning instead of a partial plan.
+    /// The flag `is_partial` is deliberately not removed. It says that the configuration holds only
+    /// intentions, and without the flag an old proxy would mistake those for its complete
+    /// configuration. `Update::adapted_to` handles that case by sending the old proxy a warning
+    /// instead.
     pub fn adapt_to(&mut self, format: u32) {
         if format < 3 {
             self.version = 0;
-            // A proxy this old cannot close a listener's port while it keeps serving the open
-            // connections, so leave its ports open. Removing the listener would close the port, but
-            // its open connections would then miss changes to intentions.
+            // When a proxy is deregistered, it should close its ports but keep serving its open
+            // connections. A proxy that does not support format 3 cannot do that, so leave its
+            // ports open.
+            //
+            // Removing a listener from the configuration would close its port too. But the listener
+            // holds the intentions, so the connections that stay open would not be checked against
+            // later changes to the intentions.
             self.set_draining(false);
             for listener in &mut self.listeners {
                 for site in &mut listener.sites {
@@ -484,9 +492,9 @@ impl Site {
     /// Returns true if a listener with this `role` offers HTTP/2 in the TLS handshake for this
     /// service.
     ///
-    /// The inbound listener of an HTTP/1.1 service does not offer it. If the caller is Consul's
-    /// built-in proxy, it would choose HTTP/2 even though the application behind it may speak only
-    /// HTTP/1.1.
+    /// The inbound listener of an HTTP/1.1 service does not offer HTTP/2. If it did, Consul's
+    /// built-in proxy would choose HTTP/2 when it calls the service, even though the calling
+    /// application may speak only HTTP/1.1.
     pub fn offers_http2(&self, role: Role) -> bool {
         if role == Role::Inbound {
             self.protocol.is_http2()

@@ -72,8 +72,10 @@ objects! {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProxySettings {
     pub config: ProxyConfig,
-    /// The timeouts and limits of the built-in proxy. In `Config`, each has the same name as for
-    /// Tribune's load balancer, but timeouts are in milliseconds, as in `idle_timeout_ms`.
+    /// The timeouts and limits of the built-in proxy. Users set them in the `Config` map of the
+    /// proxy's registration. The keys are the names that Tribune's load balancer uses for the same
+    /// settings, except that a timeout is given in milliseconds and its key ends in `_ms`, as in
+    /// `idle_timeout_ms`.
     pub limits: Limits,
     /// The parsed form of `config.trusted_proxies`.
     pub trusted_networks: Vec<IpNet>,

@@ -62,8 +62,8 @@ pub enum Update {
 /// `Unregistered`, and configurations that update only the intentions (`Plan::is_partial`).
 const FORMAT_WITH_PARTIAL_PLANS: u32 = 3;
 
-/// Replaces a partial configuration, which has only intentions, for a proxy that is too old to
-/// apply one.
+/// The warning for a proxy that is too old to understand a configuration that holds only
+/// intentions. The agent sends this warning instead of such a configuration.
 const TOO_OLD_WARNING: &str = "it gets no new configuration or intentions, because its token is \
     invalid or its agent lacks memory: see its check, and upgrade the proxy";
 
@@ -111,11 +111,12 @@ impl Update {
 pub enum Report {
     /// The proxy with this id has opened a port.
     Listening(String),
-    /// The name of a service, and the calls that it has received since the proxy last reported
-    /// them. The calls are grouped by the name of the caller.
+    /// The name of a service, and the number of calls that it has received since the proxy's last
+    /// report, for each calling service.
     ///
-    /// A proxy sends this instead of `Traffic` if it has only counts, or if its agent has refused
-    /// `Traffic`.
+    /// This is the older and simpler form of `Report::Traffic`. A proxy uses it if there are no
+    /// latencies, errors or outgoing calls to report. The proxy also falls back to it if the agent
+    /// runs an older version of Tribune, which rejects `Report::Traffic`.
     Calls(String, Vec<(String, Calls)>),
     /// The proxy has applied the configuration with this version number.
     Applied(u64),
@@ -156,8 +157,11 @@ pub struct Instances {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ProxyState {
-    /// The reason why the proxy may not have the current intentions and routes. The reason may also
-    /// be that the proxy hangs or cannot open a port, which `fails_calls` recognizes.
+    /// A description of the proxy's problem, if it has one. Usually, the text says why the proxy's
+    /// intentions and routes might be out of date.
+    ///
+    /// The text can instead say that the proxy hangs or cannot open a port. `fails_calls`
+    /// recognizes those two cases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outdated: Option<String>,
     /// True if the proxy's token has expired, was deleted, or has lost its permission.

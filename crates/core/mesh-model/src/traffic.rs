@@ -88,14 +88,17 @@ pub enum Reporting {
     Silent,
 }
 
-/// Corrects the `reported` cause of failed TCP connections between two services, which can be
-/// misleading with older versions of the proxy. Returns `None` if the connections are merely denied
-/// by an intention.
+/// Returns the real cause of failed TCP connections between two services, given the cause that
+/// their proxies have `reported`. The two can differ, because older versions of the proxy do not
+/// say why a connection failed.
+///
+/// Returns `None` if the connections were merely denied by an intention.
 pub fn cause_over_tcp(reported: FailureCause, verdict: Verdict) -> Option<FailureCause> {
     match reported {
-        // TCP has no error responses. This cause is only the default for older versions of the
-        // proxy, which report errors without a reason. For TCP, they report an error when they
-        // cannot connect to their application.
+        // TCP has no error responses. `ErrorResponses` is only the cause that is assumed when a
+        // proxy reports errors without giving a cause, as older versions of the proxy do. For TCP,
+        // those versions report an error when the proxy cannot connect to the application behind
+        // it.
         FailureCause::ErrorResponses => Some(FailureCause::ApplicationDown),
         // Older versions of the proxy deny a call by closing the connection, which the caller
         // reports as broken. If an intention denies the call, that is not a failure.

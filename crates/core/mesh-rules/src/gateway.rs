@@ -224,8 +224,9 @@ pub fn services<E>(
 
     let mut services = Vec::new();
     if row.kind == kind::INGRESS {
-        // `links` has the service names of all listeners. A service that one listener names counts
-        // as named even where another listener has it only through `*`.
+        // Collect the services that the gateway's configuration entry lists by name, on any of its
+        // listeners (`row.links`). Below, a listener with the wildcard `*` includes these services
+        // even if their protocol differs from the listener's.
         let named_in_entry = row
             .links
             .iter()

@@ -85,8 +85,8 @@ fn unsupported_parts(entry: &Entry) -> Vec<Warning> {
 
     let mut findings = Findings::default();
     let path_prefix = "";
-    // Collect the fields that are set but declared as `NoEffect` or `OnlyEnvoy`, and those that are
-    // out of range.
+    // Collect the fields that the user has set, but that no proxy applies or that only Envoy
+    // applies. Also collect the fields whose values are out of range.
     findings.add_marked(entry.as_field(), path_prefix);
     add_unsupported_values(entry, &mut findings);
     let mut unknown_variables = BTreeSet::new();

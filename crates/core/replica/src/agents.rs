@@ -39,8 +39,11 @@ pub const TRIBUNE_ROLE: &str = "tribune_role";
 pub const TRIBUNE_ROLE_SERVER: &str = "server";
 pub const TRIBUNE_ROLE_CLIENT: &str = "client";
 
-/// The gossip tag of a server that has `serve_consul_agents` enabled. If several clusters offer to
-/// serve Consul's agents, the priority in this tag decides between them. For the format, see
+/// The gossip tag of a server that has `serve_consul_agents` enabled, and so is willing to act as a
+/// server for Consul's client agents.
+///
+/// If several Tribune clusters share a gossip pool, only one of them may do that. The tag's value
+/// gives the priority of the server's cluster, and the highest priority wins. For the format, see
 /// [`crate::clusters::ClaimTag`].
 pub const SERVES_CONSUL: &str = "tribune_serves";
 
@@ -249,7 +252,9 @@ impl OldAgents {
                 continue;
             }
 
-            // Versions this old never pose as clients, so `ROLE` is reliable for them.
+            // A current Tribune server may put the client role in its `ROLE` tag, to hide from
+            // Consul's agents. This member runs an old version of Tribune that never does that, so
+            // its `ROLE` tag shows whether it is a server.
             let is_server = member.tags.get(ROLE) == Some(ROLE_SERVER);
             if is_server && let Some(address) = port_address(member) {
                 old.servers.insert(address);
@@ -287,7 +292,9 @@ impl OldAgents {
 pub fn agents(members: &Members, datacenter: &str) -> PoolMembers {
     let mut by_name = PoolMembers::new();
     for member in members.values() {
-        // Either role will do here, so it does not matter that a server may pose as a client.
+        // Skip members that are neither servers nor clients. A Tribune server may put the client
+        // role in its `ROLE` tag to hide from Consul's agents. That does no harm here, because both
+        // roles are accepted.
         let is_agent = matches!(member.tags.get(ROLE), Some(ROLE_SERVER | ROLE_CLIENT));
         if !is_agent || !is_of(member, datacenter) {
             continue;

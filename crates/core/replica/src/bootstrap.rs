@@ -23,9 +23,12 @@ use crate::message::Hello;
 /// cluster on its own.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The servers of a newly started cluster may discard it and join an existing cluster, but only
-/// while theirs is younger than this. The age is measured from the start of its CA certificate,
-/// which is backdated by one minute.
+/// If the servers of a newly started cluster find an existing cluster, they may discard the new
+/// cluster and join the existing one. They may do so only while the new cluster is younger than
+/// this.
+///
+/// A cluster's age is measured from the start of its CA certificate's validity, which is backdated
+/// by one minute.
 const YOUNG_MAX: Duration = Duration::from_secs(11 * 60);
 
 /// True for a cluster that was started only a few minutes ago. `began_s` is the start of its CA
@@ -129,9 +132,9 @@ impl ClusterDiscovery<'_> {
                 .find(|hello| hello.server.name.folded() == name)
         };
 
-        // Each server with data is a reason not to start a new cluster, but only one reason is
-        // returned. Prefer one from the cluster that this server asks to join. If it asks for none,
-        // no server counts as foreign.
+        // If another server already has data, this server must not start a new cluster. There may
+        // be several of those servers, but only one can be returned as the reason. If this server
+        // wants to join a particular cluster (`wanted`), prefer a server of that cluster.
         let wanted = self.wanted_id();
         let most_important = self
             .others()
@@ -159,9 +162,9 @@ impl ClusterDiscovery<'_> {
         if !is_live_server || other.cluster.cluster().is_some() {
             return false;
         }
-        // If `other` lacks the gossip tag `cluster`, only its `Hello` message can tell whether it
-        // has data. If the tag says that it has none, wait for its `Hello` only as long as for a
-        // gossip join.
+        // If `other` lacks the gossip tag `cluster`, only a `Hello` message can tell whether
+        // `other` has data, so keep waiting for one. If the tag says that `other` has no data, wait
+        // only during the first `JOIN_TIME_MAX` after this server started.
         other.cluster == ClusterTag::Unknown || self.now < JOIN_TIME_MAX
     }
 
@@ -175,12 +178,13 @@ impl ClusterDiscovery<'_> {
         }
     }
 
-    /// Returns the id of the cluster that this server asks to join. That is the cluster that it
-    /// belonged to before. If it remembers none, it normally picks the cluster with the most
-    /// agents.
+    /// Returns the id of the cluster that this server asks to join. That is the cluster that the
+    /// server belonged to before. If the server remembers none, `clusters::choose` picks one from
+    /// the gossip pool.
     ///
-    /// Returns `None`, which lets any cluster add this server, in two cases: no cluster is known,
-    /// or the gossip pool gives no reason to fear that the wrong one could add it.
+    /// `None` means that any cluster may add this server. It is returned if no cluster is known. It
+    /// is also returned if no agent in the pool belongs to a different cluster, and the chosen
+    /// cluster has no servers in the pool apart from those in dev mode.
     fn wanted_id(&self) -> Option<Uuid> {
         let wanted = match self.remembered {
             Some(remembered) => remembered,
@@ -193,12 +197,12 @@ impl ClusterDiscovery<'_> {
             }
         };
 
-        // If this server announces `wanted`, the leaders of other clusters will not add it as a
-        // member. It does so in two cases:
+        // This server can put the cluster id `wanted` in its `Hello` messages, which keeps the
+        // leaders of all other clusters from adding it as a member. That is necessary in two cases:
         //
-        // - An agent in the pool belongs to a different cluster.
-        // - `wanted` has a server that is not in dev mode. A second cluster may then exist, even if
-        //   none of its agents is visible yet.
+        // - An agent in the gossip pool belongs to a cluster other than `wanted`.
+        // - The cluster `wanted` has a server that is not in dev mode. A second cluster may then
+        //   exist, even if none of its agents is visible yet.
         let must_announce = present_others(self.pool, self.own).any(|other| {
             let Some(cluster) = other.cluster.cluster() else {
                 return false;
@@ -239,10 +243,12 @@ fn obstacle_of(
             name,
             is_alive: true,
         },
-        // The server has never sent a `Hello`, so its silence says nothing.
+        // This server has never received a `Hello` message from `server`, so it cannot tell whether
+        // `server` has a leader.
         None if !has_met(&name) => Obstacle::Unknown(name),
-        // Either the server's recent `Hello` message says that it has a leader, or it has stopped
-        // sending them. A server stops only once it has a leader.
+        // Either a recent `Hello` message from `server` says that it has a leader, or `server` has
+        // stopped sending `Hello` messages. The latter means the same, because a server keeps
+        // sending them until it has a leader.
         _ => Obstacle::HasLeader(name),
     }
 }
@@ -276,15 +282,17 @@ impl NewCluster<'_> {
                     .push((server, cluster));
             }
         }
-        // Consider only established clusters, which will never be discarded. A server of such a
-        // cluster announces `ClusterTag::Of`, and one of a new cluster `ClusterTag::New`.
+        // A cluster that is only minutes old and has no user data may still be discarded by its own
+        // servers, so do not join one. Keep only the clusters that are past that stage. Their
+        // servers announce `ClusterTag::Of` instead of `ClusterTag::New`.
         servers_by_cluster.retain(|_, servers| {
             servers
                 .iter()
                 .any(|(server, _)| matches!(server.cluster, ClusterTag::Of(_)))
         });
-        // Do not abandon this server's own cluster if another of its servers reports it as
-        // established. That server may know of user data that would be lost.
+        // If this server's own cluster is among those kept, then another of its servers reports
+        // that the cluster has user data or is more than a few minutes old. Do not give up the
+        // cluster in that case, because user data could be lost.
         if servers_by_cluster.contains_key(&self.id) {
             return None;
         }

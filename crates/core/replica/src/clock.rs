@@ -136,9 +136,9 @@ impl Clock {
 #[derive(Debug, Default)]
 pub(crate) struct ClockSkew {
     last_stamp_ms: u64,
-    /// The log entry with which this server first noticed that the leader's timestamps lag behind
-    /// its own wall clock. If later entries lag by about the same amount, the cause is a wrong
-    /// clock rather than a delay.
+    /// The timestamp and lag of the first log entry whose timestamp, set by the leader, was well
+    /// behind this server's wall clock. One late entry may just have been delayed. If later entries
+    /// lag by about the same amount, one of the two clocks is wrong.
     first_late: Option<LateEntry>,
     /// True once the current difference between the clocks has been reported.
     is_reported: bool,

@@ -39,8 +39,9 @@ pub struct ReplicaConfig {
     /// True if this server keeps everything in memory.
     pub is_temporary: bool,
     /// True if this server starts after a reboot of the machine, or after more than a minute of
-    /// downtime. The catalog may then be stale, so as the leader it checks for missing nodes
-    /// sooner.
+    /// downtime. Other machines may have gone down too, while the catalog still shows them as
+    /// healthy. So if this server becomes the leader, it waits less long than usual before it marks
+    /// the nodes that are missing from the gossip pool as failed.
     pub was_down_long: bool,
     /// The registration of this server in the catalog. Some tests have none.
     pub own: Option<Register>,
@@ -79,8 +80,9 @@ impl AutomaticEntries {
     /// True if the cluster created this entry by itself, and no user has changed it since.
     pub(crate) fn contains(&self, row: &EntryRow) -> bool {
         if self.are_copies {
-            // In a secondary datacenter, assume that the entry was replicated from the primary,
-            // unless its kind exists only in Tribune and not in Consul.
+            // A secondary datacenter gets its configuration entries by replication from the
+            // primary. So assume that `row` was replicated, and was not written here by a user. The
+            // exception is an entry of a kind that exists only in Tribune and not in Consul.
             return !kind::OWN.contains(&row.kind.as_str());
         }
         self.bootstrap

@@ -156,12 +156,16 @@ impl PoolCensus {
     }
 }
 
-/// Decides whether a cluster accepts writes, answers reads, and handles requests from Consul's
-/// agents. This depends on whether the cluster is in standby, and on the Consul servers in its
-/// gossip pool.
+/// Decides whether a Tribune cluster accepts writes, answers reads, and handles requests from
+/// Consul's agents. This depends on the cluster's mode, and on the Consul servers in its gossip
+/// pool.
 ///
-/// While Consul's servers could elect a leader, the cluster is superseded: it accepts no writes and
-/// answers no Consul agent. Otherwise the mode decides:
+/// A cluster is *superseded* if clients may be using Consul's servers instead of it, as before a
+/// migration or after a rollback. Consul may then have newer data, so the cluster refuses reads
+/// that need current data.
+///
+/// While Consul's servers could elect a leader, the cluster is always superseded, accepts no
+/// writes, and answers no Consul agent. At all other times, this table applies:
 ///
 /// | Mode        | Accepts writes | Superseded | Answers Consul's agents         |
 /// |-------------|----------------|------------|---------------------------------|
@@ -183,9 +187,9 @@ impl ServingPolicy {
             && self.consul_quorum != ConsulQuorum::Electable
     }
 
-    /// True if Consul's servers may be handling the clients instead of this cluster, as before a
-    /// migration or after its rollback. They may then have newer data, and may grant locks that
-    /// this cluster still shows as held.
+    /// True if clients may currently be using Consul's servers, and not this Tribune cluster. That
+    /// is the case before a migration from Consul, and after a rollback to Consul. Consul's servers
+    /// may then have newer data, and may grant locks that this cluster still shows as held.
     pub fn is_superseded(self) -> bool {
         self.mode == Some(Mode::Withdrawn) || self.consul_quorum == ConsulQuorum::Electable
     }
@@ -193,8 +197,9 @@ impl ServingPolicy {
     /// True once this cluster has taken over from Consul in a migration. Consul servers that are
     /// started again on their former machines must then be kept out of the gossip pool.
     ///
-    /// `Standby` counts too, because a cluster cannot get there from `Withdrawn`, the mode in which
-    /// it waits to take over.
+    /// A cluster waits for the takeover in the mode `Withdrawn`, and takes over by switching to
+    /// `Serving`. It cannot go from `Withdrawn` directly to `Standby` (which pauses writes), so a
+    /// cluster in `Standby` is not waiting for a takeover either.
     pub fn has_replaced_consul(self) -> bool {
         matches!(self.mode, Some(Mode::Serving | Mode::Standby))
     }
@@ -204,9 +209,10 @@ impl ServingPolicy {
     pub fn answers_consul_agents(self) -> bool {
         match self.mode {
             None => self.consul_quorum == ConsulQuorum::None,
-            // After a migration, one old Consul server may be started again. It cannot elect a
-            // leader on its own, so this cluster keeps serving Consul's agents. If it stopped, they
-            // would have no working server at all.
+            // After a migration, someone may start one of the old Consul servers again. Unless the
+            // running Consul servers could elect a leader, this cluster keeps answering Consul's
+            // agents. If this cluster stopped answering, those agents would have no working server
+            // at all.
             Some(Mode::Serving | Mode::Standby) => self.consul_quorum != ConsulQuorum::Electable,
             Some(Mode::Withdrawn) => false,
         }
@@ -274,24 +280,29 @@ impl Candidate {
         let has_older_tribune_agents = !census.earlier_agents.is_empty();
         let has_begun_migration = self.mode.is_some();
         if has_begun_migration {
-            // A server that lags behind may have missed a later change to `Mode::Withdrawn`.
+            // Present this server to Consul's agents only once it has caught up with the leader.
+            // Until then `self.mode` may be outdated, and an operator may meanwhile have told the
+            // cluster to hide from those agents (`Mode::Withdrawn`).
             let is_needed = self.serves_consul_agents || has_older_tribune_agents;
             return self.is_current && is_needed;
         }
 
-        // A failed Consul server still counts as present here, because it may come back until an
+        // Whether this server may safely advertise `role=consul` depends on whether the gossip pool
+        // has Consul servers. A failed Consul server counts too, because it may come back until an
         // operator removes it.
         let has_no_consul_servers = census.consul_servers.is_empty();
         if has_older_tribune_agents {
-            // Advertise `role=consul` even before this server has caught up with a leader, unless
-            // the pool has Consul servers. Older versions of Tribune find servers only by that tag,
-            // and may need this server's vote to elect a leader at all.
+            // Agents that run an older version of Tribune find servers only by the gossip tag
+            // `role=consul`. Old servers may need this server's vote to elect a leader at all, so
+            // set the tag without waiting for a leader. But if the gossip pool has Consul servers,
+            // set it only once this server has caught up with its leader.
             return has_no_consul_servers || self.is_current;
         }
 
-        // The tag `role=consul` is risky: if a Consul server joins the pool, it may add this server
-        // to its own Raft cluster. Only Consul's client agents can need the tag here, and no
-        // election depends on them. So wait until the tag is both needed and known to be harmless.
+        // The gossip tag `role=consul` is risky: if a Consul server joins the pool, it may add this
+        // server to its own Raft cluster. At this point, no old Tribune agent needs the tag, so
+        // there is no hurry to set it. Set it only if Consul's client agents need it to find this
+        // server, the pool has no Consul server, and this server has caught up with its leader.
         let is_needed = self.serves_consul_agents && !census.consul_clients.is_empty();
         is_needed && has_no_consul_servers && self.is_current
     }

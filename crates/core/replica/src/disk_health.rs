@@ -61,8 +61,8 @@ impl DiskHealth {
 #[derive(Debug, Default)]
 pub(crate) struct DiskWatch {
     health: DiskHealth,
-    /// The last time that a check confirmed the current value of `health`. An improvement is only
-    /// reported once `BETTER_AFTER` has passed since then.
+    /// The last time at which the disk was found to be in the state `health`. If later checks find
+    /// a better state, `health` changes only once `BETTER_AFTER` has passed since this time.
     found_at: Duration,
 }
 

@@ -53,8 +53,8 @@ pub enum Effect {
     /// Finish a consistent read, which has waited for a quorum to confirm the leader.
     ReadReady {
         request: RequestId,
-        /// Says whether to read this server's own state or to use the leader's answer. It is an
-        /// error if the read has failed.
+        /// On success, this says whether to read this server's own state, or to use an answer that
+        /// the leader has sent. On failure, it holds the error to return to the client.
         result: Result<ConfirmedRead, ClusterError>,
     },
     /// Answer the query of another server with [`crate::reads::answer_query`], on another
@@ -202,9 +202,12 @@ pub struct Role {
     pub snapshot_term: u64,
     /// The health of this server's disk.
     pub disk: DiskHealth,
-    /// A follower that lags behind may confirm a write to its client with the leader's result,
-    /// before it has applied the write itself. This is the highest log index of those writes. Until
-    /// this server has applied that index, it sends reads to the leader.
+    /// The highest log index of a write that this server has reported to a client as done, before
+    /// applying the write itself. That happens if this server is a follower that lags behind, and
+    /// has learned the write's result from the leader.
+    ///
+    /// Until this server has applied that index, it forwards reads to the leader, so that clients
+    /// see their own writes.
     pub answered_at: u64,
     /// The newest data format that the leader's version of Tribune is known to support.
     pub leader_level: Level,
@@ -217,9 +220,12 @@ impl Role {
         self.disk >= DiskHealth::Stalled && !self.is_leader
     }
 
-    /// True if client agents must be told at once about the change from `before`, rather than at
-    /// their next status request. That is the case if the leader or `caught_up` has changed.
-    /// Catching up matters because a server may only then learn the leader's address.
+    /// Client agents regularly ask a server for its status. Returns true if that status has changed
+    /// since `before` in a way that they must be told about at once.
+    ///
+    /// That is the case if the leader has changed, or if `caught_up` has, which says whether this
+    /// server has caught up with the Raft log. A server may not know the leader's address until it
+    /// has caught up.
     pub fn is_news_for_agents(&self, before: &Role) -> bool {
         self.leader != before.leader || self.caught_up != before.caught_up
     }

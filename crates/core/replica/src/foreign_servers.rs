@@ -127,9 +127,11 @@ pub(crate) enum Comparison {
     Same,
     /// The other server must not take part in this cluster, for the given reason.
     Refused(Refusal),
-    /// An operator has rebuilt the cluster after an outage, and this server missed that, so its
-    /// data is outdated. It must stop, unless the old cluster still has a leader, which
-    /// `members::receive` checks.
+    /// After an outage, an operator has rebuilt the cluster without this server, so this server's
+    /// data is outdated. This server must stop with the given error.
+    ///
+    /// The caller, `members::receive`, makes one exception. If this server and others that were
+    /// left out of the rebuild still have a leader of their own, this server keeps running.
     Outdated(Fatal),
 }
 
@@ -142,8 +144,8 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
             other: other.datacenter.clone(),
         });
     }
-    // A nil id means that the server names no cluster. The id is no proof of membership: an empty
-    // server names the cluster that it wants to join, so `is_member` is tested below.
+    // A server that does not know its cluster yet sends the nil id. Nothing then shows that the two
+    // servers belong to different clusters.
     if own_hello.cluster_id.is_nil() || other.cluster_id.is_nil() {
         return Comparison::Same;
     }
@@ -154,9 +156,12 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
             other: other_servers,
         });
     }
-    // Each server lists the times that an operator has rebuilt its cluster from one server's data.
-    // A server that lacks the latest items has outdated data. Skip this check if either server has
-    // not joined a cluster yet, and so has no data.
+    // `recoveries` is a history with one item for each time that an operator has rebuilt the
+    // cluster from one server's data. If one server's history is a prefix of the other's, that
+    // server has missed a rebuild, and its data is outdated.
+    //
+    // Skip this check unless both servers are members of the cluster. A server that only wants to
+    // join sends the cluster's id too, but has no data yet.
     if own_hello.recoveries == other.recoveries || !own_hello.is_member || !other.is_member {
         Comparison::Same
     } else if own_hello.recoveries.starts_with(&other.recoveries) {
@@ -176,8 +181,12 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
 /// # Errors
 /// Returns [`Fatal::Copied`] if the other process is preferred, so that this one must stop.
 pub(crate) fn compare_copies(own_hello: &Hello, other: &Hello) -> Result<(), Fatal> {
-    // The process with the lower rank keeps running. `false` sorts before `true`, so knowing a
-    // leader lowers the rank. The random process id breaks a tie.
+    // Two server processes have the same Raft id, because one runs on a copy of the other's data
+    // directory. Only one may keep running, or they could vote twice. Both compute the same ranks,
+    // and the process with the lower rank wins.
+    //
+    // `false` sorts before `true`, so a process that knows a leader has the lower rank. The random
+    // process id breaks a tie.
     let rank = |hello: &Hello| (!hello.has_leader, hello.server.boot_count, hello.process);
     if rank(own_hello) < rank(other) {
         return Ok(());

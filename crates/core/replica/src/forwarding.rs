@@ -27,8 +27,9 @@ const RESEND_AFTER: Duration = Duration::from_secs(2);
 /// How soon a follower with a full or stalled disk first resends a forwarded write to the leader.
 ///
 /// A follower normally learns the result of a write by applying its log entry. With a bad disk it
-/// cannot, but the leader replies to a resent write with the result. So the interval starts short.
-/// It doubles with each attempt, since a write may be large.
+/// cannot do that. Instead it sends the write again, and the leader replies with the result. The
+/// first interval is short, so that the client gets its answer soon. The interval doubles with each
+/// attempt, because resending a large write often would waste bandwidth.
 const RESEND_AFTER_IF_STUCK: Duration = Duration::from_millis(200);
 
 /// After the leader has reported the outcome of a write, the answer to the client waits at most
@@ -50,8 +51,9 @@ pub(crate) struct Forwarding {
     process: u64,
     /// The sequence number of this server's newest request.
     last_sequence: u64,
-    /// The sequence numbers of this server's requests that may still be sent to a leader, including
-    /// those that this server executes as the leader.
+    /// The sequence numbers of this server's requests that have no result yet. This includes the
+    /// requests that this server executes itself as the leader, because it has to forward them if
+    /// it loses leadership.
     unanswered: BTreeSet<u64>,
     /// The requests that wait for the leader's response, whether they have been sent or not.
     waiting: BTreeMap<RequestKey, WaitingRequest>,
@@ -85,8 +87,8 @@ struct HeldOutcome {
 struct WaitingRequest {
     request: RequestId,
     work: LeaderWork,
-    /// Client agents number their writes. If this write came from an agent, that agent is done with
-    /// all of its writes up to this number, and will not retry them.
+    /// If this write came from a client agent, that agent has reported that it will never again
+    /// retry any of its writes with a sequence number up to and including this value.
     agent_done_through: u64,
     bytes: usize,
     /// The request fails at this time. Each new leader extends the deadline.
@@ -191,16 +193,21 @@ impl Forwarding {
         self.process
     }
 
-    /// Returns a unique id for a new request, by which the cluster recognises retries. The request
-    /// counts as unanswered until it has an outcome or has failed, and so will not be sent again.
+    /// Returns a unique id for a new request, by which the cluster recognises retries.
+    ///
+    /// The request is recorded as unanswered, which means that this server may still retry it. It
+    /// stays unanswered until it has an outcome or has failed.
     pub fn begin(&mut self) -> Origin {
         self.last_sequence += 1;
         self.unanswered.insert(self.last_sequence);
         self.origin(self.last_sequence)
     }
 
-    /// Marks a request that this server has executed itself as answered. Forwarded requests need no
-    /// such call, because `remove` marks them. The origin of a client agent is ignored.
+    /// Records that a request which this server executed itself, as the leader, is finished and
+    /// will not be retried. For a request that was forwarded to another leader, `remove` does that.
+    ///
+    /// This does nothing if the request got its id (`origin`) from a client agent, because the
+    /// agent keeps track of its own requests.
     pub fn end(&mut self, origin: Origin) {
         if origin.process == self.process {
             self.unanswered.remove(&origin.sequence);
@@ -398,10 +405,13 @@ impl Forwarding {
             (LeaderWork::Signal(_), Ok(LeaderAnswer::Signal(outcome))) => {
                 ClientAnswer::Signal(request, Ok(outcome))
             }
-            // The leader's error is passed on only if the request was sent once. A leader that got
-            // it twice may have refused one copy and written the other. Copies sent to earlier
-            // leaders do not count: if one was committed, this leader answers with its recorded
-            // outcome.
+            // The leader has refused the request. Pass its error on to the client only if this
+            // server sent the request to that leader just once. If it was sent twice, the leader
+            // may have refused one attempt and executed the other, so the next arm returns
+            // `unanswered_error` instead.
+            //
+            // Attempts with earlier leaders do not matter. If one of those had been committed, the
+            // current leader would have replied with its result and not with an error.
             (work, Err(error)) if waiting.attempts <= 1 => {
                 ClientAnswer::failed(request, work, error)
             }

@@ -22,9 +22,11 @@ pub enum Input {
     Message(ServerMessage),
     /// Append a write to the Raft log, and answer it once it has been applied.
     Propose(Proposal),
-    /// Prepare a consistent read by confirming the leader with a quorum. The replica responds with
-    /// `Effect::ReadReady`, which normally tells the caller to read this server's own state. If
-    /// this server is far behind, it carries the leader's answer to the query instead.
+    /// Prepare a consistent read by confirming the leader with a quorum.
+    ///
+    /// The replica responds with `Effect::ReadReady`. Normally, that effect tells the caller to run
+    /// the query on this server's own state. If this server is far behind, the replica sends
+    /// `query` to the leader instead, and the effect contains the leader's answer.
     Read {
         /// The id that the answer will carry.
         request: RequestId,

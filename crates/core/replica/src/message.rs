@@ -64,8 +64,9 @@ pub enum MessageBody {
 pub struct SnapshotOffer {
     /// The Raft message that offers the snapshot.
     pub raft: RaftMessage,
-    /// The lock delays that are currently running on the leader. The follower needs them because it
-    /// skips the log entries that started them.
+    /// The lock delays that are currently running on the leader. A follower normally starts a lock
+    /// delay when it applies the log entry that ends a session. A follower that loads a snapshot
+    /// never applies those entries, so it takes the delays from this list.
     pub lock_delays: Vec<LockDelay>,
 }
 
@@ -76,8 +77,8 @@ pub struct LeaderRequest {
     pub process: u64,
     /// The sequence number of the request. Each process numbers its requests separately.
     pub number: u64,
-    /// The process that received this request from a client has had answers to all its requests
-    /// with sequence numbers up to this value.
+    /// All requests of `process` with a sequence number up to this value have been answered, so
+    /// `process` will not retry any of them.
     pub answered: u64,
     /// The leader's term. A leader of another term ignores the request.
     pub term: u64,
@@ -136,8 +137,8 @@ pub struct QueryResponse {
     pub process: u64,
     /// Copied from [`QueryRequest::number`].
     pub number: u64,
-    /// The answer reflects at least the log entries up to this index. It is copied from
-    /// [`QueryRequest::at`].
+    /// A copy of [`QueryRequest::at`]. The state from which the answer was computed includes at
+    /// least the log entries up to this index.
     pub at: u64,
     /// The answer, as [`tribune_state::codec::encode_answer`] writes it; none if it is longer than
     /// [`ANSWER_BYTES_MAX`], or if this version does not know the query.
@@ -227,8 +228,8 @@ pub struct Hello {
     pub datacenter: String,
     /// The id of the server's cluster, or nil if it has none yet.
     pub cluster_id: Uuid,
-    /// One item for each time that an operator has rebuilt the server's cluster from a single
-    /// server's data, oldest first.
+    /// The history of disaster recoveries of this cluster, oldest first. In a recovery, an operator
+    /// rebuilds the cluster from the data of one surviving server.
     pub recoveries: Vec<Recovery>,
     /// True if the server is a member of a cluster, or is starting one.
     pub is_member: bool,

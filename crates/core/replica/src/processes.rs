@@ -75,9 +75,12 @@ impl Processes {
     pub fn hear(&mut self, server: u64, process: u64, now: Duration) -> bool {
         match self.accepted.get_mut(&server) {
             Some(current) if current.id == process => current.heard_at = now,
-            // The sender's Raft id belongs to a different process, `current`. Ignore the sender
-            // unless `current` has gone silent. If a second address has been seen for this id, keep
-            // ignoring it until `decide` has reported that address.
+            // A different process, `current`, is already using the sender's Raft id. Ignore the
+            // sender as long as `current` is still sending messages.
+            //
+            // Also ignore the sender if a process at another address has claimed this Raft id
+            // (`duplicate`). `decide` must first work out whether the server has moved, or whether
+            // its data directory was copied.
             Some(current) if !current.is_gone(now) || current.duplicate.is_some() => {
                 return false;
             }
@@ -91,8 +94,9 @@ impl Processes {
         self.accepted.get(&server).map(|current| current.heard_at)
     }
 
-    /// Returns the id of the server's accepted process, if that process has sent a message
-    /// recently.
+    /// Returns the id of the process that currently runs the server with this Raft id, if that
+    /// process has sent a message recently. If several processes claim the Raft id, this is the one
+    /// whose messages are not being ignored.
     pub fn heard(&self, server: u64, now: Duration) -> Option<u64> {
         let current = self.accepted.get(&server);
         current
@@ -113,14 +117,17 @@ impl Processes {
                 return true;
             }
             Some(current) if !current.is_gone(now) => {
-                // This `Hello` comes from a different process than the one that is actively using
-                // the Raft id. If another server relayed it, it may date from before a restart, so
-                // ignore it.
+                // The process `current` is actively using this Raft id, and `hello` comes from a
+                // different process. If a third server has relayed `hello`, the message may be an
+                // old one from a process that has since been restarted. So ignore a relayed
+                // message.
                 if !is_direct {
                     return false;
                 }
-                // A process without a known address has sent no `Hello`, so nothing shows that the
-                // new one runs elsewhere. A restart is accepted below.
+                // Two processes claim the same Raft id: `current`, and the sender of `hello`. If
+                // both have the same address, the server has simply restarted, and the sender
+                // replaces `current` below. Assume the same if the address of `current` is unknown,
+                // because it has never sent a `Hello`.
                 let is_restart = current.address == UNKNOWN_ADDRESS || current.address == address;
                 if !is_restart {
                     current.duplicate = Some(Duplicate {
@@ -130,7 +137,8 @@ impl Processes {
                     return false;
                 }
             }
-            // No process uses this Raft id, or the last one has gone silent.
+            // Either no process has used this Raft id yet, or the process that used it has stopped
+            // sending messages.
             _ => {}
         }
         self.accept(server, hello.process, address, now);

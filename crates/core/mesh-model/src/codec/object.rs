@@ -72,7 +72,7 @@ pub trait Object {
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
     pub name: &'static str,
-    /// The flags of the field. A field with a flag is said to be marked with it.
+    /// The special properties of the field, such as being encoded even when it is empty.
     pub marks: &'static [FieldFlag],
 }
 

@@ -121,8 +121,8 @@ fn new_row(kind: &str, name: &str, entry: &dyn Field) -> EntryRow {
     }
 }
 
-/// A configuration entry with its Raft indexes, as an API response or a snapshot contains it.
-/// This is only an output format: the trait `StoredEntries` does not return it.
+/// A configuration entry with its Raft indexes, in the form in which it is written to an API
+/// response or a snapshot.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct StoredEntry {

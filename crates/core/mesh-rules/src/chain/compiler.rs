@@ -72,8 +72,10 @@ pub(crate) fn compile_within(
         None
     };
     if router.is_some() {
-        // The router's own service is visited first, so that it sets the chain's protocol.
-        // Without a router, `follow_redirects` checks each service that it reaches.
+        // The first service that is passed to `visit_service` sets the protocol of the discovery
+        // chain. If `service` has a router, pass `service` first, before the destinations of its
+        // routes. Without a router this is not needed, because `follow_redirects` calls
+        // `visit_service` for each service that it reaches.
         compiler.visit_service(service)?;
         compiler.count_bytes(router.heap_bytes())?;
     }
@@ -162,10 +164,11 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// Adds `bytes` to the chain's memory use, and fails if the total exceeds the limit.
+    /// Adds `bytes` to the estimated memory that the compiled discovery chain needs, and fails if
+    /// the total exceeds the limit.
     ///
-    /// The total is an estimate. A step that copies data of unlimited size, such as a name or
-    /// header rules, must count it here, because nested splitters repeat the copy.
+    /// Call this whenever the compiler clones data of unlimited size, such as a name or header
+    /// rules. With nested splitters, the same data can be cloned a great many times.
     fn count_bytes(&mut self, bytes: usize) -> Result<(), ChainError> {
         self.bytes += bytes;
         if self.bytes > self.bytes_max {
@@ -270,7 +273,8 @@ impl<'a> Compiler<'a> {
     ) -> Option<Arc<ServiceSplitter>> {
         let is_split_to_itself = outer.last().copied() == Some(target.service.as_str());
         let applies = self.caller_speaks_http() && target.subset.is_empty() && !is_split_to_itself;
-        // The entries are decoded even without a splitter, because the resolver is needed next.
+        // Decode the service's configuration entries even if no splitter applies. The caller goes
+        // on to resolve `target`, and needs the service's `service-resolver` entry for that anyway.
         let entries = self.entries_of(&target.service);
         if applies {
             entries.splitter.clone()
@@ -360,10 +364,12 @@ impl<'a> Compiler<'a> {
         Ok(target)
     }
 
-    /// Follows the redirects from `target` until they end or lead to a peer cluster. At their end,
-    /// the target gets its resolver and, if it has no subset, the resolver's default subset.
+    /// Follows the redirects in `service-resolver` entries, starting at `target`, and returns the
+    /// final target. The result carries the resolver entry of its service. If it has no subset, it
+    /// gets that resolver's default subset.
     ///
-    /// A target in a peer cluster keeps the empty resolver: no local entry is followed for it.
+    /// If a redirect leads to a peer cluster, the target there is returned with an empty resolver,
+    /// because local entries do not apply to a peer's services.
     fn follow_redirects(&mut self, mut target: ChainTarget) -> Result<ChainTarget, ChainError> {
         let mut path = Vec::new();
         while target.peer.is_empty() {
@@ -375,7 +381,8 @@ impl<'a> Compiler<'a> {
             } else if path.len() > DEPTH_MAX {
                 return Err(ChainError::TooDeep(self.request.service.to_owned()));
             }
-            // Each visit copies the name of the service, which may be long.
+            // Each redirect that is followed copies the name of a service. A name may be long, so
+            // count it against the memory limit of the discovery chain.
             self.count_bytes(target.service.len())?;
             let resolver = self.entries_of(&target.service).resolver.clone();
             let next = resolver.redirect.as_ref().map(|to| redirected(&target, to));

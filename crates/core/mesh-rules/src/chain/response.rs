@@ -161,11 +161,11 @@ impl Graph<'_> {
         let mut node = ApiNode::default();
         for split in &route.splits {
             let next_node = self.add_resolver(split).unwrap_or_default();
-            // `definitions` lists the nested splits from the outermost to the innermost, which is
-            // the one that the API shows.
+            // Splitters can be nested, so `definitions` has one item for each splitter on the way,
+            // with the outermost first. The API shows only the last item.
             let Some(definition) = split.definitions.last().cloned() else {
-                // `route.splitter` is `None`, so this is the only split, and the route leads
-                // straight to its resolver.
+                // A split has no definition only if the route has no splitter. All of the route's
+                // traffic then goes to one resolver, so return that resolver's node.
                 return next_node;
             };
             // A splitter node shows the first hash-based load balancing policy among its resolvers.

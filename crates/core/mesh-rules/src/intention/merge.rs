@@ -27,9 +27,10 @@ pub struct Versions<'a> {
 pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
     let mut merged = intentions_by_caller(versions.copy);
     for (caller, in_source) in intentions_by_caller(versions.source) {
-        // If the local entry (`versions.copy`) has no intention for this caller, a wildcard or the
-        // default policy may be denying it. Adding the other datacenter's intention could then
-        // widen access, so add it only if it is a deny.
+        // Decide whether the remote datacenter's intention for `caller` is stricter than the local
+        // one. If there is no local intention for `caller`, a wildcard intention or the default
+        // policy may be denying that caller. Adding the remote intention could then widen access,
+        // so in that case add it only if it is a deny.
         let source_reach = Reach::of(&in_source);
         let allows_less = match merged.get(&caller) {
             Some(in_copy) => source_reach < Reach::of(in_copy),
@@ -63,12 +64,13 @@ pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Optio
     entry_of(versions, merged)
 }
 
-/// Returns `entry` without the intentions that one datacenter has deleted. An intention with the
-/// action `deny` is never removed.
+/// Returns the `service-intentions` entry `entry` without the intentions that a datacenter has
+/// deleted. An intention with the action `deny` is never removed.
 ///
-/// That datacenter may be either of the two, and `side` is its version of the entry. An intention
-/// that is missing from `side` may have been deleted, or may never have arrived. `was_deleted`
-/// tells which, given the name and peer of the intention's caller.
+/// `side` is the deleting datacenter's version of the entry. That datacenter may be the local one
+/// or the remote one. An intention can be missing from `side` because it was deleted there, or
+/// because it was never replicated there. `was_deleted` returns true in the first case, given the
+/// name and peer of the intention's caller.
 pub fn without_deleted(
     entry: &EntryRow,
     side: Option<&EntryRow>,
@@ -82,8 +84,10 @@ pub fn without_deleted(
         !(is_removable && was_deleted(&caller.name, &caller.peer))
     });
 
-    // `entry_of` returns `source` itself if that has the same intentions. Offer `side` only after a
-    // removal, so that an untouched `entry` is returned as it is.
+    // `entry_of` builds the result from the `kept` intentions. If one of the two entries in
+    // `versions` has exactly those intentions, it returns that entry as it is, and it tries
+    // `source` first. So pass `side` as `source` only if an intention was removed. If none was, the
+    // result must be `entry` itself.
     let has_changed = kept.len() < count_before;
     let versions = Versions {
         copy: Some(entry),
@@ -185,7 +189,7 @@ fn entry_of(
         .chain(copy)
         .any(|side| Entry::parse(side.json.expose()).is_err());
     if has_unknown_field {
-        // Without a local entry this is `None`, so none is created.
+        // If the local datacenter has no entry yet, `copy` is `None`, and no entry is created.
         return copy.cloned();
     }
     let intentions = merged.into_values().collect::<Vec<_>>().into();

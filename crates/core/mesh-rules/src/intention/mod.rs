@@ -82,8 +82,9 @@ impl Intention {
         candidates.find(|intention| intention.is_from(call.source))
     }
 
-    /// True if the intention applies to the local caller `service`. Case matters here, as it does
-    /// when a proxy matches a caller.
+    /// True if the intention applies to calls from `service` in this cluster, as opposed to a
+    /// service of that name in a peer cluster. The name is compared case-sensitively, as a proxy
+    /// does when it checks a caller.
     pub fn is_from(&self, service: &str) -> bool {
         let matches_name = self.source.name == service || self.source.name == WILDCARD;
         matches_name && self.source.peer.is_empty()

@@ -133,8 +133,9 @@ impl Decision {
 
     /// Applies the first permission that matches the request, or the default if none does.
     fn first_match_allows(&self, request: &Request<'_>) -> bool {
-        // `matches` gets `denies` because a rule that denies matches more broadly, for example a
-        // method in any case. A caller then cannot evade it.
+        // Tell `matches` whether the rule is a deny, because deny rules are matched more broadly
+        // than allow rules. For example, a deny rule for `GET` also matches the method `get`.
+        // Otherwise a caller could evade the rule with a small change to its request.
         let first_match = self
             .permissions
             .iter()

@@ -93,8 +93,10 @@ fn inherit(new: &mut IntentionSource, old: IntentionSource) {
 
 /// Validates an intention that is created or updated.
 ///
-/// Most checks here are for writes by id, and give the error messages of that older API. The caller
-/// validates the resulting entry after either kind of write.
+/// An intention is addressed either by the names of its source and destination or, in Consul's
+/// older API, by an id. Most checks here apply only to the older API, so that it returns its own
+/// error messages. In both cases, the caller also validates the resulting `service-intentions`
+/// entry.
 fn validate(sent: &ApiIntention, destination: &str) -> Result<(), InvalidEntry> {
     let is_write_by_name = sent.id.is_empty();
     if is_write_by_name {

@@ -112,7 +112,8 @@ impl<'a> Builder<'a> {
         };
         plan.warnings.extend(forbidden_warnings(self.inputs));
         for warning in warnings::of_registration(&self.proxy, self.findings) {
-            // `plan.warnings` gets every warning. The second list says which to hide from Envoy.
+            // Every warning goes into `plan.warnings`. A warning that does not apply to Envoy is
+            // also added to `irrelevant_warnings`, so that it can be hidden if the proxy is Envoy.
             if let Warning::UnlessEnvoy(text) = &warning {
                 plan.envoy.irrelevant_warnings.push(text.clone());
             }
@@ -204,9 +205,9 @@ impl<'a> Builder<'a> {
             let addresses = self.gateway_addresses(&listener);
             let bytes = size::of_listener(&listener, &self.routing.targets);
             for (position, address) in addresses.into_iter().enumerate() {
-                // A proxy's configuration has a size limit. The copy for the first address replaces
-                // the original listener, so it takes no extra space. Each further copy is added
-                // only if it fits.
+                // Add one clone of the listener for each address, within the size limit of the
+                // proxy's configuration. The first clone replaces the original listener, so it
+                // takes no extra space. Each further clone is added only if it fits.
                 if position == 0 || self.reserve_listener_copy(bytes).is_ok() {
                     self.plan.listeners.push(Listener {
                         address,
@@ -251,8 +252,9 @@ impl<'a> Builder<'a> {
     /// Counts `bytes` against the memory limit of the proxy's configuration, for a listener that is
     /// cloned to listen on one more address.
     fn reserve_listener_copy(&mut self, bytes: usize) -> Result<(), ChainError> {
-        // Count both the fixed overhead of a listener and its contents. Once one reservation has
-        // failed, all later ones fail too, so the second needs no condition.
+        // Count both the fixed overhead of a listener and its contents. It is safe to make the
+        // second call even if the first has failed: once the memory limit is exceeded, every
+        // further call fails too.
         let site_result = self.reserve_site(&[]);
         let contents_result = self.routing.reserve(bytes);
         site_result.and(contents_result)

@@ -76,8 +76,11 @@ pub fn with_defaults(proxy: &ConnectProxy, entries: &EntryTables) -> ConnectProx
     merged
 }
 
-/// If `field` is empty, fills it from the first of `layers` that is set, so the highest priority
-/// comes first. `convert` turns the type of a configuration entry into that of a registration.
+/// If `field` of a proxy's registration is empty, fills it with a default from a configuration
+/// entry.
+///
+/// `layers` lists the possible defaults with the highest priority first, and the first one that is
+/// set is used. `convert` turns that default into the Rust type that the registration uses.
 fn inherit<'a, T, L>(field: &mut T, layers: &[&'a L], convert: impl Fn(&'a L) -> T)
 where
     T: Default + PartialEq,
@@ -145,8 +148,8 @@ fn config_of_override(settings: &UpstreamOverride) -> RawConfig {
 /// Builds the `Config` map of a proxy or an upstream. Each item of `fields` gives a key, and the
 /// field of a configuration entry that supplies its value.
 ///
-/// A field is skipped if the entry's JSON omits it (`is_shown`). Unlike `is_set`, that keeps an
-/// optional field that is present but empty.
+/// A field is skipped if it would be left out of the entry's JSON. An optional field that is
+/// present but empty is therefore included, which is why this tests `is_shown` and not `is_set`.
 fn config_of(fields: &[(&str, &dyn Field)]) -> RawConfig {
     let given = fields.iter().filter(|(_, field)| field.is_shown());
     given
@@ -154,9 +157,9 @@ fn config_of(fields: &[(&str, &dyn Field)]) -> RawConfig {
         .collect()
 }
 
-/// Merges several `Config` maps, given with the lowest priority first. A key in a later layer
-/// replaces the same key in an earlier layer, even if the two are spelled differently. Returns
-/// `None` if the result is empty.
+/// Merges several `Config` maps, given with the lowest priority first. If two maps have the same
+/// key, the later map wins. Keys that differ only in case or underscores, such as `SocketPath` and
+/// `socket_path`, count as the same key. Returns `None` if the result is empty.
 fn merge_layers(layers: impl IntoIterator<Item = RawConfig>) -> Option<RawConfig> {
     let mut merged = RawConfig::new();
     for layer in layers {

@@ -91,9 +91,11 @@ fn build_routes(
     // A `Site` holds the routes to one service, and that service's protocol.
     let site = routing.site(&request, SourceKind::Catalog, &UpstreamConfig::default())?;
 
-    // `own_targets` is the failover list of this service itself, which the client uses when a route
-    // leads here. Find it by compiling the chain again as TCP, which bypasses routers and
-    // splitters.
+    // A client without a sidecar needs two things for `service`: the routes, which may send
+    // requests to other services, and the groups of instances to call for requests that stay with
+    // `service`. `own_targets` lists those groups in failover order.
+    //
+    // To find them, compile the discovery chain again as TCP, which bypasses routers and splitters.
     request.overrides.protocol = Protocol::Tcp.into();
     let resolved = chain::compile(inputs.entries, &request)?;
     let splits = resolved.routes.iter().flat_map(|route| &route.splits);

@@ -126,7 +126,9 @@ fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &In
 
 /// Returns the routes to all services of a listener, with the most specific hosts first.
 ///
-/// Stops at the memory limit of the plan. `Builder::finish` then warns that a part is left out.
+/// The configuration that an agent computes for the gateway has a size limit. Once that limit is
+/// reached, the remaining services get no routes, and `Builder::finish` adds a warning that the
+/// configuration is incomplete.
 fn listener_routes(
     builder: &mut Builder<'_>,
     entry: &IngressGateway,
@@ -175,9 +177,10 @@ fn listener_routes(
 fn add_host_names(builder: &mut Builder<'_>, entry: &IngressGateway) {
     let datacenter = builder.inputs.datacenter;
     let domain = builder.inputs.domain.trim_matches('.');
-    // This check knows only the local datacenter. It therefore lets `*.dc2.consul` through,
-    // although that name covers `server.dc2.consul`. The server that signs the certificate knows
-    // all datacenters, and removes such names.
+    // The gateway's certificate must not cover a name like `server.dc1.consul`, or the gateway
+    // could impersonate a server. This code knows only the local datacenter, so it lets
+    // `*.dc2.consul` through, although that covers `server.dc2.consul`. The server that signs the
+    // certificate knows all datacenters, and removes any name that covers a server.
     let datacenters = [datacenter.to_owned()].into();
     let is_allowed = |host: &String| !gateway::is_name_of_server(host, domain, &datacenters);
     let (mut host_names, server_names): (Vec<_>, Vec<_>) =
@@ -277,9 +280,10 @@ fn bytes_for_hosts(builder: &Builder<'_>, routes: &[Route], item: &IngressServic
         .map(|route| size::of_route(route, &builder.routing.targets));
     let bytes_per_copy = route_sizes.sum::<usize>() + header_bytes;
     let host_name_bytes = routes.len() * item.hosts.heap_bytes();
-    // The routes are copied once for each host name. The first copy replaces the original routes,
-    // which `Routing::site` has counted. So it needs extra memory only for the header rules that
-    // `item` adds.
+    // The routes are copied once for each host name of the service. The first copy replaces the
+    // original routes, whose memory `Routing::site` has already counted against the limit. So the
+    // first copy needs extra memory only for the header rules that the gateway adds for this
+    // service.
     let further_hosts = item.hosts.len().saturating_sub(1);
     header_bytes + further_hosts * bytes_per_copy + host_name_bytes
 }

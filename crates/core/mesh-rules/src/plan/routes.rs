@@ -33,8 +33,11 @@ pub(super) struct Routing<'a> {
     pub targets: Vec<Target>,
     /// The positions in `targets`, by the name of the service or query that they call.
     positions_by_name: SortedMap<String, Vec<usize>>,
-    /// The estimated memory of the configuration so far. It never falls, so a full plan stays full.
-    /// `add` and `route_to` count without failing, and the next `reserve` notices the excess.
+    /// The estimated memory of the proxy's configuration so far. This number never decreases, so
+    /// once it exceeds `bytes_max`, every later call of `reserve` fails.
+    ///
+    /// `add` and `route_to` increase the number without checking the limit. If they exceed the
+    /// limit, the next call of `reserve` fails.
     bytes: usize,
     pub bytes_max: usize,
 }
@@ -94,8 +97,12 @@ impl<'a> Routing<'a> {
         position
     }
 
-    /// Removes the targets that were added after the first `count`. Their bytes stay counted, so
-    /// that `is_full` still reports that something was left out.
+    /// Keeps the first `count` items of `self.targets` (the groups of instances that routes lead
+    /// to), and removes the later ones.
+    ///
+    /// The memory estimate `self.bytes` is deliberately not reduced. If the configuration has
+    /// exceeded its memory limit, `is_full` must stay true, so that the user is warned that
+    /// something was left out.
     fn keep_first_targets(&mut self, count: usize) {
         for target in self.targets.drain(count..) {
             if let Some(positions) = self.positions_by_name.get_mut(&target.source.name) {

@@ -34,8 +34,12 @@ pub enum ClosedUpstream {
     Chain(#[from] ChainError),
 }
 
-/// Adds the listeners. Exposed paths beyond the memory limit are left out, and `Builder::finish`
-/// warns of that. The inbound listener reserves no site, so it is never left out.
+/// Adds a sidecar's listeners to its configuration: the inbound listener, and those for exposed
+/// paths and upstreams.
+///
+/// The configuration has a memory limit. Exposed paths that do not fit are left out, and
+/// `Builder::finish` adds a warning about that. The inbound listener is added without checking the
+/// limit, so it is never left out.
 pub(super) fn add_listeners(builder: &mut Builder<'_>) {
     let registration = builder.registration;
     builder.plan.identities.push(registration.service.clone());
@@ -65,8 +69,9 @@ pub(super) fn add_listeners(builder: &mut Builder<'_>) {
 fn add_inbound(builder: &mut Builder<'_>) {
     let service = &builder.registration.service;
     let port = builder.proxy.local_service_port;
-    // The listener and its route are added even so, which keeps the registered port open. Calls to
-    // it fail.
+    // Without a `local_service_port`, the proxy cannot pass incoming calls to the application, so
+    // those calls fail. Warn about that, but add the inbound listener anyway, so that the port in
+    // the proxy's registration is open.
     if port == 0 {
         builder.warn("this service can only make calls: to take any, set local_service_port");
     }

@@ -90,10 +90,12 @@ fn sites_of(builder: &mut Builder<'_>, service: &str, linked: &LinkedService) ->
         }
         // A call to the service as a whole goes to the instances of its default subset.
         let effective_subset = or(subset, &resolver.default_subset);
-        // `target` below converts this description of the instances into the proxy's `Target`.
+        // Select the service's instances that belong to this subset. The gateway forwards calls to
+        // them.
         let instances = with_subset(effective_subset);
         let route = builder.routing.route_to(Target {
-            // The name that the gateway asks the instances for.
+            // The TLS server name (SNI) that the gateway sends when it connects to the service's
+            // instances.
             server_name: linked.sni.clone(),
             files: files.clone(),
             rewrites_host: !linked.disable_auto_host_rewrite,
@@ -102,7 +104,8 @@ fn sites_of(builder: &mut Builder<'_>, service: &str, linked: &LinkedService) ->
         sites.push(Site {
             service: service.to_owned(),
             datacenter: inputs.datacenter.to_owned(),
-            // The name that callers ask the gateway for.
+            // The TLS server name (SNI) that a calling proxy sends to the gateway in order to reach
+            // this service or subset.
             server_name: with_subset(subset).server_name().to_lowercase(),
             protocol,
             intentions: intentions.clone(),

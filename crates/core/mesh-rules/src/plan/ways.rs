@@ -60,8 +60,10 @@ impl CallPath {
                 .map(|failover| failover.into_iter().cloned().collect())
                 .collect()
         } else {
-            // The failover lists belong to another service, so keep only the targets of `service`,
-            // each as a choice of its own.
+            // The proxy reaches `service` only through the routes of another service. Those routes
+            // also list instances of other services, in a failover order that was not configured
+            // for `service`. So drop that order, and keep each group of instances of `service` as a
+            // separate alternative.
             splits
                 .flatten()
                 .filter(is_wanted_service)

@@ -28,7 +28,8 @@ pub enum BootError {
     /// The content of a snapshot cannot be loaded.
     #[error("the snapshot cannot be loaded: {0}")]
     Restore(#[from] RestoreError),
-    /// The member list in the snapshot's metadata cannot be decoded, so its format is newer.
+    /// The member list in the snapshot's metadata cannot be decoded. This is taken to mean that a
+    /// newer version of Tribune wrote the snapshot.
     #[error("the snapshot has a newer format: run the later version that wrote it")]
     Members,
     /// The server with this Raft id is not a member of the cluster in the log.
@@ -86,10 +87,11 @@ pub fn boot(
     Ok(Replica::new(config, now, restored, hard_state, entries)?)
 }
 
-/// The Raft id of the server that wrote this log, if it is the only member of its cluster.
+/// Tries to find the Raft id of the server that wrote this log, for a cluster with a single server.
 ///
-/// Without a snapshot there is no member list to check. The result is then the server that was last
-/// voted for, which is the writer only if it was alone or voted for itself.
+/// If the log has a snapshot, this returns the only member that the snapshot lists, or `None` if
+/// there are several. Without a snapshot, the members are unknown, so this returns the server that
+/// the writer last voted for. In a cluster with several servers, that may not be the writer.
 pub fn writer(recovered: &RecoveredLog) -> Option<u64> {
     match &recovered.snapshot {
         Some((meta, _)) => {

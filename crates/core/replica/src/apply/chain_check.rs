@@ -63,8 +63,9 @@ impl ChainCheck {
         if own_hash.index == leader.index {
             self.follower_hash = Some(own_hash);
         }
-        // `receive` discards `follower_hash` when the leader names another index, so both hashes
-        // are for the same one.
+        // Compare this follower's hash of its state with the leader's. Both hashes were taken at
+        // the same log index, because `receive` discards `follower_hash` whenever the leader sends
+        // a hash for a different index.
         match self.follower_hash {
             Some(compared) if leader.is_decided && compared.chain != leader.chain => {
                 Err(Fatal::StateDiffers {

@@ -50,9 +50,10 @@ pub(crate) struct Compaction {
 /// would cost more than reading this much log at the next start.
 pub const LOG_BYTES_MIN: u64 = 16 << 20;
 
-/// Changes outside the KV store are slow to replay, so a snapshot is due after a certain number of
-/// them. That number is at least one change for every this many bytes of the last snapshot. A large
-/// state, whose snapshots are expensive, is therefore written less often.
+/// Changes outside the KV store are slow to replay at a restart, so a snapshot is due after a
+/// certain number of them. That number is the size of the last snapshot divided by this constant,
+/// or the setting `snapshot_entries` if that is higher. A large state, whose snapshots are
+/// expensive, is therefore written less often.
 const SLOW_CHANGE_BYTES: u64 = 2 << 10;
 
 /// During a restore, the log may grow to this multiple of its usual limit before a snapshot is due.
@@ -88,11 +89,14 @@ impl Compaction {
     /// they made.
     pub fn changed(&mut self, entries: usize, events: &[Event]) {
         // A log entry that changes nothing produces no event, but may still be slow to replay at a
-        // restart. So entries in excess of the events also count towards the next snapshot.
+        // restart. So if there are more entries than events, count the difference as slow changes
+        // too.
         self.slow_changes += entries.saturating_sub(events.len()) as u64;
         for event in events {
             self.slow_changes += match event {
-                // `JournalTurned` only wakes subscribers, and is no change to the state.
+                // Writes to the KV store are fast to replay, so they are not counted. Neither is
+                // `JournalTurned`, which changes no data and only wakes the clients that are
+                // watching for changes.
                 Event::Kv { .. } | Event::JournalTurned => 0,
                 // `Reset` is emitted in place of the individual events if there are more than
                 // `EVENTS_MAX`, or if the whole state was replaced.
@@ -118,11 +122,13 @@ impl Compaction {
             return false;
         }
 
-        // Two rules are independent, and either is enough. The first limits the size of the log,
-        // however few entries it has.
+        // A snapshot is due if the log has grown too large since the last snapshot, however few
+        // entries it has.
         let is_log_too_large = self.log_bytes >= self.log_bytes_max(config);
-        // The second needs `snapshot_entries` new entries, and ignores `LOG_BYTES_MIN` and
-        // restores. The same setting is the lowest limit for changes outside the KV store.
+        // A snapshot is also due if the log has at least `snapshot_entries` new entries, and a
+        // snapshot would make the next restart faster. That is the case if the log has grown by
+        // half the size of the last snapshot, or if it holds many changes that are slow to replay
+        // (those outside the KV store). `slow_changes_max` says how many.
         let slow_changes_max = config
             .snapshot_entries
             .max(self.last_snapshot_bytes / SLOW_CHANGE_BYTES);
@@ -175,7 +181,9 @@ impl Compaction {
         self.log_bytes += self.covered_bytes;
         self.slow_changes += self.covered_slow_changes;
         let through = if is_disk_full { self.make_room() } else { None };
-        // If dropping the log frees space, the next attempt may succeed at once.
+        // Normally, wait for `RETRY_AFTER` before trying to write a snapshot again. But if old log
+        // entries are about to be deleted (`through` is `Some`), do not wait, because that may free
+        // enough disk space for the snapshot.
         if through.is_none() {
             self.not_before = now + RETRY_AFTER;
         }

@@ -28,8 +28,9 @@ pub struct LockDelay {
     pub left_ms: u64,
 }
 
-/// The time at which the lock delay of each key expires, as a duration since this server started.
-/// Delays that are loaded at startup therefore use their remaining time as their deadline.
+/// The time at which the lock delay of each key expires, measured from the start of this server's
+/// process. For example, a delay that has 5 seconds left when it is loaded at startup is stored as
+/// 5 seconds.
 #[derive(Debug, Default)]
 pub(crate) struct LockDelays(Deadlines<Key>);
 
@@ -90,7 +91,8 @@ impl LockDelays {
     pub fn for_offer(&self, now: Duration) -> Vec<LockDelay> {
         let mut key_bytes = 0;
         let mut delays = Vec::new();
-        // The delays that expire last come first, so the loop can stop at the first expired one.
+        // `latest` yields the delays in descending order of their expiry time. Once the loop
+        // reaches an expired delay, all remaining ones have expired too.
         for (end, key) in self.0.latest() {
             key_bytes += key.as_bytes().len();
             if *end <= now || key_bytes > OFFER_BYTES_MAX {

@@ -74,7 +74,9 @@ impl Apply {
         StateHash {
             index: self.store.at().0,
             chain: self.store.chain(),
-            // Only the leader's `ChainCheck` declares a hash correct, when it sends a heartbeat.
+            // `is_decided` tells a follower that the leader's hash is the correct one, so that a
+            // follower with a different hash must stop. Only the leader's `ChainCheck` sets the
+            // flag, when it sends a heartbeat.
             is_decided: false,
         }
     }

@@ -15,32 +15,35 @@ use uuid::Uuid;
 use crate::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL};
 use crate::consul_members::{ConsulQuorum, ServingPolicy};
 
-/// Decides which Tribune cluster gets the requests of Consul's agents, if several clusters share
-/// one gossip pool. The cluster with the greatest value wins.
+/// The priority of a Tribune cluster for acting as the servers of Consul's client agents. If
+/// several Tribune clusters share one gossip pool, only the cluster with the highest priority may
+/// do so.
 ///
-/// Later variants are greater. If two clusters have the same variant, the one that reached it first
-/// wins, which is why the timestamps are wrapped in `Reverse`.
+/// The variants are listed from the lowest priority to the highest. If two clusters have the same
+/// variant, the earlier timestamp wins, which is why the timestamps are wrapped in `Reverse`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Claim {
-    /// The cluster does not compete with other Tribune clusters for the requests of Consul's
-    /// agents.
+    /// The lowest priority. The cluster has not begun a migration from Consul, and has never
+    /// presented its servers to Consul's client agents.
     #[default]
     None,
     /// The cluster is waiting to take over from Consul in a migration. While it waits, it rejects
     /// writes and hides its servers from Consul's agents.
     Reserved,
-    /// The cluster is ready to handle requests from Consul's agents. Either it has advertised its
-    /// servers to those agents, or an operator has told it to replace Consul's servers. The value
-    /// is the wall time at which it became ready, in milliseconds.
+    /// The cluster is willing to handle requests from Consul's client agents. Either its servers
+    /// have announced by gossip that those agents can use them, or an operator has told it to
+    /// replace Consul's servers. The value is the wall time at which this first happened, in
+    /// milliseconds.
     Ready(Reverse<u64>),
-    /// The cluster holds the role of serving Consul's agents: it has advertised its servers while
-    /// the gossip pool had a Consul client agent that could use them. The value is the wall time at
-    /// which this first happened, in milliseconds.
+    /// Consul's client agents may already be using this cluster. Its servers have announced by
+    /// gossip that those agents can use them, at a time when one of those agents was in the gossip
+    /// pool. The value is the wall time at which this first happened, in milliseconds.
     Held(Reverse<u64>),
 }
 
-/// The value that beats all others when Tribune clusters compete to serve Consul's agents. `Held`
-/// is the highest variant, and its timestamp of 0 makes it older than that of any rival.
+/// The highest possible priority. If several Tribune clusters share a gossip pool, the one with the
+/// highest priority acts as the servers of Consul's client agents. `Held` is the highest variant,
+/// and within a variant the earliest timestamp wins, so nothing beats a timestamp of 0.
 const STRONGEST_CLAIM: Claim = Claim::Held(Reverse(0));
 
 /// Describes how a Tribune server currently relates to the Consul agents in its gossip pool, for
@@ -55,22 +58,33 @@ pub struct ServingState {
 }
 
 impl Claim {
-    /// Recomputes this cluster's priority, which decides who serves Consul's agents if several
-    /// Tribune clusters share a gossip pool. `self` must be the highest priority that any server of
-    /// this cluster announces, so that new servers inherit it.
+    /// Returns the new priority of this cluster, given its current priority `self`. If several
+    /// Tribune clusters share a gossip pool, the one with the highest priority acts as the servers
+    /// of Consul's client agents.
+    ///
+    /// As `self`, pass the highest priority that any server of this cluster announces by gossip.
+    /// Otherwise a server that has just joined would not take over the priority that its cluster
+    /// already has.
     #[must_use]
     pub fn next(self, serving: ServingState, wall_ms: u64) -> Claim {
         let consul_can_elect = serving.policy.consul_quorum == ConsulQuorum::Electable;
         let earned = match serving.policy.mode {
-            // This cluster has stepped back and Consul's servers can elect a leader, so the agents
-            // use Consul again. This is the only case in which the result can be lower than `self`.
+            // This cluster hides from Consul's agents and refuses writes (`Withdrawn`), and
+            // Consul's own servers can elect a leader. The agents therefore use Consul's servers.
+            // Drop to the low priority `Reserved`, even if the cluster had a higher one. In all
+            // other cases, the priority never decreases.
             Some(Mode::Withdrawn) if consul_can_elect => return Claim::Reserved,
-            // `Withdrawn` is the mode in which a cluster waits to take over from Consul.
+            // In the mode `Withdrawn`, the cluster hides from Consul's agents while it waits to
+            // replace Consul's servers. A waiting cluster gets the priority `Reserved`, which ranks
+            // below that of any cluster that is ready to handle those agents' requests.
             Some(Mode::Withdrawn) => Claim::Reserved,
             _ if serving.is_offered && serving.has_consul_clients => Claim::Held(Reverse(wall_ms)),
-            // No mode was ever set, so no migration has begun.
+            // No migration from Consul has begun, because that would have set `policy.mode`. This
+            // server does not present itself to Consul's agents either, so the cluster gets the
+            // lowest priority.
             None if !serving.is_offered => Claim::None,
-            // `Standby` only pauses writes. Unlike `Withdrawn`, it does not hide the servers.
+            // The cluster is ready to handle requests from Consul's agents. That includes a cluster
+            // in `Standby`, which refuses writes but stays visible to those agents.
             None | Some(Mode::Serving | Mode::Standby) => Claim::Ready(Reverse(wall_ms)),
         };
         self.max(earned)
@@ -99,10 +113,11 @@ impl ClaimTag {
     /// which means that `member` is not a server with `serve_consul_agents`.
     pub fn of(member: &Member) -> Option<ClaimTag> {
         Some(match member.tags.get(SERVES_CONSUL)? {
-            // If several clusters compete to serve Consul's agents, the highest priority wins.
-            // Older versions of Tribune send "1" instead of a priority. If an older server already
-            // advertises itself to those agents, let it win, so that no second cluster serves them
-            // too.
+            // This gossip tag normally holds a priority, which decides which Tribune cluster acts
+            // as the servers of Consul's client agents. Older versions of Tribune set the tag to
+            // "1" instead. If a server with such a version already presents itself to those agents,
+            // give it the highest priority. Otherwise the agents could end up using two clusters at
+            // once.
             "1" if member.tags.get(ROLE) == Some(ROLE_SERVER) => ClaimTag {
                 claim: STRONGEST_CLAIM,
                 awaited: None,

@@ -31,12 +31,14 @@ pub struct OwnCluster {
     /// The cluster that this agent belonged to before it switched to the cluster `id`. The agent
     /// switches back as soon as a server of the previous cluster is alive again.
     earlier: Option<ClusterId>,
-    /// The number of servers in the agent's cluster, capped at three. The agent only switches to
-    /// another cluster that has at least this many live servers. The number is stored because,
-    /// after a restart, gossip does not tell the agent about servers that are down.
+    /// The number of servers in the agent's cluster, capped at three.
     ///
-    /// The number only falls when a server leaves gracefully, or when `replace` resets it. After a
-    /// switch back to `earlier`, it may therefore still be that of the other cluster.
+    /// If all of those servers are gone, the agent may move to a different cluster, but only to one
+    /// that has at least this many live servers. The number is stored because, after a restart,
+    /// gossip does not tell the agent about servers that are down.
+    ///
+    /// The number only decreases when a server leaves gracefully, or when the agent moves to a new
+    /// cluster. It is not reset if the agent later returns to its previous cluster.
     pub size: usize,
     /// The addresses of the servers that the agent uses.
     pub servers: BTreeSet<SocketAddr>,
@@ -156,15 +158,17 @@ impl OwnCluster {
                 .iter()
                 .any(|server| server.has_uuid_of(cluster))
         };
-        // Remember the cluster that the agent is leaving, so that the agent can return if its
-        // servers come back. On a second switch, keep the cluster from the first switch instead,
-        // unless the one being left still has a server in the pool.
+        // Store the cluster that the agent is leaving in `earlier`, so that the agent can return if
+        // that cluster's servers come back. If the agent has already moved from cluster A to B, and
+        // is moving on to C, `earlier` stays A. It becomes B only if the gossip pool still lists a
+        // server of B.
         if self.earlier.is_none() || self.id.is_some_and(is_still_in_pool) {
             self.earlier = self.id;
         }
         self.id = Some(successor);
-        // `update` counts the new servers. It does not switch back, because every live server
-        // belongs to `successor`.
+        // Reset the number of servers, so that `update` counts those of the new cluster. `update`
+        // would also move the agent back to its previous cluster if one of that cluster's servers
+        // were alive. That cannot happen here, because every live server belongs to `successor`.
         self.size = 0;
         self.update(members, datacenter);
     }
@@ -226,12 +230,15 @@ impl OwnCluster {
             // This server does not gossip a cluster id. Use it, since nothing shows that it belongs
             // to a different cluster.
             (_, ClusterTag::Unknown) => true,
-            // The agent has not chosen a cluster yet. The right one may be that of a live server
-            // whose older version of Tribune gossips no cluster id, so avoid all other servers for
-            // now.
+            // The agent has not chosen a cluster yet, and one live server runs an older version of
+            // Tribune that gossips no cluster id. The agent may belong to that old server's
+            // cluster, and cannot tell whether any other server does. So for now, use no server
+            // that has a `cluster` gossip tag.
             (None, _) if has_live_old_server => false,
-            // The agent has not chosen a cluster yet. Until it has seen the whole gossip pool, a
-            // server with data may belong to the wrong cluster, so use only empty servers.
+            // The gossip pool may contain several clusters, and the agent has not decided yet which
+            // one it belongs to. While the agent is still joining the pool, it may have seen only
+            // the servers of a cluster that it will not choose. So until it has joined, use only
+            // servers that belong to no cluster yet.
             (None, tag) => !self.is_joining || tag == ClusterTag::Empty,
             (Some(own_id), tag) => tag.cluster() == Some(own_id),
         };
@@ -254,8 +261,9 @@ impl OwnCluster {
 
 /// Updates the agent's cluster id, `own_id`, from the gossip tags of that cluster's servers.
 ///
-/// The id counts how often an operator has rebuilt the cluster from one server's data. Adopting the
-/// highest count makes the agent avoid servers that missed a rebuild and have outdated data.
+/// A `ClusterId` includes a counter, `recoveries`, which goes up whenever an operator rebuilds the
+/// cluster from one server's data. This returns the id with the highest counter, so that the agent
+/// avoids servers that missed a rebuild and have outdated data.
 ///
 /// Returns `None` if the cluster is gone for good, because it stored nothing on disk and none of
 /// its servers is left.
@@ -330,10 +338,12 @@ impl Replacement {
     ) -> bool {
         own_cluster.update(members, datacenter);
         let servers = pool_servers(members, datacenter);
-        // `joined_names` lists the agents that `retry_join` has reached, as evidence that a new
-        // cluster has replaced this agent's cluster. Discard that evidence while the agent's
-        // cluster has a live server. A listed server that has no cluster id yet may simply be
-        // joining the same cluster.
+        // The agent moves to a different cluster only if `retry_join` has reached one of that
+        // cluster's servers. `joined_names` records whom `retry_join` has reached.
+        //
+        // Clear that record while the agent's own cluster has a live server. Reaching a server at
+        // such a time does not show that the cluster was replaced: a server without a cluster id
+        // may simply be about to join the agent's own cluster.
         if own_cluster
             .id
             .is_some_and(|id| has_live_server(&servers, id))
@@ -373,8 +383,9 @@ struct PoolServer {
     status: PoolStatus,
     tag: ClusterTag,
     disk: DiskHealth,
-    /// True if the server runs a version that is too old to announce its cluster. Its tag is
-    /// `Unknown`, but so is that of a newer server whose cluster is still forming.
+    /// True if the server runs a version of Tribune that is too old to gossip its cluster id. The
+    /// field `tag` is not enough to tell, because it is also `ClusterTag::Unknown` for a newer
+    /// server whose cluster is still forming.
     is_old: bool,
 }
 

@@ -41,9 +41,9 @@ pub enum ClusterTag {
     /// The agent belongs to a cluster that is only a few minutes old and has no user data. Its
     /// servers may still discard that cluster, and join an existing one that they find in the pool.
     New(ClusterId),
-    /// The agent belongs to an established cluster, normally one that has user data or is more than
-    /// a few minutes old. Unlike with `New`, the servers never leave this cluster on their own to
-    /// join a different one.
+    /// The agent belongs to a cluster that is permanent: its servers will never discard it by
+    /// themselves in order to join a different cluster. A cluster usually becomes permanent once it
+    /// has user data or is more than a few minutes old.
     Of(ClusterId),
 }
 
@@ -155,8 +155,10 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
     let [own_name, other_name] = names;
     let own_cluster = ClusterTag::of(members.get(own_name)?).cluster()?;
     let other_cluster = ClusterTag::of(members.get(other_name)?).cluster()?;
-    // `recoveries` is left out. Client agents adopt the highest count by themselves, and servers
-    // settle a difference through their `Hello` messages.
+    // Compare only the clusters' UUIDs, and ignore `recoveries`, the number of times that an
+    // operator has rebuilt the cluster. A difference in that number is handled elsewhere. Client
+    // agents adopt the higher number by themselves, and servers deal with it when they exchange
+    // `Hello` messages.
     if own_cluster.id == other_cluster.id
         || will_join(members, own_cluster, other_cluster)
         || will_join(members, other_cluster, own_cluster)
@@ -170,19 +172,20 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
 /// an operator's help.
 fn will_join(members: &Members, cluster: ClusterId, other: ClusterId) -> bool {
     match live_server_tags(members, cluster).as_slice() {
-        // All servers of `cluster` are gone, so expect its client agents to move to the cluster
-        // `other`.
+        // `cluster` has no live server. Its client agents are expected to give up on it, and to
+        // become members of the cluster `other`.
         [] => true,
         // `cluster` is a single server that has just started and has no user data. That server will
-        // join `other`, provided that `other` is well established and both clusters store their
-        // data on disk.
+        // discard its cluster and join `other`, provided that `other` has user data or is more than
+        // a few minutes old. Both clusters must also store their data on disk.
         [ClusterTag::New(only)] if !only.is_temporary => is_established_on_disk(members, other),
         _ => false,
     }
 }
 
-/// True if a live server reports that `cluster` is here to stay: it stores its data on disk, and is
-/// past its first minutes or already has user data.
+/// True if a live server of `cluster` reports that the cluster stores its data on disk, and that it
+/// has user data or is more than a few minutes old. The servers of such a cluster never discard it
+/// to join another one.
 fn is_established_on_disk(members: &Members, cluster: ClusterId) -> bool {
     live_server_tags(members, cluster)
         .iter()
@@ -222,10 +225,11 @@ pub(crate) fn choose(
         .into_iter()
         .filter(|(_, tally)| tally.servers > 0)
         .max_by_key(|(cluster, tally)| {
-            // If a newly started, empty cluster finds an existing one, its servers may abandon it
-            // and join the existing one. So prefer a cluster that will last, even if it has fewer
-            // agents. The cluster id breaks any remaining tie, so that all agents choose the same
-            // cluster.
+            // Rank the clusters that an agent could join. A newly started cluster without data may
+            // soon disappear, because its servers discard it if they find an existing cluster. So a
+            // cluster that is unlikely to disappear (`will_last`) ranks higher, even if it has
+            // fewer agents. The cluster id breaks any remaining tie, so that all agents choose the
+            // same cluster.
             let will_last = tally.is_established || tally.servers >= SERVERS_USUAL;
             (
                 !cluster.is_temporary,

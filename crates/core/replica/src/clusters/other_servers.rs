@@ -24,12 +24,17 @@ pub struct OtherServers {
     /// has won that role, this is its id, and this server does not advertise itself to those
     /// agents.
     pub winner: Option<Uuid>,
-    /// If a different Tribune cluster has won the right to serve Consul's agents, these are the
-    /// names of its servers. If gossip lists none of them, the set holds that cluster's id instead.
+    /// Only one Tribune cluster in a gossip pool may act as the servers of Consul's client agents.
+    /// If that is a different cluster than this one, these are the names of its servers. If gossip
+    /// lists none of those servers, the set holds that cluster's id instead.
     pub preferred: BTreeSet<String>,
-    /// The id of another Tribune cluster that was serving Consul's agents before this server
-    /// restarted. It may only be down for a moment, so this server does not serve those agents in
-    /// its place. This becomes `None` once gossip lists one of its servers again.
+    /// The id of another Tribune cluster that Consul's client agents were using before this server
+    /// restarted.
+    ///
+    /// After a restart, gossip does not list servers that are down, so that cluster may be missing
+    /// from the pool only briefly. This server therefore does not present itself to Consul's agents
+    /// while this field is set. The field becomes `None` once gossip lists a server of that cluster
+    /// again.
     pub awaited: Option<Uuid>,
     /// This cluster's priority when several Tribune clusters compete to serve Consul's agents. If
     /// the servers of this cluster announce different priorities, the highest one counts.
@@ -38,8 +43,11 @@ pub struct OtherServers {
     /// has failed or left.
     pub lists_consul_server: bool,
     /// True if a server of this cluster has seen another cluster's servers in the gossip pool, and
-    /// says so with the tag [`MET_SERVERS`]. A new cluster may then have to refuse writes. A server
-    /// that has no cluster id yet is assumed to belong to this cluster.
+    /// says so with the tag [`MET_SERVERS`]. A server that has no cluster id yet is assumed to
+    /// belong to this cluster.
+    ///
+    /// If this cluster has only just started, its leader may respond by putting it in standby (a
+    /// mode that rejects writes), because the other cluster may hold the real data.
     pub were_met: bool,
 }
 
@@ -77,7 +85,10 @@ impl OtherServers {
             found.lists_consul_server |= Program::of(member).is_consul_server();
             let cluster_and_claim = cluster_and_claim_of(member);
             let is_awaited = cluster_and_claim.is_some_and(|(id, _)| found.awaited == Some(id));
-            // Even a server that has left ends the wait: gossip now tells what became of it.
+            // After a restart, this server waits for news of the cluster that Consul's agents were
+            // using before (`awaited`). Stop waiting as soon as gossip lists any server of that
+            // cluster. Even a server that has left counts, because gossip then shows what became of
+            // the cluster.
             if is_awaited {
                 found.awaited = None;
             }
@@ -93,8 +104,10 @@ impl OtherServers {
             }
         }
 
-        // This is `None` while gossip lists no server with this cluster's id and a claim. The
-        // cluster then takes no part in the ranking, and so cannot lose it.
+        // The clusters in `contenders` are compared by priority, and the highest one gets to act as
+        // the servers of Consul's client agents. Look up this cluster's priority. The result is
+        // `None` while no server gossips both this cluster's id and a priority. In that case, the
+        // comparison below does not make this cluster give way to another.
         let own_ranked_claim = own_cluster
             .and_then(|id| contenders.get(&id))
             .map(|contender| contender.claim);
@@ -109,41 +122,49 @@ impl OtherServers {
             found.winner = Some(id);
             found.preferred = strongest.servers;
         } else if let Some(id) = found.awaited {
-            // The cluster that served before this server restarted still counts as the winner.
-            // Gossip lists none of its servers, so its id stands in for their names.
+            // Before this server restarted, Consul's client agents were using the cluster `id`.
+            // Assume that they still do. `preferred` normally holds the names of that cluster's
+            // servers, but gossip lists none of them, so store the cluster's id there instead.
             found.winner = Some(id);
             found.preferred = [id.to_string()].into();
         }
         found
     }
 
-    /// True while the leader of this new cluster has yet to decide whether to refuse writes, after
-    /// another cluster's servers were seen in the gossip pool. In the meantime, no server may
-    /// advertise itself to Consul's agents.
+    /// True if this cluster is new, has seen another cluster's servers in the gossip pool, and its
+    /// leader has not decided yet whether to go into standby (a mode that rejects writes). Until
+    /// the leader has decided, no server may handle requests from Consul's agents, because they
+    /// could read an empty catalog and KV store.
     ///
-    /// This is always false if Consul's agents already use this cluster. Otherwise, adding a server
-    /// could leave them without servers.
+    /// This is always false if Consul's agents already use this cluster. A server that is added to
+    /// the cluster later may also report that it has seen other servers, and that must not cut
+    /// those agents off.
     pub fn is_undecided(&self, mode: Option<Mode>) -> bool {
-        // The leader records its decision by setting a mode.
+        // The leader of a new cluster decides whether the cluster accepts writes or goes into
+        // standby, and stores the result as `mode`. So `mode` is `None` until it has decided.
         let has_decided = mode.is_some();
         let has_met_other_servers = self.were_met;
         !has_decided && has_met_other_servers && self.own_claim == Claim::None
     }
 }
 
-/// Reads from a server's gossip tags its cluster id, and that cluster's priority for serving
-/// Consul's agents. Returns `None` if either is missing.
+/// Reads a server's cluster id and that cluster's `Claim` from the server's gossip tags. Returns
+/// `None` if either is missing.
+///
+/// A `Claim` is a priority. Of all Tribune clusters in the gossip pool, only the one with the
+/// highest priority may act as the servers of Consul's client agents.
 fn cluster_and_claim_of(member: &Member) -> Option<(Uuid, Claim)> {
     let tag = ClaimTag::of(member)?;
     Some((cluster_id_of(member)?, tag.claim))
 }
 
-/// True if this cluster must leave Consul's agents to a rival Tribune cluster. `own_claim` and
-/// `strongest_claim` are the priorities of this cluster and of the rival.
+/// Only one Tribune cluster in a gossip pool may act as the servers of Consul's client agents.
+/// Returns true if this cluster must not do so, because a rival cluster takes precedence.
+/// `own_claim` is this cluster's priority, and `strongest_claim` is the rival's.
 ///
-/// The rival already ranks first in the gossip pool, so it also wins if the priorities are equal.
-/// The exception is a tie at `Claim::Reserved` or below, where neither cluster is trying to serve
-/// those agents yet.
+/// The caller has already compared all clusters, including tie-breakers, and found that the rival
+/// comes first. So the result is true even if the priorities are equal. The exception is a tie at
+/// `Claim::Reserved` or below, where neither cluster wants to handle those agents' requests yet.
 fn must_yield(own_claim: Claim, strongest_claim: Claim) -> bool {
     let wants_to_serve = matches!(own_claim, Claim::Ready(_) | Claim::Held(_));
     strongest_claim > own_claim || wants_to_serve

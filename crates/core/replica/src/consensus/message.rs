@@ -176,7 +176,8 @@ impl RaftMessage {
         let body = match kind {
             MessageKind::Snapshot => MessageBody::SnapshotOffer(Box::new(SnapshotOffer {
                 raft,
-                // `ReplicatedLog::poll` fills these in.
+                // The current lock delays are not known here. `ReplicatedLog::poll` adds them
+                // before the message is sent.
                 lock_delays: Vec::new(),
             })),
             _ => MessageBody::Raft(raft),

@@ -93,20 +93,24 @@ pub(crate) struct Consensus {
     sent_entries: SentEntries,
     /// Messages to send once the `Ready` with this number is durable.
     after_sync: VecDeque<(u64, ServerMessage)>,
-    /// The term that is durable on the disk. `persisted` takes it from `in_flight_term`.
+    /// The newest Raft term that has been written and synced to the disk.
     durable_term: u64,
     /// The term in the batch that the disk is writing.
     in_flight_term: u64,
-    /// The next batch for the disk. Setting its `hard_state` only marks the batch as due, because
-    /// `start_batch` replaces that field with the newest term, vote and commit index.
+    /// The next batch to write to the disk.
+    ///
+    /// Setting the batch's `hard_state` to `Some` forces a write even if there are no new entries.
+    /// The value itself is not used: just before the write, `start_batch` replaces it with the
+    /// newest term, vote and commit index.
     pending: Batch,
     /// The number of the last `Ready` in the `pending` batch.
     pending_number: u64,
     /// The number of the last `Ready` in the batch that the disk is writing, or `None` if the disk
     /// is idle. `start_batch` takes it from `pending_number`.
     in_flight_number: Option<u64>,
-    /// The bytes of the entries that are not durable yet. An entry counts as proposed until the
-    /// next `poll`, then as pending until `start_batch`, and then as in flight until `persisted`.
+    /// The size of the log entries that are not on the disk yet. They are counted in three groups:
+    /// entries that were just proposed to Raft, entries that wait for the next disk write, and
+    /// entries that the disk is writing now.
     unsynced: UnsyncedBytes,
     ticks: u32,
     /// The number of ticks since the disk began to write the current batch.
@@ -357,8 +361,8 @@ impl Consensus {
     /// Restarts Raft with an empty log, as if it had just loaded a snapshot that ends at `index`
     /// and `term`.
     ///
-    /// This forgets both batches and the messages that wait for them, so callers must wait until
-    /// `is_writing` is false.
+    /// Call this only while `is_writing` is false. The restart forgets any disk write that is
+    /// queued or in progress, and drops the messages that were waiting for such a write to finish.
     fn rebuild(&mut self, members: Members, index: u64, term: u64) -> Result<(), Fatal> {
         let mut next = Consensus::new(ConsensusStart {
             id: self.node.raft.id,
@@ -599,7 +603,9 @@ impl Consensus {
     fn start_batch(&mut self) -> Batch {
         self.unsynced.in_flight_bytes = std::mem::take(&mut self.unsynced.pending_bytes);
         let mut batch = std::mem::take(&mut self.pending);
-        // `durable_hard_state` only converts to the disk's format. This batch makes it durable.
+        // Write the newest term, vote and commit index with this batch. Despite its name,
+        // `durable_hard_state` does not return what is already on the disk. It returns the current
+        // values, converted to the disk's format.
         batch.hard_state = Some(self.node.store().durable_hard_state());
         self.in_flight_number = Some(self.pending_number);
         self.in_flight_term = self.node.store().hard_state.get_term();

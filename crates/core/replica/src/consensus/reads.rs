@@ -92,7 +92,9 @@ impl Reads {
     /// Adds a read that waits for the quorum until `deadline`.
     pub fn add(&mut self, request: RequestId, query: Bytes, deadline: Duration) {
         let fits = self.queries_bytes + query.len() <= QUERIES_BYTES_MAX;
-        // An empty query marks a read that is never sent to the leader.
+        // The query is kept so that it can be forwarded to the leader if this server is far behind.
+        // If the stored queries already use too much memory, store an empty query instead. The read
+        // is then never forwarded, and has to wait until this server has caught up.
         let query = if fits { query } else { Bytes::new() };
         self.queries_bytes += query.len();
         self.new.push(UnconfirmedRead {
@@ -189,7 +191,8 @@ impl Reads {
             read.ask_at = now + QUERY_WAIT;
             requests.push(QueryRequest {
                 process: self.process,
-                // In a query, `number` is the id of one client's read, and not a batch number.
+                // Identify the query by the id of the client's read. The leader copies `number`
+                // into its response, which lets `receive` find the waiting read.
                 number: request.0,
                 at: *needed_index,
                 remaining_ms,

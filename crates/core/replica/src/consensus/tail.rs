@@ -118,11 +118,13 @@ impl Tail {
         self.entries.extend(entries);
     }
 
-    /// Frees memory by removing the oldest log entries, at most up to index `applied`.
+    /// Frees memory by removing the oldest log entries from memory. Entries after index `applied`
+    /// are never removed.
     ///
-    /// All followers have the entries up to index `replicated`, so those are removed down to
-    /// `TAIL_BYTES_MIN`. Later entries are removed only above a higher limit, which is highest
-    /// while a follower needs a snapshot. A single server keeps no applied entries.
+    /// All followers already have the entries up to index `replicated`, so those are removed as
+    /// soon as the entries in memory exceed `TAIL_BYTES_MIN`. A follower may still need later
+    /// entries, so they are removed only above `TAIL_BYTES_MAX`, or above `CATCH_UP_BYTES_MAX`
+    /// while a follower needs a snapshot. A cluster's only server keeps no applied entries at all.
     pub fn trim(&mut self, applied: u64, replicated: u64) {
         let is_only_server = self.members.only().is_some();
         let bytes_max = if is_only_server {

@@ -36,9 +36,11 @@ struct MetServer {
     /// date.
     hello: Hello,
     received_at: Duration,
-    /// The time at which this server began to drop the remote server's messages, because it seems
-    /// to belong to another cluster. This is reset whenever the remote server is asked to state its
-    /// cluster again.
+    /// This server drops the messages of a remote server whose last `Hello` message shows that it
+    /// is not in this cluster. That `Hello` may be outdated, so from time to time the remote server
+    /// is asked for a new one.
+    ///
+    /// This is the time at which the wait for the next such request began.
     ignored_since: Option<Duration>,
 }
 
@@ -46,8 +48,9 @@ impl MetServers {
     /// Stores the `Hello` message in which another server describes itself.
     pub fn meet(&mut self, hello: &Hello, now: Duration) {
         let id = hello.server.raft_id;
-        // Keep the timer running. Otherwise frequent `Hello` messages could put off asking for
-        // ever.
+        // While this server ignores another server's messages, it periodically asks that server for
+        // a new `Hello`. `ignored_since` is the timer for that, so carry it over. If each incoming
+        // `Hello` reset the timer, it might never expire.
         let ignored_since = self.by_id.get(&id).and_then(|met| met.ignored_since);
         self.by_id.insert(
             id,
@@ -79,8 +82,8 @@ impl MetServers {
         self.by_id.get(&id).map(|met| met.hello.server.level)
     }
 
-    /// Returns the cluster id that a server stated in its last `Hello` message. The id is nil if
-    /// the server had no cluster. `cluster_named_by` picks one id from several servers instead.
+    /// Returns the cluster id that the server with the Raft id `id` stated in its last `Hello`
+    /// message. The result is the nil UUID if that server had no cluster.
     pub fn named_cluster(&self, id: u64) -> Option<Uuid> {
         self.by_id.get(&id).map(|met| met.hello.cluster_id)
     }

@@ -45,13 +45,18 @@ pub(crate) struct Membership {
     /// The message in which this server describes itself to other servers. `None` in tests whose
     /// list of members is fixed.
     own_hello: Option<Hello>,
-    /// The recent `Hello` messages of the servers that may take part in this cluster, by Raft id.
-    /// They are the source of addresses and of new members.
+    /// The `Hello` messages (self-descriptions) that were recently received from servers that may
+    /// take part in this cluster, by Raft id. From these messages, this server learns the addresses
+    /// of the other servers, and which of them want to be added to the cluster.
     others: SortedMap<u64, Introduction>,
     /// The servers that were recently not allowed to join the cluster.
     pub refused: RefusedServers,
-    /// The last `Hello` message that each server sent directly. Unlike `others`, this includes
-    /// refused servers and does not expire, so it tells whose messages to ignore.
+    /// The last `Hello` message (self-description) received from each server. Unlike `others`, this
+    /// never expires, and includes servers that were not allowed to join.
+    ///
+    /// A `Hello` names its sender's cluster. This server uses that to recognize servers of other
+    /// clusters, and to ignore their Raft messages. A `Hello` that a third server has relayed is
+    /// not stored here.
     pub met: MetServers,
     /// Tracks which process may send messages under each Raft id. Two processes use the same id if
     /// a data directory was copied.
@@ -59,7 +64,8 @@ pub(crate) struct Membership {
     /// The reason that another server last gave for refusing to let this server into the cluster,
     /// if any.
     pub refused_by: Option<Refusal>,
-    /// When the cluster last reported that it refuses this server. `members::refused` sets it.
+    /// When this server was last told that it is not allowed to join the cluster. The reason is in
+    /// `refused_by`.
     pub refused_at: Duration,
     /// The membership facts, such as the servers to connect to, that were last passed to this
     /// server's I/O layer. They are kept so that only changes are passed on.
@@ -117,13 +123,14 @@ impl Membership {
     /// Records that a message from the server `id` was dropped, because that server seems to belong
     /// to another cluster.
     ///
-    /// Either side may have outdated information about the other. For example, an empty server
-    /// takes its cluster id from gossip, and that cluster may be gone. So from time to time, this
-    /// returns two `Hello` messages to send to that server:
+    /// This server's information about that server may be outdated, and so may that server's
+    /// information about this one. For example, a server without data takes its cluster id from
+    /// gossip, and that cluster may since have disappeared. So from time to time, this returns two
+    /// `Hello` messages to send to that server:
     ///
     /// - This server's current `Hello`.
-    /// - An echo of the last `Hello` from that server, which asks it to send a fresh one. A member
-    ///   that has a leader would not do so unasked.
+    /// - That server's own last `Hello`. A server that receives its own `Hello` replies with a
+    ///   fresh one. Without that prompt, a member that has a leader would not send one.
     pub fn ignore(&mut self, id: u64, now: Duration) -> Option<[Hello; 2]> {
         let own_hello = self.own_hello.as_ref()?;
         let their_hello = self.met.ignore(id, now)?;
@@ -171,15 +178,19 @@ impl Membership {
             .filter(|cluster| !cluster.is_nil())
     }
 
-    /// Returns the cluster id that this server should announce while its replicated state has none
-    /// yet. That is the leader's cluster id if it is known, and otherwise the id that this server
-    /// announced before.
+    /// Returns the cluster id that this server should put in its `Hello` messages while its
+    /// replicated state has no cluster id yet.
     ///
-    /// If the leader has not been heard from recently, the id must come from the leader or a voter.
-    /// This server's earlier id may be a wrong guess, and keeping it would make the server ignore
-    /// the next leader. Learners are not consulted, because they may have joined another cluster.
+    /// While the leader is alive, this is the id that the leader has stated. If that is unknown,
+    /// this server keeps the id that it used before.
+    ///
+    /// If the leader has been silent for a while, the result comes only from the stored `Hello`
+    /// messages of the leader and the voters. This server's own earlier id may be a wrong guess,
+    /// and keeping it would make this server ignore the next leader. Learners are not consulted,
+    /// because they may have joined another cluster.
     pub fn cluster_to_name(&self, leader: u64, members: &Members, now: Duration) -> Option<Uuid> {
-        // The voters are only asked to correct an id. With none to correct, announce none.
+        // Start with the leader's cluster id, or else with the one that this server has used so
+        // far. If neither is known, return `None` without looking at the ids of the voters.
         let presumed_cluster = self.announced_cluster(leader).or(self.own_cluster())?;
         if self.is_alive(leader, now) {
             return Some(presumed_cluster);
@@ -196,9 +207,12 @@ impl Membership {
             .others
             .get(&new)
             .map_or(Duration::ZERO, |other| other.first_received_at);
-        // The member counts as running if it has sent a message well after the new server appeared.
-        // It also counts as running if it has never sent one, because the member may be this
-        // server, which does not message itself.
+        // `member` is an existing server, and `new` is a joining server with the same name, address
+        // or node id. They are separate processes if `member` was still sending messages
+        // `BOTH_RUN_AFTER` after `new` first appeared.
+        //
+        // If no message from `member` was ever received, assume that it is running. It may be this
+        // very server, which sends no messages to itself.
         self.heard_at(member)
             .is_none_or(|heard_at| heard_at >= new_appeared_at + BOTH_RUN_AFTER)
     }
@@ -266,7 +280,8 @@ impl Membership {
         } else {
             system.cluster_id
         };
-        // In a `Hello`, `is_member` says that the server has any cluster, even one still forming.
+        // `is_member` is true as soon as this server has a list of Raft members, even if its
+        // cluster is still forming.
         let is_member = !members.is_empty();
 
         let has_same_candidates = own_hello.candidates.len() == candidates.len()
@@ -279,7 +294,9 @@ impl Membership {
             && own_hello.has_leader == has_leader
             && own_hello.is_member == is_member
             && has_same_candidates;
-        // An unchanged `Hello` is still due if the network layer has not been given it yet.
+        // Return `None` if there is nothing new to send. Even if this server's `Hello` message has
+        // not changed, it must be returned if it has never been passed to the network layer
+        // (`is_introduced` is false).
         if is_unchanged && self.published.is_introduced {
             return None;
         }
@@ -309,8 +326,9 @@ impl Membership {
         self.refused.expire(now);
 
         // The leader repeatedly sends this server an `InUse` refusal while another running server
-        // has the same name, address or node id. Once those messages stop, consider the conflict
-        // resolved. The other server may just have been this one before a restart.
+        // has the same name, address or node id. Once those refusals stop, consider the conflict
+        // resolved. There may never have been a second server: after a restart, the leader can
+        // mistake this server's previous process for one.
         let is_in_use = matches!(self.refused_by, Some(Refusal::InUse { .. }));
         if is_in_use && now >= self.refused_at + GONE_AFTER * 2 {
             self.refused_by = None;

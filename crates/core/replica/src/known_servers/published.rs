@@ -102,7 +102,9 @@ impl DriverState {
             learners: sorted_names(view, &members.learners),
         };
         let is_single_server = members.only().is_some();
-        // The names can still be unchanged: `have_names` also fails if a member has no row yet.
+        // Report the names of the cluster's members only if they differ from the last report. The
+        // check with `have_names` above does not settle that, because it also returns false if a
+        // member is not listed in the replicated state yet.
         let must_report = self.names != names && !is_single_server;
         self.names.clone_from(&names);
         must_report.then_some(names)

@@ -9,8 +9,9 @@ use super::{GONE_AFTER, OTHERS_MAX};
 use crate::foreign_servers::Refusal;
 use crate::message::{Hello, MessageBody};
 
-/// The operator is notified only once that a server was denied entry to the cluster. If that server
-/// makes no attempt for this long, it is forgotten, and its next attempt is reported again.
+/// When a server is not allowed to join the cluster, the operator is told about the first attempt,
+/// but not about repeated ones. If that server makes no attempt for this long, it is forgotten, and
+/// its next attempt is reported again.
 const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 /// The servers that were refused a short time ago.

@@ -46,7 +46,8 @@ impl AclTasks {
             self.has_built_ins = true;
             let mut settings = settings.clone();
             if ignores_initial_token(view, &settings) {
-                // `Anonymous` stands for no token, so none is created.
+                // Clear the configured initial management token, so that `AclCommand::missing`
+                // below does not create it. `Caller::Anonymous` is the value for "no token".
                 settings.initial_management = Caller::Anonymous;
             }
             commands = AclCommand::missing(tables, &settings, &admission.uuid().to_string());
@@ -54,8 +55,9 @@ impl AclTasks {
 
         if clock.now() >= self.expiry_due && tables.expired(clock.wall_ms).next().is_some() {
             self.expiry_due = clock.now() + EXPIRY_INTERVAL;
-            // An expired token is removed only once the cluster has run for its whole lifetime.
-            // That keeps a wrong wall clock from removing tokens early.
+            // The wall clock says that a token has expired, but that clock may be wrong. So a token
+            // is removed only if the cluster has also been running for at least the token's TTL
+            // since the token was created.
             if age::has_removable_tokens(view, clock.wall_ms) {
                 commands.push(AclCommand::RemoveExpired);
             }
@@ -107,11 +109,12 @@ impl AclTasks {
     }
 }
 
-/// True if the configured initial management token must be ignored. That is the case in a secondary
-/// datacenter that holds replicated ACLs, or that used to be the primary.
+/// True if the leader must not create the initial management token from its configuration. That is
+/// the case in a secondary datacenter that holds replicated ACLs, or that used to be the primary.
 ///
-/// The token may have been forgotten in an old configuration file. If it were created, and this
-/// datacenter later became the primary, it would grant full access in all datacenters.
+/// An operator may have left the token in an old configuration file by accident. If the leader
+/// created the token, and this datacenter later became the primary, the token would grant full
+/// access in all datacenters.
 fn ignores_initial_token(view: &View, settings: &AclSettings) -> bool {
     let replicates_acls = view.copies().streams().contains_key(&CopyScope::Access);
     let was_primary = view

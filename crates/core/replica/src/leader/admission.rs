@@ -141,8 +141,8 @@ impl Admission {
             Err(denial) => return AdmissionResult::Failed(denial.into()),
             // The permission check has already decided the outcome.
             Ok((_, Some(outcome))) => return AdmissionResult::Answer(outcome),
-            // The author is the accessor id of the caller's token. There is none if the caller is a
-            // server or ACLs are disabled.
+            // The log entry records who made the write, by the accessor id of the caller's ACL
+            // token. No author is recorded if the caller is a server, or if ACLs are disabled.
             Ok((Permissions::All, None)) => None,
             Ok((permissions, None)) => permissions.accessor().parse().ok(),
         };
@@ -158,14 +158,16 @@ impl Admission {
             return AdmissionResult::Answer(outcome);
         }
 
-        // In a transaction, this also marks the locks that the leader must refuse.
+        // Give new sessions and service instances their random ids. For a transaction, `add_ids`
+        // also checks each attempt to lock a key. If the lock must be refused, for example during a
+        // lock delay, it replaces that operation with `TxnOp::Refused`.
         self.add_ids(leader, &mut command);
         // A write can carry a note with the client's address and the reason for the change. Drop
         // the note if the cluster still uses an older log format that cannot store it.
         let can_store_note = level >= level::LEVEL_HISTORY;
         let note = note.filter(|_| can_store_note).unwrap_or_default();
-        // `source` says through which interface the write came. If no token identifies the author,
-        // the client's address is recorded in its place.
+        // `source` normally records through which interface the write came. If no ACL token
+        // identifies who made the write, store the client's IP address in `source` instead.
         let source = match note.address {
             Some(address) if author.is_none() => Source::Client(address),
             _ => source,

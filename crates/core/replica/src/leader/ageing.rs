@@ -9,9 +9,11 @@ use std::time::Duration;
 use tribune_state::system::SystemCommand;
 use tribune_state::{Command, View};
 
-/// A leader writes a no-op entry after it has been idle for this long. The cluster measures the age
-/// of data with a clock that only advances with log entries. The no-op ensures that this clock
-/// loses at most an hour in an election or a restart.
+/// A leader writes a no-op entry after it has been idle for this long.
+///
+/// The age of data is measured by the cluster's running time, which is added up from the timestamps
+/// of log entries. After an election or a restart, the time since the previous leader's last entry
+/// is not counted. The no-op entries keep that loss to at most an hour.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 /// How long an idle leader waits before it writes a no-op entry that is needed soon, for example to
 /// clear an expired lock delay. Any entry will do, so the wait gives an ordinary write the chance

@@ -28,7 +28,7 @@ pub(crate) struct ReportedTokens {
     /// Agents report to each new leader without being asked, so those first reports belong to round
     /// 0.
     round: u64,
-    /// The latest report of each agent, by lower-case node name.
+    /// The hashes of the ACL tokens that each agent last said it uses, by lower-case node name.
     latest: Cache<NodeName, TokenReport, TOKEN_REPORTS_BYTES_MAX>,
 }
 

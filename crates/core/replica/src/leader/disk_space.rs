@@ -99,15 +99,19 @@ fn frees_space(command: &Command) -> bool {
         Command::Txn(txn) => txn.ops.iter().all(op_frees_space),
         Command::Acl(command) => matches!(command, AclCommand::Delete(..)),
         Command::Backup(command) => matches!(command, BackupCommand::Cancel { .. }),
-        // A lower limit drops old values. `PurgeDeleted` needs no entry here: only the leader
-        // proposes it, and the leader's own commands skip this check.
+        // Both of these commands can free space in the history of keys: `Purge` erases old values,
+        // and `Limit` erases those that exceed a lowered limit.
+        //
+        // `HistoryCommand::PurgeDeleted` frees space too, but need not be listed. Only the leader
+        // proposes it, and the leader's own commands are never passed to this function.
         Command::History(command) => {
             matches!(
                 command,
                 HistoryCommand::Purge(_) | HistoryCommand::Limit(..)
             )
         }
-        // Stopping a rollout undoes its change of keys.
+        // A staged rollout delivers new key values to the nodes in steps. Stopping it discards
+        // those new values, so it counts as removing data.
         Command::Push(command) => matches!(command, PushCommand::Stop { .. }),
         Command::Prepared(command) => matches!(command, PreparedCommand::Delete(_)),
         Command::Entries(command) => command.put.is_empty(),

@@ -67,8 +67,8 @@ pub(crate) struct Leader {
     idle_log: IdleLog,
     /// Keeps this server registered in the catalog.
     registration: OwnRegistration,
-    /// True if the cluster accepted no writes at the last tick, whether because of its mode or
-    /// because of Consul's servers.
+    /// True if the cluster refused writes at the last tick. It does so while it is in standby, and
+    /// while the gossip pool has enough Consul servers to elect a leader of their own.
     refused_writes: bool,
 }
 
@@ -103,7 +103,10 @@ impl Leader {
         self.registration = OwnRegistration::new(context.now, config.own.clone());
         self.pool.begin(context.now);
         let mut commands = Vec::new();
-        // Label this leader's writes, so that other datacenters can tell them from lost ones.
+        // An election can lose writes of the previous leader, and their log indexes are then
+        // reused. So begin with an entry that gives this leader's part of the log a random id.
+        // Datacenters that replicate this one use that id to tell a lost write from a new write
+        // with the same index.
         if let Some(command) = self.writes.admission.begin_epoch(&view) {
             commands.push(command);
         }
@@ -138,7 +141,9 @@ impl Leader {
     pub fn tick(&mut self, context: LeaderContext<'_>) {
         self.writes.refuse_late(context.now);
         self.state.relays.expire(context.now);
-        // Stop tracking the new sessions whose log entries have been applied.
+        // The leader remembers each session whose creation is in the log but not applied yet, so
+        // that a client can already renew it. Forget the sessions whose creation has been applied
+        // since.
         self.state.sessions.forget_beginnings(context.apply.at());
         let disk_space = self.writes.disk_space();
         if disk_space.is_blocked() {
@@ -155,9 +160,17 @@ impl Leader {
         }
         self.refused_writes = !accepts_writes;
 
-        // Tasks that change what clients see need `accepts_writes`, except for this server's own
-        // registration. Tasks that only add data and can wait need `has_ample_space`. Cleaning up
-        // and watching a restore need neither.
+        // Collect the periodic commands that are due. Two conditions decide which kinds are
+        // allowed:
+        //
+        // - A command that changes data for clients, such as ending an expired session, is proposed
+        //   only while the cluster accepts writes. This server's own registration in the catalog is
+        //   exempt.
+        // - A command that only adds data, and that can wait, is proposed only while the disk has
+        //   ample space.
+        //
+        // Commands that clean up old data, or that cancel a stalled restore, are proposed
+        // regardless.
         let has_ample_space = disk_space == DiskSpace::Ample;
         let mut commands = Vec::new();
         if accepts_writes {
@@ -319,8 +332,9 @@ pub(crate) struct LeaderState {
     pub pushes: pushes::Pushes,
     /// Cancels a restore that stops making progress.
     restore: RestoreWatch,
-    /// The task that frees disk space when it is low, by erasing the stored old values of newly
-    /// deleted keys.
+    /// Frees space while the disk is nearly full. Tribune keeps a history of each key's old values,
+    /// so deleting a key normally frees nothing. While space is short, this task erases the history
+    /// of each key that gets deleted.
     deleted_keys: disk_space::DeletedKeys,
 }
 

@@ -49,8 +49,11 @@ pub struct PoolMember {
     pub certificate_end: Option<String>,
     pub program: Program,
     /// True if this agent is a server that saw another cluster's servers in the gossip pool while
-    /// its own cluster was forming. It announces this with the tag [`crate::agents::MET_SERVERS`],
-    /// so that its leader can make the new cluster refuse writes.
+    /// its own cluster was forming. It announces this with the tag [`crate::agents::MET_SERVERS`].
+    ///
+    /// The other cluster may already hold this datacenter's data. So the leader of the new cluster
+    /// reacts to the tag by refusing writes, which keeps the data from being split between two
+    /// clusters.
     pub has_met_servers: bool,
     /// True if the agent has the tag [`crate::agents::ASKS_FOR_STANDBY`]. A server that was started
     /// with `start_in_standby` sets it, to ask that its new cluster refuse writes for the time
@@ -70,7 +73,9 @@ pub enum PoolStatus {
 }
 
 impl PoolMember {
-    /// True if this member is a Consul server, or a server that has seen another cluster's servers.
+    /// True if this gossip member shows that the pool may contain a second cluster. Either the
+    /// member is a Consul server, or it is a Tribune server that reports having found servers of a
+    /// different cluster in the pool.
     fn is_sign_of_other_cluster(&self) -> bool {
         self.has_met_servers || self.program.is_consul_server()
     }
@@ -101,8 +106,9 @@ pub(crate) struct PoolNodes {
     members: PoolMembers,
     /// True once `members` is known to contain every member of the pool.
     pub is_complete: bool,
-    /// The lower-case names of the nodes to compare with the catalog. `queue_due_nodes` adds names
-    /// when one of three timers is due: `compare_at`, `early_compare_at` and `returning`.
+    /// The lower-case names of the nodes that are waiting to be checked. For each of them, the
+    /// leader compares the node's entry in the catalog with what gossip says about its agent, and
+    /// corrects the catalog if they differ.
     queue: BTreeSet<NodeName>,
     /// The next time at which all nodes are added to `queue`, so that the whole catalog is compared
     /// with the gossip pool.
@@ -161,22 +167,24 @@ impl PoolNodes {
         }
     }
 
-    /// Starts the reconciliation afresh, for example because this server has become the leader or
-    /// a backup has replaced the catalog.
+    /// Restarts the work of keeping the catalog's nodes in step with the gossip pool. Call this
+    /// when this server has become the leader, for example, or when a backup has replaced the
+    /// catalog.
     ///
-    /// `returning` is kept. Its entries only cause one more comparison of a node, which is
-    /// harmless.
+    /// The nodes that are already scheduled for a delayed check (`self.returning`) stay scheduled.
+    /// At worst, such a node is compared with the gossip pool once more than necessary.
     pub fn begin(&mut self, now: Duration) {
         self.queue = self.members.keys().cloned().collect_set();
         // A node that is missing from the gossip pool is normally marked as failed only after
-        // `COMPARE_INTERVAL`, because its agent may not have found this server yet. After a long
-        // downtime, check sooner. Other machines may have lost power too, and the catalog would
-        // still show them as healthy.
+        // `COMPARE_INTERVAL`, because its agent may not have found this server yet. If this server
+        // has been down for a long time, wait only for `RETURN_TIME`. Other machines may have lost
+        // power too, and the catalog would still show them as healthy.
         self.early_compare_at = self.may_have_stale_catalog.then_some(now + RETURN_TIME);
         self.may_have_stale_catalog = false;
         self.compare_at = now + COMPARE_INTERVAL;
-        // `tick` normally pauses until the leader's last proposal is applied. Reset that, because a
-        // proposal from an earlier term may have been lost.
+        // `tick` does nothing until the log has been applied up to `written_through`, the index of
+        // this leader's last proposal. Set that index to 0, because a proposal from an earlier term
+        // may have been lost, and `tick` must not wait for it.
         self.written_through = 0;
         self.is_datacenter_current = false;
     }
@@ -193,8 +201,8 @@ impl PoolNodes {
         DiskHealth::Good
     }
 
-    /// True if gossip shows `server` as alive. Returns false if its gossip tag says that it is
-    /// empty, as after a restart without its data directory.
+    /// True if gossip shows `server` as alive. Returns false if the server announces in a gossip
+    /// tag that it has no data, as happens when it is restarted with an empty data directory.
     pub fn is_alive_with_data(&self, view: &View, server: &ServerRow) -> bool {
         self.member(view, &server.name.folded())
             .is_some_and(|member| {
@@ -209,9 +217,12 @@ impl PoolNodes {
         &self.members
     }
 
-    /// True if another cluster may already hold this datacenter's data, so that a new cluster
-    /// should refuse writes. That is the case if the gossip pool lists a Consul server, or if a
-    /// server of `cluster` reports having seen another cluster's servers.
+    /// True if the gossip pool shows signs of a second cluster besides the one with the id
+    /// `cluster`. Either the pool lists a Consul server, or a server of `cluster` reports having
+    /// seen servers that belong elsewhere.
+    ///
+    /// The second cluster may already hold this datacenter's data. So if `cluster` has only just
+    /// started, it should refuse writes.
     pub fn has_met_servers(&self, cluster: uuid::Uuid) -> bool {
         self.standby_causes
             .iter()
@@ -261,8 +272,8 @@ impl PoolNodes {
     }
 
     /// Returns the gossip member with this lower-case name, if it belongs to this cluster. A new
-    /// server with an empty data directory only counts once it has been added to the cluster's list
-    /// of servers.
+    /// server with an empty data directory is not returned until it has been added to the cluster's
+    /// list of servers.
     fn member(&self, view: &View, name: &NodeName) -> Option<&PoolMember> {
         let member = self.members.get(name)?;
         let is_empty_server = member.is_server && member.cluster == ClusterTag::Empty;
@@ -294,9 +305,10 @@ impl PoolNodes {
             if agrees_with_pool {
                 continue;
             }
-            // Another id on a server's node may mean that the server was replaced, and that gossip
-            // still shows the old one. A server registers itself through Raft, which can be faster
-            // than gossip.
+            // If the catalog and gossip have different node ids for a server, the server may just
+            // have been replaced by a new one with the same name. The new server registers itself
+            // in the catalog through Raft, which can be faster than gossip. So the catalog may be
+            // right, and gossip outdated.
             let has_other_id = view
                 .catalog()
                 .node(&member.name)
@@ -352,9 +364,9 @@ impl PoolNodes {
         if self.early_compare_at.is_some_and(|at| at <= now) {
             self.early_compare_at = None;
             self.queue.extend(nodes_to_fail_early(view));
-            // Postpone the next comparison of all nodes with the gossip pool, because it
-            // deregisters failed nodes. If one of the nodes that were just queued is marked as
-            // failed, its agent then has `COMPARE_INTERVAL` to rejoin.
+            // The nodes queued above will be marked as failed if they are missing from the gossip
+            // pool. The periodic check of all nodes would then deregister them. Postpone that
+            // check, so that their agents have `COMPARE_INTERVAL` to rejoin.
             self.compare_at = now + COMPARE_INTERVAL;
         }
         if now >= self.compare_at {
@@ -381,9 +393,11 @@ impl PoolNodes {
 
 /// Returns the lower-case names of the healthy nodes that have no sessions.
 ///
-/// Shortly after a long outage, the leader marks these nodes as failed if their agents have not
-/// rejoined the gossip pool. For them, a false alarm does no lasting harm. Other nodes would lose
-/// their sessions, or be deregistered if they had already failed.
+/// Shortly after a long outage, the leader checks whether the agents of these nodes have rejoined
+/// the gossip pool, and marks the missing ones as failed. An agent may just be slow to rejoin, so
+/// the check is limited to nodes for which a false alarm does no lasting harm. If it covered a node
+/// with sessions, that node would lose them. If it covered a node that is already marked as failed,
+/// that node would be deregistered.
 fn nodes_to_fail_early(view: &View) -> Vec<NodeName> {
     let with_sessions = view
         .sessions()
@@ -468,9 +482,10 @@ fn register_member(member: &PoolMember, datacenter: &str, replaces_node: bool) -
         node: member.name.clone(),
         address: member.address.to_string(),
         datacenter: datacenter.to_owned(),
-        // A node with `meta: None` looks as if no agent has used it yet, so anyone with the shared
-        // `auto_encrypt.token` can obtain an ACL token for it. That must not be possible if the
-        // node replaces an existing one, so it then gets an empty map instead.
+        // A node's `meta` is `None` until an agent has registered the node itself. Until then,
+        // anyone who knows the shared `auto_encrypt.token` can obtain an ACL token for the node.
+        // That must not be possible for a node that replaces an existing one, so in that case set
+        // `meta` to an empty map.
         meta: replaces_node.then(Default::default),
         ..NodeRow::default()
     };

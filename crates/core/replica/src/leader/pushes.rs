@@ -30,9 +30,12 @@ pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum size of a node's report of the keys that it syncs to files and of the clients that
 /// watch keys. Agents keep their reports below this size.
 const REPORT_BYTES_MAX: usize = 512 << 10;
-/// The memory limit for the status reports of nodes that sync KV keys to files. As the limit
-/// approaches, the leader stores less of each new report. It first drops the list of clients that
-/// watch keys, and later keeps only the synced key prefixes.
+/// The memory limit for the status reports that the leader holds. In such a report, a node lists
+/// the key prefixes that it syncs to files, the status of each sync, and its clients that watch
+/// keys.
+///
+/// Above half of this limit, the leader stores new reports without the list of clients. Above three
+/// quarters, it stores only the key prefixes.
 const REPORTS_BYTES_MAX: usize = 64 << 20;
 /// The size at which a list with data of many nodes is cut off. It applies to a page of the nodes'
 /// sync statuses, and to a log entry that records which key prefixes each node syncs.
@@ -40,7 +43,9 @@ const PAGE_BYTES: usize = 256 << 10;
 /// If the leader's command to advance or stop a staged rollout has not taken effect after this
 /// time, the leader proposes it again.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
-/// The least time that the leader waits for a node that reports twice a second: two intervals.
+/// During a staged rollout of new key values, each node that has received the values must prove
+/// that it is still alive by sending a status report. If the nodes report twice a second, the
+/// leader waits at least this long for such a report before it stops the rollout.
 const QUICK_REPORT_WAIT: Duration = Duration::from_secs(1);
 
 /// While a staged rollout of new key values has reached at most this many nodes, those nodes report
@@ -48,8 +53,9 @@ const QUICK_REPORT_WAIT: Duration = Duration::from_secs(1);
 /// reports.
 const QUICK_NODES_MAX: usize = 500;
 
-/// The leader's in-memory data about distributing key changes to nodes: which versions each node
-/// has applied, and the timers of changes that are rolled out in steps.
+/// Agents can sync KV keys to local files. This is what the leader keeps in memory about that: how
+/// up to date each node's files are, and the timers of staged rollouts. A staged rollout delivers
+/// new key values to a few nodes first, and then to more in further steps.
 #[derive(Debug, Default)]
 pub struct Pushes {
     /// The latest status report of each node, by lower-case node name. A report says which version
@@ -78,7 +84,8 @@ struct StoredReport {
 #[derive(Clone, Copy, Debug)]
 struct StepTimes {
     began_at: Duration,
-    /// When the leader first saw that every node of this step had applied the new key values.
+    /// A staged rollout delivers new key values to more nodes in each step. This is when the leader
+    /// first saw that all nodes of the current step had applied the values.
     all_applied_at: Option<Duration>,
     /// When the leader last proposed a command to advance or abort the rollout (a change of keys
     /// that reaches the nodes in steps). The command is repeated if it does not take effect soon.
@@ -87,7 +94,8 @@ struct StepTimes {
 
 /// The leader's decision about the current step of a staged rollout of key changes.
 enum Verdict {
-    /// The rollout goes on to its next step.
+    /// The nodes that have received the new key values so far are fine, so the values may go to the
+    /// next group of nodes.
     Pass,
     /// Stop delivering the new key values to further nodes. The string gives the reason.
     Stop(String),
@@ -137,12 +145,14 @@ impl Pushes {
         state_has_prefixes && !must_prove_alive
     }
 
-    /// Returns a copy of a node's file sync report for the leader to store. If memory is getting
-    /// short, the copy omits the clients that watch keys. If it is nearly used up, only the synced
-    /// key prefixes remain.
+    /// Takes a node's status report about the KV keys that it syncs to files, and returns the part
+    /// that the leader has memory to store. If the stored reports use more than half of their
+    /// memory limit, the list of clients that watch keys is left out. Above three quarters, only
+    /// the synced key prefixes remain.
     ///
-    /// A report with only prefixes cannot show that the node has applied a rollout. It also differs
-    /// from the node's next full report, so `changed_at` then moves with each report.
+    /// Keeping only the prefixes has two drawbacks. The leader cannot see whether the node has
+    /// applied new key values. And each full report that arrives differs from the stored one, so
+    /// the node's status always looks as if it had just changed (`changed_at`).
     fn shortened(&self, report: &NodeReport) -> NodeReport {
         let mut kept = report.clone();
         if self.bytes > REPORTS_BYTES_MAX / 2 {
@@ -211,7 +221,8 @@ impl Pushes {
                 ..stored.with_age(now)
             };
             bytes += encoded_bytes(&failure);
-            // This list has no further pages, so its limit is that of a whole report.
+            // All failures are returned in one response, without pagination. So the size limit is
+            // `REPORT_BYTES_MAX`, which is higher than the limit for one page of a paginated list.
             if bytes > REPORT_BYTES_MAX {
                 break;
             }
@@ -291,11 +302,16 @@ impl Pushes {
         Some(PushCommand::Follow(nodes))
     }
 
-    /// Decides whether a staged rollout of key changes may go on to its next step. Returns `None`
-    /// while it is too early to tell.
+    /// Decides whether a staged rollout, which delivers new key values to more nodes in each step,
+    /// may go on to its next step. Returns `None` while it is too early to tell.
     ///
-    /// A step has three phases: the nodes apply the values, the hold time passes, and the nodes
-    /// report again. This records the end of the first phase in `times`.
+    /// Each step has three phases:
+    ///
+    /// 1. The step's nodes apply the new values. This function records in `times` when all have
+    ///    done so.
+    /// 2. The leader waits for the configured `hold` time, to see whether the values do harm.
+    /// 3. Each node that has the values sends another status report, to prove that it is still
+    ///    alive.
     fn judge(
         &self,
         now: Duration,
@@ -310,13 +326,16 @@ impl Pushes {
             return Some(Verdict::Stop(reason));
         }
 
-        // Every node in the current step of the rollout must apply the new key values before the
-        // timeout.
+        // A staged rollout delivers new key values to more nodes in each step. `followers` are the
+        // nodes that should have the values by now. Each of them must apply the values before
+        // `timeout` has passed.
         let followers = rollout.followers(view.catalog(), view.pushes());
         let timeout = Duration::from_millis(rollout.plan.timeout_ms);
         let hold = Duration::from_millis(rollout.plan.hold_ms);
-        // A node may fall behind again after all had applied the values. Its timeout then starts at
-        // the end of the hold time.
+        // The nodes have `timeout` to apply the new key values, normally counted from the start of
+        // this step of the rollout. Once all have applied them, the leader watches the nodes for
+        // the time `hold`. If a node reports after that point that it lacks the values again, its
+        // `timeout` is counted from the end of that watch.
         let timeout_start = match times.all_applied_at {
             Some(all_applied_at) => all_applied_at + hold,
             None => times.began_at,
@@ -341,9 +360,9 @@ impl Pushes {
             return Some(Verdict::Stop(reason));
         }
 
-        // A bad change of keys may have crashed a node, and gossip needs several seconds to notice
-        // that. So before the rollout continues, every node that received the change must send
-        // another status report after the observation period (`hold_end`).
+        // The new key values may have crashed a node, and gossip needs several seconds to notice
+        // that. So before the values go to more nodes, each node that already has them must prove
+        // that it is alive, by sending a status report after the time `hold_end`.
         let mut witnesses = rollout.witnesses.keys();
         let Some(silent) = witnesses.find(|node| !self.has_reported_since(node, hold_end)) else {
             return Some(Verdict::Pass);
@@ -368,8 +387,10 @@ impl Pushes {
         rollout: &Rollout,
         followers: &[Follower],
     ) -> Option<NodeProgress> {
-        // The last step writes the new values to the KV store. Before that, they have no index, and
-        // nodes identify them by the rollout's id.
+        // Determine which version of the keys the nodes should report. A staged rollout first sends
+        // the new values to some of the nodes, and writes them to the KV store only in its last
+        // step. After that write, nodes report the write's Raft index. Before it, they report the
+        // rollout's id.
         let goal = match rollout.written() {
             Some(index) => TargetVersion::Index(index),
             None => TargetVersion::Rollout(rollout.id),
@@ -430,9 +451,9 @@ fn prefixes(report: &NodeReport) -> BTreeSet<Key> {
         .collect_set()
 }
 
-/// True if the nodes that `rollout` has reached should send their status to the leader twice a
-/// second, instead of every `REPORT_INTERVAL`. They only do so while there are at most
-/// `QUICK_NODES_MAX` of them.
+/// True if the nodes that have received new key values from this staged rollout should send their
+/// status to the leader twice a second, instead of every `REPORT_INTERVAL`. They only do so while
+/// there are at most `QUICK_NODES_MAX` of them.
 fn has_quick_reports(rollout: &Rollout) -> bool {
     rollout.witnesses.len() <= QUICK_NODES_MAX
 }

@@ -45,8 +45,8 @@ impl OwnRegistration {
     /// If the node itself still exists, it is left unchanged, because this server's agent keeps it
     /// up to date.
     ///
-    /// Only the leader calls this. It looks for missing rows only, and then sends the whole
-    /// registration. `own_registration` also corrects changed fields.
+    /// Only the leader calls this function. It notices a service or check that is missing, but not
+    /// one whose fields were changed. To correct changed fields, use `own_registration`.
     pub fn tick(&mut self, now: Duration, view: &View) -> Option<Command> {
         if now < self.checked_at + CHECK_INTERVAL {
             return None;

@@ -14,8 +14,9 @@ use crate::request_types::SignalOutcome;
 use crate::request_types::relay::{RELAYED_BYTES_MAX, Relay, RelayedAnswer, RelayedRequest};
 
 /// The leader relays requests from clients to the agents of other nodes, and each client polls
-/// until its answer is ready. If a client stops polling for this long, its request is dropped.
-/// Otherwise the agent might run it long after the client has given up.
+/// until its answer is ready. If a client stops polling for this long, the leader drops its
+/// request. If the leader kept the request, the target node's agent might run it long after the
+/// client has given up.
 const UNASKED_TIME_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of read requests that can wait at the leader to be relayed to other nodes'
 /// agents. Write requests have a separate limit of the same size. Further requests are ignored,

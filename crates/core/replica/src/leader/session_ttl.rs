@@ -25,9 +25,12 @@ pub(crate) struct SessionTtl {
     deadlines: Deadlines<SessionId>,
     /// Sessions whose destruction has been proposed, and may already be in the log.
     ending: SortedSet<SessionId>,
-    /// Sessions that a pending write may invalidate, for example by deregistering their node, each
-    /// with the log index of that write. Until the write is applied, no other session may acquire
-    /// their locks.
+    /// The sessions that may be ended by a write that is in the log but not applied yet, such as
+    /// the deregistration of their node. The value is the log index of that write.
+    ///
+    /// Until the write is applied, the leader refuses other sessions' attempts to lock the keys
+    /// that these sessions hold. Such an attempt would be applied just after the key was released,
+    /// and so would bypass the lock delay.
     at_risk: SortedMap<SessionId, u64>,
     /// Sessions whose creation is in the log but may not be applied yet, each with the index of
     /// that log entry.
@@ -37,7 +40,9 @@ pub(crate) struct SessionTtl {
 impl SessionTtl {
     /// Restarts the TTL of a session. A session with a `ttl_ms` of 0 gets no deadline.
     ///
-    /// This also clears `is_ending`, so `renew_session` and `resume` test that first.
+    /// This also forgets that the session's destruction has been proposed. So check `is_ending`
+    /// before renewing a session with this function, or a session that is about to be destroyed
+    /// would look as if it had been renewed.
     pub fn arm(&mut self, now: Duration, id: SessionId, ttl_ms: u64) {
         self.ending.remove(&id);
         self.deadlines.remove(&id);
@@ -71,9 +76,12 @@ impl SessionTtl {
     /// applied.
     pub fn note_risk(&mut self, risk: SessionRisk, index: u64, applied: u64) {
         if risk.has_unknown_node_id {
-            // An earlier, unapplied write may give the unknown id to some node. This write would
-            // then rename that node, which ends its sessions. So every session that is still at
-            // risk stays at risk until this write is applied.
+            // The write at `index` registers a node id that is not in the catalog yet. An earlier
+            // write that is still unapplied may give that id to a different node. The write at
+            // `index` would then rename that node, which ends the node's sessions.
+            //
+            // It is not known which node that would be. So assume that the write at `index` may end
+            // any session that an earlier unapplied write may end.
             self.at_risk
                 .retain(|_, earlier_index| *earlier_index > applied);
             for earlier_index in self.at_risk.values_mut() {
@@ -89,8 +97,9 @@ impl SessionTtl {
         self.beginning.insert(id, index);
     }
 
-    /// Records that a session was destroyed before the log entry that creates it was applied.
-    /// `is_beginning` then returns false for it, so that it cannot be renewed.
+    /// Call this if a command that destroys a session is appended to the log while the command that
+    /// creates the session is still unapplied. The leader then stops treating the session as about
+    /// to be created, so that clients cannot renew it.
     pub fn cancel_beginning(&mut self, id: SessionId) {
         self.beginning.remove(&id);
     }

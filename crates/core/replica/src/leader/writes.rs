@@ -83,8 +83,9 @@ pub(crate) struct Writes {
     /// The writes that are queued, and those that are in the log but not applied yet.
     proposals: Proposals,
     disk_space: DiskSpace,
-    /// A leader that is short of disk space may expect another server to take over. Until this
-    /// deadline, it queues the writes that do not fit on its disk, instead of refusing them.
+    /// A leader that is short of disk space tries to hand the leadership to another server. Until
+    /// this time, it queues the writes that do not fit on its disk, so that the next leader can
+    /// carry them out. After this time, it refuses those writes.
     takeover_until: Duration,
     /// The pending writes that other servers have forwarded, by process id and sequence number. A
     /// resent copy of one is ignored. A write leaves the set when it is applied, answered or lost.
@@ -175,7 +176,8 @@ impl Writes {
         if !expects_takeover {
             space_check?;
         }
-        // The write has not been measured yet, so assume the largest size.
+        // If no other write is queued and the log has room, append this write at once. Its encoded
+        // size is not known yet, so ask for room for the largest possible entry.
         if has_space && self.proposals.queue_is_empty() && log_accepts(context, ENTRY_BYTES_MAX) {
             return self.admit_and_append(context, write);
         }
@@ -270,7 +272,9 @@ impl Writes {
                     });
                 }
                 let priority = Priority::of_write(&command, stamp.source);
-                // A write that skipped the queue has not been checked against this limit yet.
+                // Enforce the limit on the total size of the writes that are not applied yet.
+                // Queued writes were checked against it when they were queued, but a write can also
+                // get here directly.
                 if !self.proposals.has_room(bytes, priority) {
                     return Err(ClusterError::Overloaded);
                 }
@@ -291,9 +295,10 @@ impl Writes {
         caller: Caller,
     ) -> Result<(), ClusterError> {
         if self.has_clock_jumped_ahead {
-            // The wall clock has jumped ahead, which could make data expire early, because the age
-            // of data is measured from the timestamps of log entries. Append an empty entry to
-            // prevent that: the time across an empty entry is not counted.
+            // The wall clock has jumped ahead. That could make data expire early, because its age
+            // is measured by adding up the time between the timestamps of consecutive log entries.
+            // If an empty entry lies between two entries, the time between those two is not added.
+            // So append an empty entry here, which keeps the jump from being counted.
             let empty_entry = Vec::new();
             context
                 .consensus
@@ -324,9 +329,11 @@ impl Writes {
         Ok(())
     }
 
-    /// Answers the write whose entry has just been applied. A server that forwarded a write gets no
-    /// answer, because it recognises the write by its origin when it applies the entry itself.
-    /// Every forwarded write has an origin.
+    /// Answers the write whose log entry has just been applied.
+    ///
+    /// If a follower forwarded the write, no answer is sent. The entry of a forwarded write always
+    /// carries the write's unique id (its `Origin`), so the follower recognises the write when it
+    /// applies the entry itself.
     pub fn applied(&mut self, entry: &LogEntry, outcome: Outcome) {
         match self.proposals.take(entry.index, entry.term) {
             Some(LoggedWrite {
@@ -375,8 +382,11 @@ impl Writes {
         }
     }
 
-    /// Replies with `ClusterError::Unsaved` to every client whose write is already in the Raft log.
-    /// That error means that the disk cannot store the write at present, but that it may still be
+    /// Replies with `ClusterError::Unsaved` to every client whose write has been appended to the
+    /// Raft log in memory, but is not applied yet. This is used when the disk of a cluster's only
+    /// server cannot store the log.
+    ///
+    /// The error tells the client that the result is unknown: the write may still be committed and
     /// applied later.
     pub fn release_logged(&mut self) {
         for (requester, origin) in self.proposals.take_requesters() {
@@ -466,11 +476,12 @@ fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
         restored_through,
         ..
     } = *context.leader_state;
-    // Hold back new writes while either of these is not applied yet, because checking a write
-    // depends on them:
+    // The leader checks each new write against the applied state. So hold back new writes while the
+    // log has unapplied entries that could change the result of that check. There are two kinds:
     //
-    // - The first entries of a new leader, which may create the ACL token that the write uses.
-    // - The last entry of a restore, which may release locks and so start lock delays.
+    // - The entries that a leader writes right after its election. They may create the ACL token
+    //   that the new write uses.
+    // - The last entry of a restore. It may release locks, and so start lock delays.
     let awaits_own_entries = context.apply.at() < registered_through.max(restored_through);
     if consensus.is_handing_over() || awaits_own_entries {
         return false;
@@ -480,12 +491,17 @@ fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
     is_all_synced || unsynced_bytes + bytes <= UNSYNCED_BYTES_MAX
 }
 
-/// Updates the leader's in-memory data right after `command` was appended to the log, because later
-/// writes are checked before it is applied. The data covers whether the cluster accepts writes,
-/// where a restore ends, and which sessions are being created or may end.
+/// Records in the leader's memory what `command` is going to change. Call this right after
+/// appending `command` to the log.
+///
+/// The leader checks further writes before `command` has been applied, so the state alone would be
+/// outdated for those checks. This records whether `command` puts the cluster into or out of
+/// standby, whether it finishes a restore, and which sessions it creates or might destroy.
 fn note_for_admission(context: &mut WriteContext<'_>, command: &Command) {
     let stored_sessions = context.apply.view().sessions();
-    // Finishing a restore may end any session, so it must also reach the last arm below.
+    // Remember the log index at which a restore finishes. This is not an arm of the `match` below,
+    // because `Finish` must also reach the `_` arm there, which records that the restore may end
+    // any session.
     if let Command::Backup(BackupCommand::Finish { .. }) = command {
         context.leader_state.restored_through = context.consensus.last_index();
     }

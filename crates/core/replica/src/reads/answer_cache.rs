@@ -37,9 +37,11 @@ const LIST_BYTES_MIN: usize = 4 << 10;
 /// answers.
 const LIST_BYTES_MAX: usize = 4 << 20;
 
-/// The memory limit, in bytes, for the table of recently listed key prefixes. The answer cache uses
-/// that table to store only key lists that are read repeatedly. The limit allows one prefix for
-/// every list that fits into the cache.
+/// A list of keys is cached only if it is read twice without a change in between. To detect that,
+/// the cache remembers each recently listed key prefix with the index of its result.
+///
+/// This is the memory limit for those prefixes, in bytes. It allows one prefix for every list that
+/// fits into the cache.
 const PREFIXES_BYTES_MAX: usize = 1 << 20;
 
 /// An answer whose bytes count towards the size of the cache until it is dropped.
@@ -117,9 +119,11 @@ impl Drop for CountedAnswer {
     }
 }
 
-/// The cache of query results. `S` is the wrapper in which requests share a result, and may also
-/// hold encoded forms of it, such as JSON. The cache limits both the number of results and their
-/// total size. A cached result grows whenever an encoded form is added.
+/// The cache of query results. It limits both the number of results and their total size.
+///
+/// Each result is stored as an `Arc<S>`, which all requests for that result share. Besides the
+/// result, `S` may hold encoded forms of it, such as JSON. So a cached result can grow after it was
+/// inserted.
 #[derive(Debug)]
 pub struct AnswerCache<S> {
     pub(super) answers: Cache<(Query, PermissionsId), Arc<S>, ANSWERS_MAX>,
@@ -210,8 +214,9 @@ pub(super) fn answer<S: ServerAccess>(
     let key = (query.clone(), permissions.id());
     let (found, cache_size) =
         server.with_answers(|cache| (cache.find(&key, index), cache.size.clone()));
-    // A list of keys is reused only if it also holds the very rows that were just found. For other
-    // queries `computed` is `None`, and the equal index decides.
+    // `found` is a cached answer with the right index, which for most queries proves that it is up
+    // to date. For a list of keys, the current rows have already been looked up (`computed`), so
+    // also require that the cached answer has the same rows.
     let matches_computed = |cached: &Arc<S::Shared>| {
         let counted: &CountedAnswer = cached.as_ref().as_ref();
         computed
@@ -314,7 +319,8 @@ fn catalog_row_count(body: &CatalogBody) -> usize {
 /// The estimated size of a row in an answer: a pointer, its slot in a list, and spare capacity.
 const ROW_BYTES: usize = 32;
 
-/// The estimated size of a `NodeInfo` without its services and checks, in rows of `ROW_BYTES`.
+/// The estimated size of a `NodeInfo` without its services and checks, as a multiple of
+/// `ROW_BYTES`.
 const NODE_INFO_ROWS: usize = 2;
 
 /// The estimated size of a service name or key prefix in a map, including the map's overhead.

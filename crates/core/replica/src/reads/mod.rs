@@ -195,9 +195,10 @@ pub fn announce<S: ServerAccess>(
         // Get all waiting queries, with identical ones grouped together. Passing `Event::Reset`
         // does that, because this event affects every query.
         let groups = server.with_waiters(|waiters| waiters.affected(&[Event::Reset]));
-        // Check the permissions of the waiting queries against the newest state. `view` may already
-        // be outdated, and a query that has just arrived may have got its permissions from a later
-        // state.
+        // Find the waiting queries whose token's permissions have changed, and restart them. Check
+        // against the newest state, and not against `view`, which may already be outdated. A query
+        // that has just arrived may have got its permissions from a state newer than `view`, and
+        // would wrongly seem to have had them changed.
         let newest = server.view();
         let has_changed = |permissions| {
             !server
@@ -215,8 +216,10 @@ pub fn announce<S: ServerAccess>(
     }
 
     for group in server.with_waiters(|waiters| waiters.affected(&events)) {
-        // Only catalog queries have an index that is known without the answer. Any other query must
-        // be computed here to find out whether it is due.
+        // A blocking query is woken once the index of its result exceeds the index that its client
+        // has sent. For a catalog query with a filter, take that index from the catalog without
+        // running the query. Run any other query here, and pass its answer to all the waiting
+        // clients.
         let (index, answer) = match view.indexes(&group.query) {
             Some(indexes) if group.query.has_filter() => (indexes.change, None),
             _ => {

@@ -105,15 +105,18 @@ const SHARES_MAX: usize = 1 << 14;
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Shares<K> {
     by_holder: SortedMap<K, RateLimit>,
-    /// When `by_holder` was last cleared of the ACL tokens or addresses that have stopped sending
-    /// requests.
+    /// The last time at which idle clients were removed from `by_holder`, the map with one rate
+    /// limit for each ACL token or address.
     cleaned_at: Duration,
 }
 
 impl<K: Ord> Shares<K> {
-    /// Returns the bucket of `holder` (an ACL token or an address), refilled up to `now`. Its
-    /// rate is the rate of `whole` divided by the number of active holders. Returns `None` if too
-    /// many holders are active.
+    /// Returns the token bucket that limits one client, `holder` (an ACL token or an address),
+    /// refilled up to `now`.
+    ///
+    /// `whole` is the limit for all clients together. Its rate is divided equally among the clients
+    /// that have sent requests recently. Returns `None` if there are more than `SHARES_MAX` of
+    /// those.
     fn of(&mut self, holder: K, whole: &RateLimit, now: Duration) -> Option<&mut RateLimit> {
         if now >= self.cleaned_at + IDLE_TIME_MAX {
             self.cleaned_at = now;
@@ -149,9 +152,9 @@ type AccessorOrAddress = (Option<String>, Option<IpAddr>);
 struct FairLimit {
     /// The limit on all senders together.
     whole: RateLimit,
-    /// One bucket for each active ACL token. The request rate of `whole` is divided equally
-    /// among these buckets. A request without a known ACL token is counted under its address
-    /// instead.
+    /// One token bucket for each ACL token that was used recently. The overall request rate is
+    /// divided equally among these buckets. Requests without a known ACL token get one bucket for
+    /// each client IP address instead.
     by_token_or_address: Shares<AccessorOrAddress>,
     addresses: Shares<Option<IpAddr>>,
 }
@@ -180,8 +183,9 @@ impl FairLimit {
         let token_share = by_token_or_address.of(token_key, whole, now);
         let address_share = addresses.of(address, whole, now);
 
-        // The debt is capped, so that all senders together exceed the limit by at most half a
-        // burst.
+        // A client that has stayed within its fair share may send a request even if the overall
+        // token bucket, `whole`, is empty. The bucket's level then goes negative, but by no more
+        // than half of its capacity. That bounds how far all clients together can exceed the limit.
         let debt_max = match (&token_share, &address_share) {
             (Some(token), Some(address)) if may_borrow(whole, token, address) => whole.burst / 2.0,
             _ => NO_DEBT,
@@ -192,9 +196,10 @@ impl FairLimit {
             return false;
         }
 
-        // Also count the request in the buckets of its ACL token and of its address. An empty
-        // bucket here does not refuse the request. It only keeps the client's later requests from
-        // exceeding the overall limit.
+        // Also count the request in the token buckets of its ACL token and of its address. The
+        // request is allowed even if these buckets are empty. They are used only to decide whether
+        // a client has stayed within its fair share, and so may still send requests when the
+        // overall limit is used up.
         if let Some(share) = token_share {
             share.take(NO_DEBT);
         }
@@ -209,8 +214,9 @@ impl FairLimit {
 /// This keeps busy clients from locking out the others. The client qualifies if its ACL token and
 /// its address have each used less than an equal share of the limit.
 fn may_borrow(whole: &RateLimit, token_share: &RateLimit, address_share: &RateLimit) -> bool {
-    // A share's rate is the whole rate divided by the number of holders. So a lower rate means that
-    // there are other holders.
+    // The overall rate, `whole.per_s`, is divided equally among the active ACL tokens, and
+    // separately among the active addresses. So if this client's rate is lower than the overall
+    // rate, another token or address must be active too.
     let shares_with_other_tokens = token_share.per_s < whole.per_s;
     let shares_with_other_addresses = address_share.per_s < whole.per_s;
     if shares_with_other_tokens && token_share.available < 1.0 {
@@ -219,8 +225,9 @@ fn may_borrow(whole: &RateLimit, token_share: &RateLimit, address_share: &RateLi
     if shares_with_other_addresses && address_share.available < 1.0 {
         return false;
     }
-    // A client may exceed the overall rate limit only if other clients have helped to use it up.
-    // That requires another ACL token or another address to be active.
+    // The exception to the overall rate limit exists to protect a client from other, busier
+    // clients. If this is the only active ACL token and the only active address, the client has
+    // used up the limit all by itself, and gets no exception.
     shares_with_other_tokens || shares_with_other_addresses
 }
 

@@ -40,8 +40,10 @@ pub struct ReadRequest {
     read: Read,
     /// The caller's permissions, in the last state that was checked.
     permissions: Permissions,
-    /// False while an unknown ACL token may still be checked with the leader before the read is
-    /// denied. True once the leader has been asked, or if it might be unable to decode the query.
+    /// If a follower does not know the ACL token of a read, it normally asks the leader before it
+    /// denies the read, because the token may be very new. True if that step is to be skipped.
+    /// Either the leader has already been asked, or the leader may run a version that is too old to
+    /// decode the query.
     skips_token_recheck: bool,
     /// The log position of the newest state in which this read has looked for its answer.
     seen_at: LogIndex,
@@ -101,9 +103,13 @@ impl ReadRequest {
 
         match self.read.consistency {
             Consistency::Default if is_current => self.try_answer(server, &view),
-            // `caught_up` only says that this server has recovered from its start. It can fall
-            // behind again, if its disk is stuck or it lacks a write that it has confirmed to a
-            // client.
+            // Even a stale read goes to the leader if this server has fallen too far behind. That
+            // is the case if its disk stores no new entries. It is also the case if this server has
+            // passed the leader's result for a write on to a client, but has not applied that write
+            // itself yet.
+            //
+            // `caught_up` does not rule that out. It only says that this server has caught up once
+            // since it started.
             Consistency::Stale if role.caught_up && role.leader_has_newer(&view) => {
                 self.ask_leader(server, &view)
             }
@@ -124,7 +130,9 @@ impl ReadRequest {
     fn ask_leader<S: ServerAccess>(&mut self, server: &S, view: &View) -> ReadStep<S::Shared> {
         self.skips_token_recheck = true;
         let level = view.system().level.max(server.role().leader_level);
-        // `for_peer` may leave out the token if the leader's version cannot decode one.
+        // The caller's ACL token is normally sent to the leader along with the query. A leader
+        // whose version of Tribune predates ACLs could not decode a request with a token, so
+        // `for_peer` may replace the caller with an anonymous one.
         let caller = server.acl().for_peer(level, &self.read.caller);
         ReadStep::Confirm(encode_query(&self.query, &caller))
     }
@@ -154,9 +162,10 @@ impl ReadRequest {
             Err(error) => return ReadStep::Done(Err(error)),
         };
         match leader_answer {
-            // This server lags behind, so the leader has answered the blocking query for it. The
-            // answer is no newer than what the client already has, so wait on this server for a
-            // change. The lag delays changes, but the query misses none.
+            // This server lags behind, so it has forwarded the blocking query to the leader. The
+            // leader's answer is no newer than what the client already has, so the query must wait
+            // for a change. Let it wait on this server. Because of the lag, it may be woken late,
+            // but it will not miss a change.
             Some(answer)
                 if self
                     .blocking_wait()
@@ -164,8 +173,9 @@ impl ReadRequest {
             {
                 match authorize(server, &server.view(), &self.read.caller, &self.query) {
                     Ok(permissions) => self.permissions = permissions,
-                    // The leader has authorized the read, but this server's older state does not.
-                    // The query cannot wait here without permissions, so it ends early.
+                    // The leader has allowed the read, but this server's outdated state would deny
+                    // it. A query can wait on this server only if its permissions are known here.
+                    // So return the leader's answer at once, although it has nothing new.
                     Err(_) => {
                         return ReadStep::Done(Ok(Arc::new(CountedAnswer::from(answer).into())));
                     }
@@ -174,16 +184,20 @@ impl ReadRequest {
             }
             Some(answer) => ReadStep::Done(Ok(Arc::new(CountedAnswer::from(answer).into()))),
             None if is_stale => self.try_answer(server, &server.view()),
-            // A stuck server cannot catch up, so the read fails. The leader sends no answer if it
-            // denies the read, or if the answer is too long. Find out which it was.
+            // The read was forwarded to the leader, which sent no result. This server cannot answer
+            // the read either, because its disk stores no new entries, so the read fails.
+            //
+            // The leader sends no result if the caller lacks permission, or if the result is too
+            // long. Check the permissions here to find out which of the two errors to return.
             None if server.role().is_stuck() => {
                 let denial =
                     authorize(server, &server.view(), &self.read.caller, &self.query).err();
                 ReadStep::Done(Err(denial.map_or(ClusterError::AnswerTooLong, Into::into)))
             }
-            // The leader was asked to answer the query, but sent no result, so this server has to
-            // answer it. Request another confirmation of the read, this time without the query.
-            // That confirmation arrives only once this server's own state is new enough.
+            // The read was forwarded to the leader, which sent no result, so this server has to
+            // answer it from its own state. Ask the replica to prepare the consistent read again,
+            // but pass an empty query, so that the read cannot be forwarded. The replica then
+            // responds only once this server has caught up far enough.
             None => {
                 let no_query = Bytes::new();
                 ReadStep::Confirm(no_query)
@@ -215,8 +229,10 @@ impl ReadRequest {
         }
     }
 
-    /// Returns the log position of the newest state in which this read has looked for its answer.
-    /// The final answer can be newer than this position, because a blocking query may receive an
+    /// Returns the log position of this server's state at the last time that this read tried to
+    /// compute its answer.
+    ///
+    /// The final answer can come from a later position, because a blocking query may be handed an
     /// answer that another thread has computed (`Wakeup::Answer`).
     pub fn seen_at(&self) -> LogIndex {
         self.seen_at
@@ -303,8 +319,11 @@ impl ReadRequest {
     }
 
     /// Continues a blocking query after [`ReadStep::Wait`]. `wakeup` is `None` if the wait has
-    /// timed out. A query waits only once: unless `wakeup` brings the answer, the query is run
-    /// again as a non-blocking read, and its client can then send the next one.
+    /// timed out.
+    ///
+    /// If `wakeup` contains an answer, that answer is returned. Otherwise the query is run once
+    /// more as an ordinary, non-blocking read. It does not wait a second time, even if its result
+    /// is unchanged. A client that wants to keep watching sends a new blocking query.
     pub fn woken<S: ServerAccess>(
         &mut self,
         server: &S,
@@ -344,9 +363,11 @@ pub fn current_view<S: ServerAccess>(server: &S) -> Option<Arc<View>> {
     Some(view)
 }
 
-/// True if the query reads data in a format that the cluster has not enabled yet. A format is
-/// enabled only once every server supports it. For the mesh's queries this is false while the CA
-/// has no active root, as in a cluster that has only just formed.
+/// True if the query belongs to a feature, such as prepared queries, that the cluster has not
+/// enabled yet. A feature is enabled only once every server runs a version that supports it.
+///
+/// For queries about the service mesh, the result is always false while the cluster has no active
+/// CA root, as in a cluster that has only just formed.
 fn needs_higher_level(query: &Query, view: &View) -> bool {
     match query {
         Query::Prepared(_) => view.system().level < LEVEL_QUERIES,

@@ -236,19 +236,24 @@ impl<W> Waiters<W> {
     }
 
     /// Records that the blocking queries have been woken for the changes from
-    /// [`Waiters::take_unannounced`]. Until this is called, `published` cannot skip changes that no
-    /// query waits for.
+    /// [`Waiters::take_unannounced`].
+    ///
+    /// Always call this after waking them. `published` normally discards a state change that
+    /// affects no waiting query, but that optimization is off while earlier changes are being
+    /// processed.
     pub fn announced(&mut self) {
         self.is_announcing = false;
     }
 
     /// True if no query waits for these events, so that no thread needs to wake for them.
     fn ignores(&self, events: &[Event]) -> bool {
-        // An ACL change may alter the permissions of any query. `announce` checks those separately,
-        // so `affected_numbers` need not select every query for it.
+        // Two kinds of event can matter to any waiting query, whatever data it reads. `Reset` means
+        // that anything may have changed, and an ACL change may alter the permissions of any query.
+        // So never ignore those events.
         let concerns_all = |event: &Event| matches!(event, Event::Reset | Event::Acl { .. });
-        // Earlier changes that are still being processed can alter which data a waiting query
-        // depends on. Until they are done, there is no telling whether `events` affect a query.
+        // The set of data that a waiting query depends on is recomputed whenever a change affects
+        // the query. While earlier state changes are still queued or being processed, that set may
+        // be outdated. It then cannot be used to conclude that `events` affect no query.
         let topics_may_change = self.is_announcing || self.unannounced.is_some();
         if topics_may_change || events.len() > CHECKED_EVENTS_MAX || events.iter().any(concerns_all)
         {
@@ -295,9 +300,9 @@ impl<W> Waiters<W> {
             self.drop_group(affected.group);
             return due;
         }
-        // `group.topics` lists the data that the waiting queries depend on. Do not recompute it
-        // from `view` if it comes from a newer state, as it does for queries that have only just
-        // arrived.
+        // `group.topics` lists the data that these waiting queries depend on, and is recomputed
+        // from `view` below. Skip that if the list was computed from a state newer than `view`,
+        // which happens if the queries have only just arrived.
         if view.at() < group.topics_at {
             return due;
         }

@@ -102,7 +102,8 @@ fn is_healthy(
     // A follower is always silent between two heartbeats, so that interval is added to the limit.
     let silence_max = settings.last_contact_threshold + replica.clock.heartbeat_interval();
     let meets_contact_threshold = is_own || now.saturating_sub(contact_at) <= silence_max;
-    // The operator's threshold may be long, so the fixed limit of `is_responsive` applies too.
+    // An operator can set `last_contact_threshold`, the time for which a server may be silent, to a
+    // very high value. So also require `is_responsive`, which has a fixed time limit.
     is_responsive(replica, id, now)
         && meets_contact_threshold
         && replica
@@ -121,8 +122,10 @@ pub(super) fn has_good_disk(replica: &ReplicaState, id: u64) -> bool {
     row.is_none_or(|row| replica.leadership.tasks.pool.disk(row) == DiskHealth::Good)
 }
 
-/// True unless a server gossips that its disk is full, almost full or unwritable. This serves to
-/// choose a successor, so unlike `has_good_disk` it needs no case for this server.
+/// True unless the server `id` gossips that its disk is full, almost full or unwritable.
+///
+/// The leader uses this to choose another server to hand the leadership to. It is not meant for
+/// this server's own id, because it looks only at gossip and not at the local disk.
 pub(super) fn has_disk_space(replica: &ReplicaState, id: u64) -> bool {
     let disk = replica
         .log
@@ -235,7 +238,9 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
     // Do not enable a newer data format while a new cluster still waits for an expected server.
     // That server may run an older version that cannot read the format.
     let has_expected_servers = !added.is_empty() && server_count >= expected as usize;
-    // An elected server accepts writes only once its cluster has formed with all expected voters.
+    // The data format may be upgraded only if no further server is expected, since that server
+    // might be too old to read the new format. `role.is_leader` shows that none is expected: it
+    // becomes true only once the new cluster has all its expected voters.
     let accepts_writes = replica.role.is_leader;
     let knows_all_servers = accepts_writes || has_expected_servers;
     let Some(common) = common_level(replica, members, added) else {
@@ -245,9 +250,10 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
         return;
     }
 
-    // If this leader already accepts writes, switch to the new data format at once, because those
-    // writes will follow the upgrade entry in the log. A leader that does not accept writes yet can
-    // wait until that entry is applied.
+    // The command that is proposed below upgrades the cluster's data format. If this leader already
+    // accepts writes, let it use the new format at once, because all further writes come after that
+    // command in the log. A leader that accepts no writes yet has no use for the new format until
+    // the command is applied.
     if accepts_writes {
         replica.leadership.tasks.state.level = common;
     }
@@ -289,7 +295,8 @@ pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
         }
     }
     let settings = &replica.config.acl.settings;
-    // Like the tasks in `Leader::tick`, the ACL tasks pause while the log cannot be written.
+    // Create any missing built-in ACL objects, and remove expired tokens. Skip that while a disk
+    // problem keeps the log from being written.
     if settings.is_enabled && level(replica) >= LEVEL_ACL && !replica.disk_space().is_blocked() {
         let Leader { state, writes, .. } = &mut replica.leadership.tasks;
         commands.extend(

@@ -62,7 +62,10 @@ pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster
             is_joining: false,
         };
     }
-    // `is_joining` is about the gossip pool, and would hold back the `Hello` that names this id.
+    // This server has begun to join or form a cluster, but its state has no cluster id yet, so it
+    // takes the id from other servers. `is_joining` is false below because that flag refers to
+    // joining the gossip pool. Setting it would keep this server from sending the `Hello` messages
+    // that announce the id.
     let leader = replica.log.consensus.leader();
     let now = replica.clock.now();
     let id = replica.membership.cluster_to_name(leader, members, now);
@@ -97,9 +100,10 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
             ClusterTag::Of(cluster)
         };
     }
-    // This server has no cluster id. That alone does not mean that it has no cluster: the id is
-    // also missing while a cluster forms, and while a new member copies the data. In those cases,
-    // announce `Unknown` rather than `Empty`.
+    // This server's state has no cluster id. The server may still belong to a cluster: the id is
+    // also missing while a cluster forms, and while a new member waits for the leader's snapshot.
+    // In those cases, return `Unknown`, because `Empty` would tell other agents that this server
+    // has no cluster.
     if has_no_cluster(replica, members) {
         ClusterTag::Empty
     } else {
@@ -107,9 +111,11 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
     }
 }
 
-/// True if the cluster could be abandoned without loss: it has only just started, and contains no
-/// data of users. The data will be deleted, so every
-/// configuration entry must be one that was written automatically.
+/// True if this cluster has only just started, and contains nothing that a user has stored. If the
+/// server of such a cluster finds an existing cluster, it may delete its own state and join that
+/// one.
+///
+/// A configuration entry counts as stored by a user, unless the cluster created it automatically.
 fn is_disposable(replica: &ReplicaState) -> bool {
     if !is_young(replica) {
         return false;
@@ -136,12 +142,12 @@ fn is_young(replica: &ReplicaState) -> bool {
         .is_some_and(|root| bootstrap::is_young(root.not_before_s, clock.wall_ms, clock.now()))
 }
 
-/// Puts a new cluster in `Mode::Withdrawn`, the standby that also hides it from Consul's agents.
-/// The cluster then accepts no writes except restores.
+/// Puts a new cluster in `Mode::Withdrawn` if it should not be used yet. In that mode, the cluster
+/// accepts no writes except restores, and hides from Consul's agents.
 ///
-/// This happens if one of its servers was started with `start_in_standby`, or has seen servers of
-/// another cluster in the gossip pool. Those servers count even if they are down, because they hold
-/// the existing data and may come back.
+/// This is done if a server of the new cluster was started with `start_in_standby`, or has seen
+/// servers of another cluster in the gossip pool. The other cluster's servers count even if they
+/// are down, because they hold the existing data and may come back.
 pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     let tasks = &replica.leadership.tasks;
     let view = replica.log.view();
@@ -149,8 +155,10 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
         return;
     }
     let cluster = view.system().cluster_id;
-    // Next to another cluster, a young one stands by even if it has taken writes already. A mere
-    // request for standby never stops a cluster that is in use.
+    // Decide whether this cluster should stop accepting writes. If the gossip pool contains another
+    // cluster, stop if this cluster has no user data, or if it is only minutes old, even with user
+    // data. If the only reason is the setting `start_in_standby`, stop only if the cluster has no
+    // user data.
     let is_due = if tasks.pool.has_met_servers(cluster) {
         is_young(replica) || is_unused(replica)
     } else {
@@ -165,15 +173,17 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     }
 }
 
-/// True if no user seems to have stored anything in the cluster, so that it may enter standby.
+/// True if no user seems to have stored anything in the cluster. It is then harmless to put the
+/// cluster in standby, a mode that rejects writes.
 fn is_unused(replica: &ReplicaState) -> bool {
     let view = replica.log.view();
     let moving_server = None;
     if has_user_data(view, moving_server) {
         return false;
     }
-    // Configuration entries normally show that someone has used the cluster. In its first few
-    // minutes they do not, because they may come from the `config_entries.bootstrap` setting.
+    // A configuration entry normally shows that someone has used the cluster. But ignore
+    // configuration entries while the cluster is only a few minutes old, because the
+    // `config_entries.bootstrap` setting may have created them.
     is_young(replica) || view.entries().count() == 0
 }
 
@@ -270,11 +280,14 @@ pub(super) fn give_way(
 ) -> Result<(), Fatal> {
     let own_id = replica.config.id;
     let consensus = &replica.log.consensus;
-    // To join the other cluster, this server must discard its log. That is safe for a sole voter,
-    // because no other server relies on its entries or can add any.
+    // This server may give up its newly started cluster in order to join an existing one that it
+    // has found in the gossip pool. To do so, it must discard its Raft log. That is safe if it is
+    // the only voter, because then no other server relies on its log entries, and no other server
+    // can commit new ones.
     let is_sole_voter =
         members.voters == [own_id] && !members.is_changing() && consensus.is_elected();
-    // It is safe for a learner too, because a learner's log counts towards no majority.
+    // A learner (a Raft member without a vote) can also discard its log safely, because its log
+    // does not count towards any majority.
     let is_dispensable = is_sole_voter || members.learners.contains(&own_id);
     // Wait until the whole gossip pool is known before abandoning this cluster for another. The
     // first server that gossip finds may belong to an unrelated cluster, which this server must not
@@ -283,8 +296,8 @@ pub(super) fn give_way(
     let (ClusterTag::New(cluster), Some(hello)) = (tag, replica.membership.hello()) else {
         return Ok(());
     };
-    // Do not abandon this cluster while its log has unapplied entries. They may contain user data,
-    // which would be lost.
+    // A server that gives up its new cluster to join an existing one deletes all its data. Do not
+    // do that while the log has unapplied entries, because they may contain user data.
     let has_unapplied_entries = consensus.last_index() > replica.log.apply.at();
     if !decides || cluster.is_temporary || has_unapplied_entries {
         return Ok(());
@@ -300,9 +313,9 @@ pub(super) fn give_way(
     }
 }
 
-/// Stops this server if it is stuck in an unfinished attempt to form a cluster, while the other
-/// servers have formed one without it. They can only do so if there are more empty servers than
-/// `bootstrap_expect` requires.
+/// Stops this server if it is stuck in an unfinished attempt to form a cluster, while other servers
+/// have formed a cluster without it. That can happen if more new servers were started than
+/// `bootstrap_expect` requires, so that enough of them remain without this one.
 ///
 /// # Errors
 /// Returns `Fatal::GivesWay` if this server must stop, drop its data and join the other cluster.
@@ -320,9 +333,10 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
         && log.consensus.is_elected()
         && log.applied_own_term()
         && !has_learner_with_entries(replica, members);
-    // Unless this server is certainly alone, it may be a valid member of the other servers' cluster
-    // that merely lags behind. In that case, discard its data only if their leader has explicitly
-    // refused it with `Unformed`: its log is from an attempt that never became a cluster.
+    // If `is_forming_alone` is false, this server might be a valid member of the cluster that the
+    // other servers have formed, and merely lag behind. It must then keep its data, unless that
+    // cluster's leader has refused it with `Refusal::Unformed`. That refusal says that this
+    // server's log is left over from a failed attempt to form a different cluster.
     let has_live_leader =
         || log.follows() && membership.is_alive(log.consensus.leader(), replica.clock.now());
     let is_refused = membership.refused_by == Some(Refusal::Unformed) && !has_live_leader();

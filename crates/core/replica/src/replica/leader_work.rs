@@ -74,9 +74,9 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
                 number: message.number,
                 result,
             };
-            // The leader's version of Tribune cannot decode this request, so it is not sent. Pass
-            // the locally built error through the code that handles the leader's responses, so that
-            // the client gets it.
+            // The leader's version of Tribune could not decode this request, so do not send it.
+            // Instead, `response` above imitates a refusal from the leader. Process it like a real
+            // response, so that the client gets the error.
             let applied_at = replica.log.apply.at();
             if let Some(effect) = replica.requests.receive(now, applied_at, response) {
                 effects.push(effect);
@@ -117,8 +117,10 @@ fn refuse_unsupported(
             if command::may_write(leader_level, command).is_ok() {
                 return None;
             }
-            // Build the refusal as the leader would, from the level in the state. That level is at
-            // most `leader_level`, so this check fails too.
+            // The leader's version does not support this command. Build the error that the leader
+            // itself would return, by checking the command again, this time against the data format
+            // that the cluster has enabled. That format is never newer than the one that the leader
+            // supports, so this second check always yields an error.
             let refusal = command::may_write(replica.log.view().system().level, command).err()?;
             Some(Ok(LeaderAnswer::Write {
                 outcome: Outcome::Refused(refusal),
@@ -135,8 +137,9 @@ fn refuse_unsupported(
 
 /// Carries out a request from one of this server's own clients while this server is the leader.
 ///
-/// A request with an `origin` ends in one of two ways. `forwarding.end` marks it as answered, and
-/// ignores a client agent's origin. `forwarding.take_back` queues it for the next leader.
+/// `origin` is the unique id by which the cluster recognises a retry of the request. A request with
+/// such an id must later be passed to one of two functions: `forwarding.end` once it is answered,
+/// or `forwarding.take_back` if it has to be sent to the next leader instead.
 pub(super) fn carry_out(
     replica: &mut ReplicaState,
     request: RequestId,
@@ -202,13 +205,17 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
     let leads_in_term = replica.leads() && term == replica.role.term;
     let has_timed_out = remaining_ms == 0;
     if !leads_in_term || has_timed_out {
-        // The sender repeats the request until its deadline, and then fails it for its client.
+        // Drop the forwarded request without a response: it was meant for a different leader or
+        // term, or its deadline has passed. The forwarding server resends the request until the
+        // deadline, and then returns an error to its client.
         return;
     }
     match work {
         LeaderWork::Write(command, options) => {
-            // `process` is the random id of the process that numbered the write. That process will
-            // not repeat any of its writes up to the number `answered`.
+            // Build the unique id by which the cluster detects a retry of this write. `process`
+            // identifies the server or agent process that first received the write, and `number` is
+            // that process's sequence number for it. `answered` says that the process will not
+            // retry any write with a sequence number up to that value.
             let origin = Origin {
                 process,
                 sequence: number,
@@ -276,7 +283,9 @@ fn carry_out_signal(
         wall_ms: replica.clock.wall_ms,
     };
     Some(Ok(match signal {
-        // This `?` is the only source of `None`: the transfer has begun.
+        // `transfer::request` returns `None` if it has started to hand the leadership to another
+        // server. The `?` then makes this function return `None`, because only the next leader can
+        // report the outcome.
         Signal::TransferLeadership { term, to } => transfer::request(replica, *term, *to)?,
         // Renew no session while Consul servers may be in charge, as during a migration, because
         // they may give this cluster's locks to other clients. The error is `NoLeader` because
@@ -297,7 +306,9 @@ fn carry_out_signal(
         }
         Signal::Usage(accessor) => SignalOutcome::Usage(state.acl.usage(accessor)),
         Signal::Relay(relay) => state.relays.carry_out(replica.clock.now(), relay),
-        // The next three signals store and list the status of the nodes that sync keys to files.
+        // Agents can sync KV keys to local files. With `Signal::Report`, an agent tells the leader
+        // how up to date its files are. `Signal::Reports` and `Signal::Failures` below read those
+        // stored reports.
         Signal::Report(report) => {
             let is_settled = state
                 .pushes
@@ -305,9 +316,9 @@ fn carry_out_signal(
             if is_settled {
                 SignalOutcome::Done
             } else {
-                // An agent has reported the status of its file syncs, and should do so again soon.
-                // In the reply to `Signal::Report`, `NotFound` has that meaning and is not an
-                // error.
+                // The leader wants this agent to send its status report again soon, for example
+                // because the report could not be stored. `NotFound` is the reply that asks for
+                // that. It is not an error here.
                 SignalOutcome::NotFound
             }
         }
@@ -319,7 +330,8 @@ fn carry_out_signal(
             let next_page = None;
             SignalOutcome::Reports(state.pushes.failures(replica.clock.now()), next_page)
         }
-        // An agent tells which ACL tokens it uses.
+        // An agent sends the hashes of the ACL tokens that it uses. The leader stores them, so that
+        // restoring a backup does not delete those tokens.
         Signal::ReportTokens(node, tokens) => {
             state.tokens.keep(node, tokens);
             SignalOutcome::Done
@@ -339,7 +351,8 @@ fn carry_out_signal(
             state.tokens.ask();
             SignalOutcome::Done
         }
-        // A restore asks which ACL tokens are in use, and which agents have not told yet.
+        // Restoring a backup must not delete the ACL tokens that agents use. Return the tokens that
+        // the agents have reported to this leader, and the agents whose report is still missing.
         Signal::TokenReports => {
             let agents = replica.leadership.tasks.pool.agents(replica.log.view());
             SignalOutcome::TokenReports(state.tokens.reports(agents))

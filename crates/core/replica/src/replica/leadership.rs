@@ -48,8 +48,8 @@ pub(super) struct MemberHealth {
     /// after it has joined, or right after an election. The value is `None` if no message has
     /// arrived at all.
     pub answered_at: SortedMap<u64, Option<Duration>>,
-    /// When the leader last updated its record of unhealthy members. It does so only once per
-    /// `HEALTH_EVERY`, whereas good health is recorded at once.
+    /// When the leader last checked for members that have become unhealthy. That check runs only
+    /// once per `HEALTH_EVERY`. A member that becomes healthy is recorded without that delay.
     pub checked_at: Duration,
     /// The members whose failure has already been reported to the operator.
     pub failed: SortedSet<u64>,
@@ -68,8 +68,11 @@ impl MemberHealth {
         }
     }
 
-    /// Forgets the health and the response times of all members, because this server does not lead.
-    /// `members::report_failures` clears `failed` and `bad_disks`.
+    /// Forgets since when each member has been healthy, and when it last responded. Call this when
+    /// this server is not the leader.
+    ///
+    /// The sets `failed` and `bad_disks` are not touched here, because `members::report_failures`
+    /// clears them.
     pub fn forget(&mut self) {
         self.stable_since.clear();
         self.answered_at.clear();
@@ -93,8 +96,9 @@ pub(super) struct Transfer {
     /// later time without waiting for the lease to expire, so the lease is not renewed in this
     /// term.
     pub term: u64,
-    /// The term in which `takeover_until` was last set. Unlike `term`, it does not mean that a
-    /// server was asked to take over: this leader only began to wait for one.
+    /// The Raft term in which `takeover_until` was last set. That deadline limits how long a leader
+    /// that is short of disk space holds writes back. Remembering the term keeps the deadline from
+    /// being extended within one term.
     pub takeover_term: u64,
     /// A leader that is short of disk space tries to hand the leadership to another server. Until
     /// this deadline, it holds writes back instead of failing them. The deadline is set at most
@@ -103,8 +107,9 @@ pub(super) struct Transfer {
     /// How long each voter takes to store a log entry. This shows whether another server's disk is
     /// faster than the leader's.
     pub delays: WriteDelays,
-    /// A leader that is short of disk space needs a successor with a fast disk, and appends no-op
-    /// entries to measure the voters' write speed. This is the earliest time for the next
-    /// measurement.
+    /// A leader that is short of disk space tries to hand the leadership to another voter, but
+    /// never to one whose disk is too slow. If all candidates seemed too slow, the leader appends
+    /// no-op entries to measure their write speed again. This is the earliest time for the next
+    /// such measurement.
     pub probe_due: Duration,
 }

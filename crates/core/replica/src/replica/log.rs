@@ -70,7 +70,9 @@ impl ReplicatedLog {
         let mut lock_delays = LockDelays::saved(&store.view(), config.wall_ms);
         while let Some(entry) = entries.next_if(|entry| entry.index <= hard_state.commit) {
             let events = replay(&mut store, &entry)?;
-            // `changed` counts changes that are slow to replay, and `applied` counts log bytes.
+            // `compaction` decides when the next snapshot is due, based on how long the log takes
+            // to replay. Tell it about each replayed entry: `changed` counts the entry's changes,
+            // and `applied` below counts its bytes.
             let entry_count = 1;
             compaction.changed(entry_count, &events);
             let entry_age_ms = config.wall_ms.saturating_sub(store.stamp_ms());
@@ -113,7 +115,9 @@ impl ReplicatedLog {
 
         let mut apply = Apply::new(store);
         apply.lock_delays = lock_delays;
-        // Clients may have seen every entry on the disk, so reads wait until all are applied.
+        // Before this restart, the server may have applied all the entries that are on its disk,
+        // and shown their results to clients. Reads must not go back in time, so they wait until
+        // those entries have been applied again.
         apply.recovered_index = consensus.last_index();
         let snapshots = Snapshots::new(compaction);
         let disk = DiskWatch::default();
@@ -147,9 +151,12 @@ impl ReplicatedLog {
     /// Returns Raft's pending work: entries to store or apply, confirmed reads, and messages to
     /// send.
     ///
-    /// Two things are added to the messages. Heartbeats get a hash of the state, so that servers
-    /// can detect divergence. Messages that offer a snapshot get the lock delays as this server's
-    /// clock measures them, because a running server does not use those in the snapshot.
+    /// Two things are added to the messages:
+    ///
+    /// - A heartbeat gets a hash of the state, so that servers can detect divergence.
+    /// - A message that offers a snapshot gets the remaining time of each lock delay. The follower
+    ///   takes its lock delays from this message. Those stored in a snapshot are read only when a
+    ///   server starts.
     pub fn poll(&mut self, now: Duration) -> ConsensusOutput {
         let mut output = self.consensus.poll(self.apply.at());
         if output.messages.is_empty() {
@@ -181,7 +188,9 @@ impl ReplicatedLog {
             self.snapshots.compaction.applied(entry.data.len());
             if entry.kind == KIND_MEMBERS {
                 self.consensus.apply_members(&entry.data)?;
-                // With an older commit index on disk, a restart would bring back the old members.
+                // The cluster's membership has just changed, so write the current commit index to
+                // disk. A restart replays the log only up to the stored commit index, and would
+                // otherwise bring back the member list from before the change.
                 persist_commit(&mut self.consensus);
             }
         }
@@ -202,12 +211,13 @@ fn initial_members(config: &ReplicaConfig, stored_vote: u64) -> Members {
     }
 }
 
-/// Returns the time that `clock` would show after `entries` were applied. `clock` measures how long
-/// the cluster has been running. Even uncommitted entries count, because their timestamps prove
-/// that the time has passed.
+/// Returns the cluster's total running time, in milliseconds, as it would be after `entries` were
+/// applied. `clock` holds the running time so far, and advances with the timestamps of log entries.
+/// Even uncommitted entries count, because their timestamps prove that the time has passed.
 ///
-/// Counting stops at the first entry that is not a command, such as a new leader's empty entry,
-/// because `clock` pauses there: the stamps before and after it may come from different clocks.
+/// Counting stops at the first entry that is not a command, such as a new leader's empty entry. The
+/// timestamps before and after that entry may come from the wall clocks of different servers, so
+/// their difference cannot be trusted.
 fn running_ms_at_end_of_log(clock: &AgeClock, entries: &[LogEntry]) -> u64 {
     let last = entries
         .iter()

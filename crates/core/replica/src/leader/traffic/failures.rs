@@ -65,7 +65,10 @@ impl Failures {
         let shows_success = self.extend_streak(observation.counts);
         let errors = observation.counts.errors();
         if errors == 0 {
-            // After a success, the outage ends as soon as the next report of errors is overdue.
+            // A proxy has reported successful calls and no errors. If calls still count as failing
+            // (`self.outage`), end that period early. A proxy that still saw errors would report
+            // them within `repeats_within` of the last error, so the period need not last beyond
+            // that time.
             if shows_success && let Some(outage) = &mut self.outage {
                 let next_report_due_at = self.last_error_at + observation.repeats_within;
                 outage.until = outage.until.min(next_report_due_at);
@@ -78,11 +81,14 @@ impl Failures {
             return;
         }
 
-        // If the caller makes calls only rarely, let the outage last for twice the time between its
-        // errors. Otherwise the called service would seem to recover between two failed calls.
+        // Decide until when the calls between the two services count as failing. If the calling
+        // service makes calls only rarely, they count as failing for twice the time between the
+        // last two errors. Otherwise the called service would seem to recover between two failed
+        // calls.
         let streak_errors = self.streak.errors();
-        // Calls are rare if this report has few errors, and none succeeded since an earlier error.
-        // A streak that has just restarted has no earlier error.
+        // Assume that calls are rare if the proxy has reported only a few errors this time, and no
+        // call has succeeded since the error before those. `streak_errors` counts the errors since
+        // the last success, so it exceeds `errors` only if there was such an earlier error.
         let continues_streak = streak_errors > errors;
         let calls_are_rare = errors < BAD_CALLS_MIN && continues_streak;
         let keep_open_for = if calls_are_rare {
@@ -91,9 +97,10 @@ impl Failures {
             Duration::ZERO
         };
         let mut until = at.now + keep_open_for.max(observation.repeats_within);
-        // The proxies at both ends may report the same failed call. The second report looks like an
-        // error that closely follows the first, and so yields an earlier `until`. Keep the later
-        // time in that case.
+        // `until` is the time until which the calls count as failing. For rare calls, it depends on
+        // the gap between the last two errors. If the proxies at both ends report the same failed
+        // call, the second report looks like a new error after a very short gap, which would move
+        // `until` earlier. Keep the later time in that case.
         let is_repeated_report = streak_errors == streak_errors_before;
         if is_repeated_report && let Some(outage) = &self.outage {
             until = until.max(outage.until);
@@ -125,8 +132,9 @@ impl Failures {
             return true;
         }
         self.streak.add(reported);
-        // `streak` must count only consecutive errors. If its totals include a successful call
-        // after adding this report, restart it from this report alone.
+        // `self.streak` must count only calls that failed in a row. If a proxy has just reported
+        // errors, but the sum with the earlier counts includes a successful call, the run of errors
+        // was interrupted. Start a new run with only the counts that were just reported.
         if reported.errors() > 0 && has_success(self.streak) {
             self.streak = reported;
         }
@@ -135,8 +143,10 @@ impl Failures {
 
     /// True if enough of the `recent` calls have failed to start or extend an outage.
     fn is_outage(&self, recent: Counts) -> bool {
-        // `requests` prefers the called service's count. That count lags if the caller's proxy has
-        // reported first, which would overstate the share of errors.
+        // `requests` mostly relies on the number of calls that the called service's proxy has
+        // reported. That number is too low if only the caller's proxy has reported the newest calls
+        // so far, which would overstate the share of errors. So use the caller's number, `sent`, if
+        // it is higher.
         let calls = recent.requests().max(recent.sent);
         let errors = recent.errors();
         let fails_at_least = |percent| errors.saturating_mul(100) >= calls.saturating_mul(percent);
@@ -155,8 +165,8 @@ impl Failures {
             .map(|outage| outage.failing)
     }
 
-    /// True if the last failed call is so long ago that the recorded errors can be forgotten. An
-    /// outage usually ends much sooner; `current` tells whether one is going on.
+    /// True if the last failed call is so long ago that the recorded errors can be forgotten. To
+    /// find out whether calls count as failing right now, use `current` instead.
     pub fn is_over(&self, now: Duration) -> bool {
         now > self.last_error_at + PAUSE_MAX
     }

@@ -107,7 +107,9 @@ impl Traffic {
 
     /// Adds the calls that the reporting proxy has received from other services.
     fn add_received(&mut self, at: ClockReading, report: &CallReport, repeats_within: Duration) {
-        // This limits the number of tracked pairs. Callers beyond the limit are counted as `*`.
+        // The leader keeps statistics for a limited number of (caller, called service) pairs. Once
+        // `pairs_max` pairs are stored, the calls of further callers are counted together under the
+        // name `*`.
         let pairs_max = self.pairs.room_for(&report.service);
         for received in &report.received {
             let calls = &received.calls;
@@ -137,12 +139,16 @@ impl Traffic {
                 datacenter: sent.datacenter.clone(),
                 ..Pair::local(&sent.destination, &report.service)
             };
-            // `send` applies limits of its own, to pairs that only the caller has reported.
+            // Get the key under which to count the calls between these two services. No limit is
+            // passed here, because `send` itself limits how many (caller, called service) pairs are
+            // stored on the word of the caller's proxy alone.
             let pair = self.pairs.send(at.now, pair);
             let observation = Observation {
                 counts: Counts {
                     sent: sent.calls,
-                    // In `Counts`, `error_responses` is the destination's count of these errors.
+                    // These are the error responses as the caller's proxy counted them. They do not
+                    // go into `Counts::error_responses`, which holds the count from the called
+                    // service's proxy.
                     returned_errors: sent.error_responses,
                     unreached: sent.unreached,
                     unanswered: sent.unanswered,
@@ -192,9 +198,10 @@ impl Traffic {
             return;
         }
         let recent = self.recent.total(&pair).counts;
-        // Both the caller's proxy and the called service's proxy report error responses, but the
-        // latter knows more about their cause. So ignore the caller's report if it only repeats
-        // errors of that kind.
+        // When a service responds with an error, both the caller's proxy and the called service's
+        // proxy report it. The called service's proxy knows more about the cause. So if the
+        // caller's proxy reports nothing but error responses, and the called service's proxy has
+        // recently reported some too, do not let the caller's report update `self.failures`.
         let caller_saw_only_error_responses =
             counts.returned_errors == counts.errors() && counts.returned_errors > 0;
         let destination_reported_errors = recent.error_responses > 0;
@@ -240,7 +247,8 @@ impl Traffic {
             destination: pair.destination.clone(),
             datacenter: pair.datacenter.clone(),
             source: pair.source.clone(),
-            // True if the destination's proxy still lists this caller in its reports.
+            // True if the proxy of the service `destination` has recently told the leader that it
+            // gets calls from the service `source`.
             is_received: sighting.is_reported(at.now),
             was_allowed: sighting.was_allowed,
             minute: self.minute.total(pair).summary(),
@@ -257,9 +265,9 @@ impl Traffic {
         }
     }
 
-    /// Returns the wall time, in seconds, at which the recorded call history begins. That is about
-    /// an hour ago, or later if this server has led for less time or had to drop data to save
-    /// memory.
+    /// Returns the wall time, in seconds, since which the leader has statistics on the calls
+    /// between services. That is about an hour ago. It is later if this server has been the leader
+    /// for less than an hour, or had to drop old statistics to save memory.
     fn history_start_s(&self, at: ClockReading) -> u64 {
         let now_s = at.wall_s();
         let led_for_s = at.now.saturating_sub(self.leader_since).as_secs();

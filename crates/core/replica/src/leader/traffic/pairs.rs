@@ -19,15 +19,16 @@ const PAIRS_MAX: usize = 20_000;
 /// The maximum number of callers that are tracked for one service, so that a single service cannot
 /// use up `PAIRS_MAX`.
 pub(super) const CALLERS_MAX: usize = 2000;
-/// The limit on pairs when one with `*` as the caller is added. It exceeds `PAIRS_MAX`, because
-/// such pairs are needed just when that limit is reached.
+/// Once `PAIRS_MAX` (caller, called service) pairs are tracked, the calls from further callers of a
+/// service are counted together, under the pair (`*`, service). Those pairs need room too, so they
+/// may be added until the total reaches this higher limit.
 const PAIRS_WITH_WILDCARDS_MAX: usize = PAIRS_MAX + CALLERS_MAX;
 /// The maximum number of (caller, called service) pairs that are tracked although only the caller's
 /// proxy has reported them.
 const UNCONFIRMED_PAIRS_MAX: usize = 5000;
-/// The maximum number of called services to track for one caller, counting only those whose own
-/// proxies have not confirmed the calls. This keeps a single caller from using up
-/// `UNCONFIRMED_PAIRS_MAX`.
+/// Calls are normally reported by the called service's proxy, but sometimes only by the caller's
+/// proxy. For one caller, the leader tracks at most this many called services of the second kind.
+/// This keeps a single caller from using up `UNCONFIRMED_PAIRS_MAX`.
 pub(super) const DESTINATIONS_MAX: usize = 1000;
 pub(super) const NAME_BYTES_MAX: usize = 256;
 /// The leader forgets that one service calls another if the called service's proxy has not reported
@@ -86,8 +87,9 @@ impl Pair {
 pub(super) struct Pairs {
     /// The (caller, called service) pairs that the called service's proxy has reported.
     confirmed: Sightings,
-    /// The (caller, called service) pairs that the caller's proxy reported without confirmation
-    /// from the called service's proxy. They are grouped by the caller's name.
+    /// The (caller, called service) pairs whose calls were reported to the leader by the caller's
+    /// proxy, at a time when the called service's proxy had not reported any. They are grouped by
+    /// the caller's name.
     unconfirmed: SortedMap<String, Sightings>,
     /// The total number of entries in all inner maps of `unconfirmed`.
     unconfirmed_count: usize,
@@ -107,17 +109,20 @@ pub(super) struct Sighting {
 }
 
 impl Sighting {
-    /// True if the called service's proxy has recently confirmed to the leader that the calling
-    /// service is one of its callers.
+    /// For a service A that calls a service B, returns true if B's proxy has recently told the
+    /// leader that it gets calls from A.
     pub fn is_reported(self, now: Duration) -> bool {
         self.is_confirmed && now < self.reported_at + REMINDER_PAUSE_MAX
     }
 }
 
 impl Pairs {
-    /// Returns the size to which the `confirmed` map may grow while callers of the service
-    /// `destination` are added. This enforces both the overall limit and the limit on the callers
-    /// of one service. It scans those callers, so it is called once per report, not in `receive`.
+    /// Returns how many (caller, called service) pairs `self.confirmed` may hold in total while new
+    /// callers of the service `destination` are recorded. The result enforces both the overall
+    /// limit and the limit on the callers of one service.
+    ///
+    /// This function scans all known callers of `destination`. So call it once for a proxy's whole
+    /// list of callers, and pass the result to each call of `receive`.
     pub fn room_for(&self, destination: &str) -> usize {
         // Count the known callers of `destination`. The map is sorted by destination and then by
         // caller, so an empty caller name marks the start of their range.
@@ -144,8 +149,9 @@ impl Pairs {
     ) -> Arc<Pair> {
         if !self.can_receive(&pair, pairs_max) {
             pair.source = WILDCARD.to_owned();
-            // This caller cannot be tracked by name, so its calls are counted under `*`. If even
-            // that has no room, the called service also becomes `*`.
+            // The limit on tracked pairs of services has been reached, or a name is too long. So
+            // count these calls under the caller name `*`. If the pair (`*`, called service) cannot
+            // be stored either, count them under (`*`, `*`).
             if !self.can_receive(&pair, PAIRS_WITH_WILDCARDS_MAX) {
                 pair = Pair::of_wildcards();
             }
@@ -203,9 +209,10 @@ impl Pairs {
     /// when a proxy last reported it.
     pub fn select(&self, is_wanted: impl Fn(&Pair) -> bool) -> SortedMap<&Pair, Sighting> {
         let mut found = SortedMap::new();
-        // Both the caller's proxy and the called service's proxy may have reported the same pair of
-        // services. The called service's version is in `confirmed`, which is inserted last so that
-        // it wins.
+        // If the proxies at both ends have reported calls between two services, that pair of
+        // services can be in both `unconfirmed` and `confirmed`. Prefer the record in `confirmed`,
+        // which comes from the called service's proxy. It is inserted last, so it overwrites the
+        // caller's record.
         for (pair, sighting) in self.unconfirmed.values().flatten().chain(&self.confirmed) {
             if is_wanted(pair) {
                 found.insert(&**pair, *sighting);

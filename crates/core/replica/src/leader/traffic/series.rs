@@ -135,8 +135,9 @@ pub(super) struct Counts {
     pub received: u64,
     /// The calls that the destination counted as errors.
     pub error_responses: u64,
-    /// The failed calls that appear in both `error_responses` and `unanswered`. This happens if the
-    /// source had already given up when the error was sent, or saw the response break off.
+    /// The failed calls that are counted twice: in `error_responses` by the called service's proxy,
+    /// and in `unanswered` by the caller's proxy. This happens if the caller had already given up
+    /// when the error response was sent, or if it saw the response break off.
     pub late_errors: u64,
     /// The calls that the destination denied. They are not part of `received`.
     pub denied: u64,
@@ -146,7 +147,8 @@ pub(super) struct Counts {
     pub returned_errors: u64,
     /// The calls that the source attempted, but that never arrived at the destination.
     pub unreached: u64,
-    /// The calls that arrived, but for which the source got no complete response.
+    /// The calls that reached the called service, but for which the caller's proxy got no complete
+    /// response.
     pub unanswered: u64,
 }
 
@@ -166,10 +168,14 @@ impl Counts {
     /// destination. The source's count is used if the destination does not report, for example
     /// because it runs Envoy or is in another datacenter.
     pub fn requests(self) -> u64 {
-        // The source's report may come first, and prove that more calls arrived than `received`.
+        // `received` is the number of calls that the called service's proxy has reported, and may
+        // lag behind. If the caller's proxy has already reported a higher number of calls that
+        // arrived and then failed, use that number.
         let arrived = self.received.max(self.failed_at_source());
         let requests = arrived.saturating_add(self.unreached);
-        // Denied calls are shown separately, but they prove that the destination reports.
+        // Find out whether the called service's proxy reports its calls to the leader at all. Calls
+        // that it has denied are not included in this function's result, but they do show that it
+        // reports.
         let destination_reports = self.received > 0 || self.denied > 0;
         if destination_reports {
             requests
@@ -181,18 +187,22 @@ impl Counts {
     /// Returns the number of failed calls. A call counts once even if the proxies at both ends saw
     /// it fail.
     ///
-    /// Proxies of older Tribune versions do not say which failures both ends saw, so some may be
-    /// counted twice. To limit that, the called service is never charged with more errors than the
-    /// number of calls that reached it.
+    /// Proxies of older Tribune versions do not say which failures both ends saw, so some failures
+    /// may be counted twice. To reduce that error, the number of calls that failed after reaching
+    /// the called service is capped at the number of calls that reached it.
     pub fn errors(self) -> u64 {
-        // This caps the sum below, but never at less than either of the two counters in it.
+        // No more calls can have failed at the called service than have reached it. `received` may
+        // lag behind the true number, so raise this cap to `unanswered` or `error_responses` if one
+        // of those is higher.
         let errors_max = self.received.max(self.unanswered).max(self.error_responses);
         let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
         let failed_after_arrival = self
             .error_responses
             .saturating_add(only_unanswered)
             .min(errors_max);
-        // The source's count is the higher one if the destination has not reported its errors.
+        // If the called service's proxy has not reported its errors, the caller's proxy has counted
+        // more failed calls, so use the higher count. Then add the calls that never reached the
+        // called service.
         failed_after_arrival
             .max(self.failed_at_source())
             .saturating_add(self.unreached)
