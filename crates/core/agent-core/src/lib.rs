@@ -147,7 +147,8 @@ impl AgentCore {
     /// recent and restore them.
     pub fn may_write_heartbeat(&self) -> bool {
         // After a long stop or a reboot, the check results on disk are outdated. The agent's first
-        // save then rewrites the whole file without them, so one successful save is enough.
+        // write to disk replaces the whole file and leaves those results out. So the outdated
+        // results are gone as soon as one write has succeeded.
         let is_rewritten = self.state.journal.saved > 0;
         self.downtime == Downtime::Brief || is_rewritten
     }
@@ -196,7 +197,9 @@ impl AgentCore {
     /// True if the catalog write under way only retries items that were denied before, so that
     /// another denial need not be reported.
     pub fn is_repeating_denied(&self) -> bool {
-        // `repeated` holds the denied items that are being retried unchanged.
+        // When ACLs deny the catalog write of a service, a check or the node, the agent retries
+        // that write later. `repeated` lists the services, checks and node that are being retried
+        // in this way.
         self.state
             .sync
             .items_under_way()
@@ -262,8 +265,10 @@ impl AgentCore {
             Input::Tick | Input::Suspended(_) => {}
             Input::Request(id, request) => {
                 self.on_request(id, *request);
-                // The permissions that `authorize` has stored apply to only this request. They
-                // grant nothing here: they only choose the token that deregisters a removed item.
+                // `authorize` has stored the client's permissions in `of_request`, so that the
+                // agent can use the client's token to deregister things from the catalog. Reset the
+                // field, so that later deregistrations do not use that token. `Permissions::All`
+                // means "no token" here, and grants nothing.
                 self.state.tokens.of_request = Permissions::All;
             }
             Input::Probed(result) => run::on_result(&mut self.state, *result),
@@ -271,8 +276,10 @@ impl AgentCore {
             Input::Proposed(result) => self.on_proposed(result),
             Input::Catalog(snapshot) => {
                 anti_entropy::on_catalog(&mut self.state, &snapshot);
-                // `on_catalog` pauses the writes if another agent has this node's name. Otherwise,
-                // an agent that replaces a Consul agent takes its checks' statuses from `snapshot`.
+                // If the catalog shows that another agent has this node's name, the call above
+                // pauses our writes to the catalog. Clients must then not be kept waiting for those
+                // writes. If there is no pause, and this agent has just replaced a Consul agent,
+                // copy the statuses of its checks from the catalog.
                 let are_writes_paused = self.state.sync.is_held;
                 if are_writes_paused {
                     self.stop_waiting_for_catalog();
@@ -292,8 +299,10 @@ impl AgentCore {
             self.on_timer(at, timer);
         }
 
-        // The flushes come last, so that they write what the other calls have changed.
-        // `count_results` may end the pause of catalog writes that follows a takeover from Consul.
+        // The order of the following calls matters. The two `flush` calls write to the catalog and
+        // to disk, so they come last and include what the other calls have changed. For example, an
+        // agent that has replaced a Consul agent delays its catalog writes until its checks have
+        // run, and `count_results` ends that delay.
         listeners::assign_listeners(&mut self.state);
         run::start_waiting(&mut self.state);
         run::watch_for_suspend(&mut self.state);
@@ -398,7 +407,8 @@ impl AgentCore {
             Timer::FullSync => anti_entropy::on_full_sync(state),
             Timer::RetryDenied => catalog_tokens::on_retry_due(state),
             Timer::Persist => journal::save(state),
-            // After a takeover from Consul, stop waiting for the first results of the checks.
+            // An agent that has replaced a Consul agent delays its catalog writes until its checks
+            // have run once. The time limit for that delay has expired, so let the writes go ahead.
             Timer::FirstResults => inherit::complete(state),
         }
     }

@@ -249,8 +249,10 @@ pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origi
     if let Some(old) = old {
         service.inherit_tags(old);
     }
-    // Unlike a check, a service from a configuration file is saved too. The saved definition holds
-    // the tags adopted from the catalog, and shows at the next start whether the file has changed.
+    // Decide whether the service must be saved to disk. Even a service from a configuration file is
+    // saved, for the sake of `enable_tag_override`. After a restart, the agent needs the tags that
+    // it had copied from the catalog. It also compares the saved definition with the configuration
+    // file, to find out whether the operator has edited the tags.
     let is_already_saved = match origin {
         Origin::Request => false,
         Origin::File => old.is_some_and(|old| old.persisted == service.persisted),
@@ -318,7 +320,9 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
     // A check is "declared" if it comes from a configuration file.
     let was_declared = old.is_some_and(|old| old.is_declared);
     let is_declared_again = was_declared && origin == Origin::File;
-    // Warn if the check takes the id of another service's check, unless a reload merely moves it.
+    // Warn if this check replaces a check that has the same id but belongs to another service. Do
+    // not warn if both come from configuration files, because the operator has then just moved the
+    // check to another service.
     if let Some(old) = old
         && old.persisted.service != service_id
         && !is_declared_again
@@ -326,7 +330,9 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
         note_replaced(&mut state.effects, &id, &old.persisted.service, &service_id);
     }
 
-    // Only a check from the API needs its definition saved. The others can be read again.
+    // Save the check's definition to disk only if the check was registered through the API. Any
+    // other check came from a configuration file or from disk, and the agent will find it there
+    // again after a restart.
     match origin {
         Origin::Request => {
             let line = RegistrationLine::Check(&id, &ready.persisted);
@@ -340,8 +346,9 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
         Origin::File | Origin::Disk => {}
     }
 
-    // An eager check probes its service's own port rapidly while the service starts. It always
-    // begins anew, so that it runs at once after each registration.
+    // Find out whether the same check is already registered, in which case it can keep running. An
+    // "eager" check, which probes its service's port rapidly while the service starts, never counts
+    // as unchanged. It must be restarted, so that it runs immediately after each registration.
     let is_unchanged = old.is_some_and(|old| {
         old.plan == ready.plan && old.persisted.service == service_id && !old.is_eager()
     });
@@ -403,7 +410,8 @@ fn replace_check(state: &mut State, ready: ReadyCheck, restored: Option<&Persist
         .get(&id)
         .map(|old| (old.row.status.clone(), old.row.output.clone()));
     if replaced.is_some() {
-        // Remove the old check from memory only. The new one takes its place everywhere else.
+        // Remove the old check from memory. There is no need to remove it from disk or from the
+        // catalog, because the new check has the same id and overwrites it there.
         state.remove_check(&id);
     }
     let (status, output) = match (replaced, restored) {
@@ -495,8 +503,8 @@ fn resume_ttl(state: &mut State, id: &CheckId, restored: Option<PersistedState>)
     }
 }
 
-/// Removes a check, if it exists, from memory, from the journal and from the catalog. Its ACL token
-/// is kept for the write to the catalog.
+/// Removes a check, if it exists, from memory, from the agent's disk and from the catalog. The
+/// catalog is updated later, so this first remembers which ACL token to use for that update.
 pub(crate) fn drop_check(state: &mut State, id: &CheckId) {
     catalog_tokens::keep_token(state, Item::Check(id.clone()));
     if state.remove_check(id) {
@@ -538,7 +546,8 @@ pub(crate) fn ready_check(
     let target = registered.and_then(|service| service.target(&state.settings));
     let scope = CheckScope {
         target: target.as_deref(),
-        // The check may belong to a service, but it is not nested in the service's definition.
+        // This check is registered on its own, not inside a service's definition. The API therefore
+        // shows an omitted interval or timeout as zero, rather than as an empty string.
         within_service: false,
     };
     let is_service_unknown = !service.is_empty() && registered.is_none();
@@ -569,8 +578,9 @@ pub(crate) fn ready_check(
 
 /// Deregisters a service, its checks and its sidecar.
 pub(crate) fn remove_service(state: &mut State, id: &ServiceId) -> Result<(), RequestError> {
-    // The choice of a check's token depends on its service, so choose while the service exists.
-    // `drop_check` chooses again below, but does not replace a token that is already kept.
+    // The service and its checks are deregistered from the catalog later, so remember now which ACL
+    // tokens to use for that. A check's token can depend on its service, so this must happen before
+    // the service is removed. `drop_check` below does not overwrite the tokens remembered here.
     if state.services.contains_key(id) {
         catalog_tokens::keep_token(state, Item::Service(id.clone()));
         for check in state.checks.of_service(id) {
@@ -595,7 +605,8 @@ pub(crate) fn remove_service(state: &mut State, id: &ServiceId) -> Result<(), Re
     Ok(())
 }
 
-/// Deregisters a check for a request. Unlike `drop_check`, fails if there is no such check.
+/// Deregisters a check because a client has asked for it. Unlike `drop_check`, this returns an
+/// error if the check does not exist.
 pub(crate) fn remove_check(state: &mut State, id: &CheckId) -> Result<(), RequestError> {
     if !state.checks.by_id().contains_key(id) {
         return Err(RequestError::NotFound(messages::unknown_check_id(

@@ -65,8 +65,10 @@ pub(crate) fn restore(
 
 fn restore_service(state: &mut State, persisted: PersistedService) {
     let mut service = Service::new(persisted, &state.settings);
-    // The saved tags are not new. If a configuration file changes them, `declare` replaces this
-    // service with one whose tags count as new.
+    // `has_new_tags` would make the agent overwrite the service's tags in the catalog, even with
+    // `enable_tag_override`. A mere restart must not cause that, so clear the flag. If the tags in
+    // a configuration file have changed, `declare` later replaces this service with one that has
+    // the flag set.
     service.has_new_tags = false;
     register::put_service(state, service, Origin::Disk);
 }
@@ -74,8 +76,9 @@ fn restore_service(state: &mut State, persisted: PersistedService) {
 /// Restores a check, unless it is no longer valid.
 fn restore_check(state: &mut State, id: CheckId, persisted: PersistedCheck) {
     if state.checks.get(&id).is_some_and(|check| check.is_declared) {
-        // A configuration file defines a check with the same id, so remove the saved definition
-        // from disk. That also removes the saved status, which must therefore be written again.
+        // The check that was saved on disk has the same id as a check in a configuration file. The
+        // configuration file wins, so delete the saved check. Deleting it also deletes the status
+        // saved under that id, so save the status again for the check that remains.
         state.journal.put(&Line::CheckGone(id.clone()));
         state.journal.put_state(&id);
         return;

@@ -21,8 +21,9 @@ pub struct Settings {
     pub scripts: Scripts,
     /// The limits on how many probes (runs of health checks) run at a time.
     pub probes_max: ProbesMax,
-    /// The settings for flap damping, which holds a check at its worse status while it keeps
-    /// changing. `None` disables flap damping.
+    /// The settings for flap damping. When a check keeps switching between statuses, such as
+    /// passing and critical, the agent reports the worse status until the check is stable again.
+    /// `None` disables flap damping.
     pub flap: Option<FlapSettings>,
     /// The maximum size of a check's output. A check may set a lower limit.
     pub check_output_bytes_max: usize,

@@ -122,8 +122,9 @@ impl State {
             id.clone(),
             check.map(|check| check.row.clone()),
         ));
-        // Alias checks that mirror this check's service must be recomputed. If the check was
-        // removed, `service` is `None`, but `CheckTable::remove` has already requested that.
+        // Alias checks may mirror the health of this check's service, so mark them for
+        // recomputation. If the check has been removed, `service` is `None`. In that case,
+        // `CheckTable::remove` has already marked the alias checks.
         if let Some(service) = service {
             self.checks.aliases.due.insert(service);
         }

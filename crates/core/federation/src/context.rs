@@ -24,8 +24,9 @@ pub struct Settings {
     pub primary: String,
     pub has_acl: bool,
     pub has_mesh: bool,
-    /// The value of `acl.enable_token_replication`. `ServerContext::lacks_tokens` gives the value
-    /// that is in effect.
+    /// The value of `acl.enable_token_replication` in this server's configuration. The Raft state
+    /// can override it, so call `ServerContext::lacks_tokens` to find out whether token replication
+    /// is actually off.
     pub has_all_tokens: bool,
     pub replication_token: Caller,
     pub initial_management: Caller,
@@ -54,8 +55,8 @@ impl<'a> ServerContext<'a> {
         &self.settings.datacenter
     }
 
-    /// Returns the name of the primary datacenter. The stored record overrides this server's
-    /// setting, which counts only until there is a record.
+    /// Returns the name of the primary datacenter. The name is read from the Raft state. If the
+    /// Raft state does not name a primary yet, this server's `primary_datacenter` setting is used.
     pub fn primary(self) -> &'a str {
         self.view
             .copies()
@@ -97,7 +98,9 @@ impl<'a> ServerContext<'a> {
 
     /// Returns true if token replication is off. This datacenter then stores a global token only
     /// after a client has used that token here.
-    /// The stored stream overrides this server's setting.
+    ///
+    /// Once ACL replication has been set up, the answer comes from the Raft state. Until then, it
+    /// comes from this server's `acl.enable_token_replication` setting.
     pub fn lacks_tokens(self) -> bool {
         match self.view.copies().streams().get(&CopyScope::Access) {
             Some(stream) => stream.settings.lacks_tokens,
@@ -111,7 +114,9 @@ impl<'a> ServerContext<'a> {
         if self.lacks_tokens() {
             return true;
         }
-        // A former primary had all tokens, whatever it skipped before it became the primary.
+        // Token replication is on, but tokens may still be missing from a time when it was off.
+        // Ignore that if this datacenter has been the primary, because a primary has all global
+        // tokens by definition.
         !self.was_primary() && self.view.copies().has_skipped_tokens()
     }
 
@@ -120,7 +125,9 @@ impl<'a> ServerContext<'a> {
     pub fn ignored_setting(self) -> Option<String> {
         let ownership = self.view.copies().ownership()?;
         let name = self.name();
-        // `configured_in` equals `term` if the setting has changed since the latest promotion.
+        // Warn only if `primary_datacenter` was changed to this datacenter's name after the latest
+        // `operator promote`. `term` counts the promotions so far, and `configured_in` is what that
+        // count was when `primary_datacenter` last changed. So the two are equal in that case.
         let is_ignored = ownership.configured == name
             && ownership.configured_in == self.claim()?.term
             && !ownership.is_taking_over
@@ -175,10 +182,12 @@ impl<'a> ServerContext<'a> {
         access.into_iter().chain(entries)
     }
 
-    /// Returns the stored record of which datacenter is the primary. If there is none, returns a
-    /// record that names this datacenter.
-    /// Unlike `primary`, the default ignores the setting. A setting that names another datacenter
-    /// thus shows up as a change, which the reconciler then stores.
+    /// Returns the record in the Raft state that says which datacenter is the primary. If there is
+    /// none yet, returns a default record that names this datacenter.
+    ///
+    /// The default deliberately ignores the `primary_datacenter` setting. If that setting names
+    /// another datacenter, `OwnershipReconciler` notices that it differs from the default, and
+    /// writes the first real record.
     pub fn ownership(self) -> Ownership {
         self.view
             .copies()
@@ -194,10 +203,13 @@ impl<'a> ServerContext<'a> {
             })
     }
 
-    /// Builds the update that stores `ownership`, the record of which datacenter is the primary.
-    /// The update also lists what this datacenter must replicate, given that primary and the
-    /// server's settings.
-    /// `ownership` is `None` while no record is stored. The update then lists only key prefixes.
+    /// Builds the payload of a Raft command that stores two things. One is `ownership`, the record
+    /// of which datacenter is the primary. The other is the list of data that this datacenter must
+    /// replicate from other datacenters.
+    ///
+    /// Pass `None` if the Raft state has no record of the primary yet. There is then no primary to
+    /// replicate ACLs and configuration entries from, so the list holds only the prefixes in
+    /// `kv_replication`.
     pub(crate) fn update(self, ownership: Option<Ownership>) -> OwnershipUpdate {
         let stream = |source: &String, lacks_tokens| StreamSettings {
             source: source.clone(),
@@ -223,8 +235,11 @@ impl<'a> ServerContext<'a> {
             let lacks_tokens = !self.settings.has_all_tokens && !was_primary;
             for scope in self.owned_scopes() {
                 let is_access = scope == CopyScope::Access;
-                // `was_primary` comes from the new record. `has_own_tokens` reads the stored one,
-                // in which a primary that is stepping down may not be marked yet.
+                // A secondary that was never set up to replicate ACLs keeps its own ACL data, but a
+                // former primary must replicate. `has_own_tokens` already checks for a former
+                // primary, but it reads the Raft state. That state does not show it yet if we are
+                // stepping down with this very command, so also check `was_primary` from the
+                // `ownership` argument.
                 let keeps_own_acl_data = is_access && !was_primary && self.has_own_tokens();
                 if !keeps_own_acl_data {
                     streams.insert(scope, stream(primary, is_access && lacks_tokens));
@@ -232,7 +247,9 @@ impl<'a> ServerContext<'a> {
             }
         }
         OwnershipUpdate {
-            // The update is ignored if another one has been applied since this index.
+            // This is the index at which the replication setup last changed. If the setup changes
+            // again before our command is applied, the state machine ignores our command as
+            // outdated.
             checked_at: self.view.copies().reconciled_at(),
             ownership,
             streams,

@@ -120,12 +120,13 @@ fn pending_revocations<'a>(
         .filter(move |(_, conflict)| awaits_primary(copies, conflict))
 }
 
-/// Returns true if this former primary datacenter shares no recorded writes with the new primary,
-/// perhaps only because the new primary was promoted before this datacenter was upgraded.
+/// Returns true if the new primary datacenter looks like an unrelated cluster, but possibly only
+/// because of a rolling upgrade. This can be true only in a former primary.
 ///
-/// Older versions of Tribune do not record which writes a datacenter has replicated. So a
-/// datacenter that was promoted during an upgrade can look like an unrelated cluster. To tell the
-/// two apart, we compare the anonymous token, which differs between unrelated clusters.
+/// Two datacenters normally recognize each other by their records of the writes that they have
+/// replicated. Older versions of Tribune keep no such records. So if the new primary was promoted
+/// before this datacenter was upgraded, the two have no recorded writes in common. We then compare
+/// their anonymous tokens, which would differ if the clusters were really unrelated.
 pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     let copies = view.copies();
     let is_foreign = copies
@@ -135,9 +136,12 @@ pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     let was_primary = copies
         .ownership()
         .is_some_and(|ownership| ownership.was_primary);
-    // A promotion moves ACL objects and configuration entries, but no keys.
+    // When another datacenter becomes the primary, it takes over the ACL objects and configuration
+    // entries. KV replication does not depend on which datacenter is the primary.
     let moves_with_primary = !matches!(scope, CopyScope::Keys(_));
-    // `has_learned` is true once a source has told this datacenter which writes it has seen.
+    // The datacenter that we replicate from looks unrelated if it has no recorded writes in common
+    // with us (`is_foreign`), and we have never replicated from a datacenter that records its
+    // writes (`has_learned` is false).
     let looks_unrelated = is_foreign && !copies.has_learned(scope);
     let has_same_anonymous_token = || {
         let anonymous_token = RowId::acl(AclKind::Token, ANONYMOUS_ID);
@@ -164,13 +168,15 @@ pub(crate) fn abbreviated_list(names: impl Iterator<Item = impl Display>) -> Str
     names.join(", ")
 }
 
-/// Lists the replicated rows that differ between this datacenter and their source datacenter. Only
-/// the rows that `is_wanted` accepts are included.
+/// Lists the replicated rows that differ between this datacenter and the datacenter that it
+/// replicates from. Only the rows that `is_wanted` accepts are included.
 ///
-/// The list ends with the revoked tokens that the primary has yet to delete, which need no action
-/// from the operator. If one of these tokens is left off the list, it is also left out of the total
-/// count. So a client can subtract the listed tokens from the total to get the number of rows that
-/// need action.
+/// The result also has a total count, because the list is limited in length and omits rows that the
+/// caller may not read.
+///
+/// The list ends with tokens that were revoked here and that the primary has not deleted yet. These
+/// need no action from the operator. They count towards the total only if they are listed. So a
+/// client can subtract the listed revoked tokens from the total to learn how many rows need action.
 pub fn list(
     view: &View,
     permissions: &Permissions,
@@ -180,9 +186,10 @@ pub fn list(
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in conflicts_to_settle(view, scope).filter(|(id, _)| is_wanted(id)) {
             let stored = view.copied_row(id).map(|stored| stored.row);
-            // `stored` is the row as this datacenter has it, and `saved` is the competing version.
-            // Usually `saved` comes from the source datacenter. For `Replaced`, it is the old local
-            // row, which replication has overwritten.
+            // Each conflict is about two versions of a row. `stored` is the version that is in
+            // effect in this datacenter, and `saved` is the version kept in the conflict record.
+            // Normally, `saved` is the row of the datacenter that we replicate from. If the kind is
+            // `Replaced`, replication has overwritten our row, and `saved` is our old row.
             let saved = conflict.other.as_ref().map(|saved| &saved.row);
             let (state, copy_row, source_row) = match conflict.kind {
                 ConflictKind::OnlyHere => ("only in the copy", stored.as_ref(), None),
@@ -207,8 +214,10 @@ pub fn list(
 
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in pending_revocations(view, scope) {
-            // `add` counts a row even if it cannot list it. Check first, so that a revoked token is
-            // counted only if it is listed.
+            // `add` increases the total count even if the row does not fit into the list, or the
+            // caller may not read it. Avoid that for these revoked tokens, which need no action
+            // from the operator. A client subtracts the listed ones from the total, so an unlisted
+            // one would look like a row that needs action.
             if is_wanted(id) && can_list(&differences, permissions, id) {
                 let sides = Sides {
                     id,
@@ -335,7 +344,8 @@ fn access_content(tables: &AclTables, row: &AclRow) -> String {
     if grants.is_empty() {
         with_title(row, "no permissions")
     } else {
-        // A template without a name leaves a space after its kind.
+        // `describe_grant` formats a templated policy as "{kind} {name}". If the name is empty, the
+        // text ends with a space, so trim it.
         with_title(row, grants.trim_end())
     }
 }

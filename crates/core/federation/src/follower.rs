@@ -26,11 +26,11 @@ use crate::status::{allows, allows_in};
 use crate::{EarlierRows, FederationStatus, ServerContext, logins, rolling_upgrade};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// How long a server waits for its Raft leader to store changes from another datacenter. After
-/// that, the server fetches and submits the changes itself.
+/// How long a Raft follower waits for its leader to store changes from another datacenter. After
+/// that, the follower fetches the changes itself and submits them as Raft writes.
 ///
-/// If only the leader can proceed, for example while replication is being set up, the server
-/// reports `CopyError::LeaderIdle` instead.
+/// A follower cannot do that before replication has been set up, or while a datacenter runs an
+/// older version of Tribune. In those cases, it reports `CopyError::LeaderIdle` after this time.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Why replication from another datacenter (the source) is failing.
@@ -111,8 +111,8 @@ pub struct CopyStatus {
 /// reports the result of the action that the previous call asked for.
 #[derive(Debug)]
 pub enum FollowInput {
-    /// No action has produced a result. This is the input for the first call to `Follower::step`,
-    /// and after a pause. It is also the input after an action was cancelled because
+    /// There is no result to report, and `Follower::step` should just choose the next action. Pass
+    /// this in the first call, and after a pause. Also pass it after cancelling an action because
     /// [`Follower::is_outdated`] returned true.
     Woken,
     /// The changes that the other datacenter has returned for a replication query
@@ -127,9 +127,9 @@ pub enum FollowInput {
     /// The commands in a `FollowStep::Store` were submitted. The value is false if one of them was
     /// rejected because its precondition did not hold.
     Stored(bool),
-    /// The primary datacenter has been asked to delete the tokens that were revoked here
-    /// (`FollowStep::Revoke`). There is no result, because successful deletions come back through
-    /// normal replication.
+    /// The server has asked the primary datacenter to delete the tokens that were revoked in this
+    /// datacenter (`FollowStep::Revoke`). The primary's reply is not needed. If the primary has
+    /// deleted the tokens, we will see that when we next replicate its changes.
     RevocationsSent,
     Failed(CopyError),
 }
@@ -140,8 +140,9 @@ pub enum FollowStep {
     /// Send the query to the datacenter that is being replicated, using the replication token. If
     /// an index is given, make it a blocking query that waits for a higher index.
     Ask(CopyQuery, Option<Index>),
-    /// Read all rows to replicate from the other datacenter, using queries that older versions of
-    /// Tribune understand. If the `bool` is true, block until the rows change there.
+    /// Fetch the complete set of replicated rows from the other datacenter, using queries that
+    /// older versions of Tribune understand. If the `bool` is true, use a blocking query that waits
+    /// for those rows to change.
     AskEarlier(bool),
     /// The primary datacenter has rejected our replication token. Fetch its `FederationStatus`,
     /// which lists recently deleted tokens, to find out whether the token was revoked.
@@ -154,9 +155,13 @@ pub enum FollowStep {
     Pause(Duration),
 }
 
-/// When a secondary datacenter revokes a global token, it must get the primary to delete the token
-/// too. Until that succeeds, it repeats three phases: send the deletions, replicate the primary's
-/// changes, and pause. Taking turns keeps a failing deletion from blocking replication.
+/// The phases of a loop that a secondary datacenter runs while it needs the primary to delete
+/// tokens.
+///
+/// A secondary can revoke a global token, for example by deleting the auth method that issued the
+/// token. It must then get the primary to delete the token too. Until that succeeds, the secondary
+/// sends the deletions, replicates the primary's changes, pauses, and starts again. So replication
+/// continues even if the deletions keep failing.
 #[derive(Clone, Copy)]
 enum RevocationTurn {
     Send,
@@ -202,8 +207,9 @@ pub struct Follower {
 #[derive(Clone, Copy, Debug)]
 struct LeaderWait {
     since: Duration,
-    /// The index of the last change to this datacenter's replicated rows, as of `since`. If that
-    /// index moves, the Raft leader is making progress.
+    /// The index at which this datacenter's replicated rows had last changed when this server began
+    /// to wait. If the rows change again, our Raft leader is evidently still storing the other
+    /// datacenter's changes.
     revision: Index,
 }
 
@@ -217,8 +223,9 @@ enum EarlierRound {
     /// The local rows may be out of date, so all rows must be read from the source datacenter
     /// again.
     Due,
-    /// The Raft leader has read these rows from the other datacenter, and is storing the ones that
-    /// differ here.
+    /// This server is the Raft leader, and is writing changes to make the local rows match the
+    /// source datacenter. The value holds all the rows that were fetched from the source
+    /// datacenter.
     Storing(EarlierRows),
 }
 
@@ -260,11 +267,12 @@ impl Follower {
         &self.status
     }
 
-    /// Returns true if the caller must cancel the action from `step`, such as a blocking query, as
-    /// soon as `is_outdated` returns true.
+    /// Returns true if the action that `step` last returned, such as a blocking query, must be
+    /// cancelled as soon as `is_outdated` returns true.
     ///
-    /// This is the case while replication is reported as up to date. A snapshot restore can make
-    /// that report wrong at any time, and the correction must not wait for a long blocking query.
+    /// This is the case while our status says that replication is up to date. A snapshot restore
+    /// can make that status wrong at any moment. If the query were not cancelled, the status would
+    /// stay wrong until the query timed out.
     pub fn is_interruptible(&self) -> bool {
         self.status.behind_since.is_none()
     }
@@ -285,8 +293,9 @@ impl Follower {
         }
         self.last_inputs = Some(self.step_inputs(context));
 
-        // While revoked tokens await deletion in the primary, a query may have to give way to
-        // sending the deletions or to a pause. `input` shows which of the three came last.
+        // While the primary still has tokens that were revoked here, the leader cycles through
+        // three actions: ask the primary to delete the tokens, query the primary for changes, and
+        // pause. `input` is the result of the previous action, so it tells us which action is due.
         let turn = RevocationTurn::after(&input);
         let step = match input {
             FollowInput::Woken | FollowInput::RevocationsSent => self.ask(context),
@@ -354,8 +363,10 @@ impl Follower {
             self.status.behind_since.get_or_insert(context.now);
         }
 
-        // Changes alone suffice only if the copy has a cursor, and has past writes in common with
-        // the source (it is not foreign).
+        // Choose how much to fetch from the other datacenter. A Raft follower normally asks only
+        // for that datacenter's log position. Otherwise, fetch just the changes since `cursor`, the
+        // position up to which we have replicated. Fetch all rows if there is no such position, or
+        // if the other datacenter has no write history in common with us (`is_foreign`).
         let detail = if !context.is_leader && !self.is_leader_idle(context) {
             CopyDetail::Position
         } else if stream.cursor.is_some() && !stream.is_foreign {
@@ -381,8 +392,9 @@ impl Follower {
 
     /// Fails if replication needs a token, and this server has none.
     fn require_token(&self, context: ServerContext<'_>) -> Result<(), CopyError> {
-        // A former primary datacenter may have no replication token of its own, and borrow the new
-        // primary's. Return a specific error if the borrowed token has been deleted.
+        // A former primary datacenter may have no replication token configured. It then uses the
+        // replication token of the new primary, which was named in the announcement of the
+        // promotion. Return a specific error if that token has since been deleted.
         let has_borrowed_token =
             context.was_primary() && context.claim().is_some_and(|claim| claim.token.is_some());
         if has_borrowed_token
@@ -435,8 +447,11 @@ impl Follower {
         self.status.behind_since.get_or_insert(context.now);
         let position = answer.head.position;
         if answer.is_only_position {
-            // The leader fetches the rows. Keep the first target while waiting for it: if the
-            // target moved with every answer, a busy source would never count as reached.
+            // This server is a Raft follower, so it leaves fetching the changes to the leader. It
+            // reports that replication is up to date once the leader has replicated the other
+            // datacenter's log up to `target_position`. Do not advance that position with every
+            // response. If the other datacenter is written to constantly, the leader would never
+            // catch up with it.
             let has_comparable_target = self
                 .target_position
                 .is_some_and(|target| target.epoch == position.epoch);
@@ -453,8 +468,12 @@ impl Follower {
         Ok(FollowStep::Store(commands))
     }
 
-    /// Returns the action that follows a write. During a rolling upgrade, one write may store only
-    /// some of the differences, so the rows that were read are compared again.
+    /// Returns the next action after this server has stored replicated changes. Normally, that is
+    /// to query the other datacenter again.
+    ///
+    /// While a datacenter runs an older version of Tribune, we fetch all rows instead of just the
+    /// changes, and may need several writes to store them. In that mode, this compares the fetched
+    /// rows with the local rows again, to find what is left to store.
     fn after_store(
         &mut self,
         context: ServerContext<'_>,
@@ -469,11 +488,12 @@ impl Follower {
         self.ask(context)
     }
 
-    /// Returns the action that reads all rows from the other datacenter, using queries that older
-    /// versions of Tribune understand.
+    /// Returns `FollowStep::AskEarlier`, which fetches all rows from the other datacenter with
+    /// queries that older versions of Tribune understand.
     ///
-    /// The rows are later stored with ordinary writes. So this fails if normal replication has
-    /// already made the local rows read-only.
+    /// In this fallback mode, the rows are stored with write commands that older versions know. The
+    /// current replication protocol makes the local rows read-only for those commands. So this
+    /// returns an error if that has already happened.
     fn ask_earlier(&mut self, context: ServerContext<'_>) -> Result<FollowStep, CopyError> {
         let is_read_only = context.view.copies().guarded(&self.scope).is_some();
         if is_read_only {
@@ -484,8 +504,9 @@ impl Follower {
         Ok(FollowStep::AskEarlier(wait_for_change))
     }
 
-    /// Compares `rows`, a full listing from the other datacenter, with the local rows. If they
-    /// differ, the Raft leader stores the differences, while other servers wait for it.
+    /// Compares the local rows with `rows`, which are all the rows fetched from the other
+    /// datacenter, and returns the next action. If they differ, the Raft leader updates the local
+    /// rows to match. A Raft follower just waits for the leader to do that.
     fn use_earlier(
         &mut self,
         context: ServerContext<'_>,
@@ -516,8 +537,9 @@ impl Follower {
         }
     }
 
-    /// Records when this server began to wait for the Raft leader to store replicated changes. The
-    /// wait starts over whenever the replicated rows change, because the leader is then making
+    /// Starts the timer with which this server detects that its Raft leader is failing to store
+    /// changes from the other datacenter. If the timer is already running, it is restarted only if
+    /// the local replicated rows have changed since it began, which shows that the leader is making
     /// progress.
     fn note_wait(&mut self, context: ServerContext<'_>) {
         let revision = self.step_inputs(context).revision;
@@ -568,14 +590,17 @@ impl Follower {
         source_status: &FederationStatus,
         id: &RowId,
     ) -> bool {
-        // If the primary lists the token as recently deleted, that settles it. The last test below
-        // would miss some deletions, because a restore can make the primary forget that it created
-        // the token.
+        // If the primary lists the token as recently deleted, the token was certainly revoked.
+        // Check this before consulting the primary's write history. After a restore, that history
+        // may lack the token's creation, so a revoked token would look as if the primary had merely
+        // lost it.
         if source_status.has_revoked(id) {
             return true;
         }
-        // Older versions replicated without recording writes, so a lost token cannot be told from a
-        // revoked one. Assume a revocation, which is the choice that removes access.
+        // Older versions of Tribune kept no history of the writes that they replicated. If our
+        // tokens were replicated by one of those versions, we cannot tell whether the primary has
+        // revoked this token or lost it in a restore. Assume that it was revoked, which is the
+        // safer mistake.
         let was_copied_without_lineage =
             !context.view.copies().has_learned(&self.scope) && !context.was_primary();
         if was_copied_without_lineage {
@@ -607,7 +632,9 @@ impl Follower {
         let status = &mut self.status;
         status.behind_since = None;
         status.index = index;
-        // The rows are current, but warn now if the next write of a token cannot be copied.
+        // Replication is up to date at the moment. But if our replication token may not read the
+        // secrets of tokens, replication will fail as soon as a token is written in the primary
+        // datacenter. Report that error in advance.
         let will_fail = self.scope == CopyScope::Access && cannot_read_secrets(context);
         status.error = will_fail.then_some(CopyError::HiddenSecrets);
         status.last_success_ms = context.wall_ms;
@@ -628,11 +655,12 @@ impl Follower {
     }
 }
 
-/// Returns the next replication action, which is normally to send `query`.
+/// Returns the next replication action. Normally, that is to send `query`, which asks the other
+/// datacenter for its changes.
 ///
-/// If tokens were revoked here and the primary datacenter still has them, the leader instead
-/// rotates through three actions: ask the primary to delete them, send `query`, and pause. `turn`
-/// says which one is due.
+/// If tokens were revoked here and the primary datacenter still has them, the Raft leader must also
+/// get those tokens deleted. It then cycles through three actions: ask the primary to delete the
+/// tokens, send `query`, and pause. `turn` says which action is due.
 fn interleave_revocations(
     context: ServerContext<'_>,
     query: CopyQuery,
@@ -675,7 +703,9 @@ fn store_commands(
     answer: &SourceChanges,
 ) -> Vec<Command> {
     let seen_writes = context.view.copies().seen(scope);
-    // `learned` is `None` if the source has lost its data, or is another cluster.
+    // `plan.learned` is `None` if the datacenter that we replicate from has no write history in
+    // common with us. That happens if it has lost its data, or if an unrelated cluster has taken
+    // its name.
     let is_source_related = plan.learned.is_some();
     let mut parts = Parts::new(context, scope);
     let mut purges = Vec::new();

@@ -49,8 +49,9 @@ pub enum RemainingTokens {
 /// here runs an older version of Tribune.
 pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<RemainingTokens> {
     let copies = context.view.copies();
-    // Tokens can outlive their auth method only where the ACL objects are read-only copies of the
-    // primary's. Anywhere else, `guarded` returns `None`.
+    // Only a secondary datacenter has to wait for the primary to delete the auth method's global
+    // tokens. `guarded` returns `None` unless our ACL objects are read-only replicas of the
+    // primary's, and in that case there is nothing to report.
     let acl_replication = copies.guarded(&CopyScope::Access)?;
     let primary = acl_replication.settings.source.clone();
     let count = pending_revocations(copies)
@@ -59,7 +60,9 @@ pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<Rema
     if count > 0 {
         return Some(RemainingTokens::AwaitingPrimary { count, primary });
     }
-    // From `LEVEL_EXPIRY` on, deleting a method revokes its global tokens. Before, they stay.
+    // Once all servers support the data format `LEVEL_EXPIRY`, deleting an auth method also revokes
+    // the global tokens that it issued. While an older server remains, those tokens stay valid, so
+    // count them below.
     let are_all_servers_upgraded = context.view.system().level >= LEVEL_EXPIRY;
     if are_all_servers_upgraded {
         return None;
@@ -92,7 +95,8 @@ pub(crate) fn revocations(context: ServerContext<'_>) -> Vec<Command> {
 /// Returns true if `token` was issued by a login, and this datacenter has since deleted the token
 /// or the auth method that issued it. No datacenter may accept the token then.
 pub(crate) fn was_revoked_here(copies: &CopyTables, token: &VersionedRow) -> bool {
-    // `is_revoked_login` covers the deletion of the token itself, as in a logout.
+    // `method_was_deleted_here` checks whether we have deleted the auth method that issued the
+    // token. `is_revoked_login` checks whether we have deleted the token, for example in a logout.
     method_was_deleted_here(copies, token) || is_revoked_login(copies, token)
 }
 
@@ -114,11 +118,11 @@ fn pending_revocations(copies: &CopyTables) -> impl Iterator<Item = (&RowId, &Co
 }
 
 /// Finds the auth methods that the primary datacenter reports as deleted in `answer`, and returns
-/// the tokens stored here that they issued.
+/// the tokens stored here that those methods issued. The caller deletes each of these tokens unless
+/// the primary still has it.
 ///
-/// `seen` summarizes the writes that were replicated earlier, so that each deletion is handled only
-/// once.
-/// The planner then drops those of the tokens that the primary no longer has.
+/// `seen` summarizes the writes that were replicated earlier, so that the deletion of an auth
+/// method is handled only once.
 pub(crate) fn tokens_of_methods_deleted_there(
     context: ServerContext<'_>,
     seen: &Lineage,
@@ -140,10 +144,12 @@ pub(crate) fn tokens_of_methods_deleted_there(
             continue;
         };
         let created = token.version.created;
-        // `is_own` is true for a write that the primary, which sent `answer`, has made itself. If
-        // we do not know where a token was created, assume that it was in the primary.
+        // Check whether the token was created in the primary datacenter. `answer` came from the
+        // primary, so `is_own` is true for writes that originated there. If the token's origin is
+        // unknown, assume that the primary created the token.
         let is_from_primary = created.epoch == UNKNOWN_EPOCH || answer.head.is_own(created);
-        // Only a token from a login has a method, so no other ACL row matches.
+        // This loop also visits policies, roles and ordinary tokens. They are never selected,
+        // because `row.method()` names an auth method only for a token that was created by a login.
         if is_from_primary && deleted_methods.contains(&RowId::acl(AclKind::Method, row.method())) {
             tokens.insert(token.row.id());
         }

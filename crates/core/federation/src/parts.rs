@@ -27,8 +27,8 @@ pub(crate) struct Parts {
     /// The index at which the replicated rows had last changed when these commands were computed.
     /// The commands are rejected if the rows have changed since then.
     revision: Index,
-    /// A random id that every command in `commands` carries, so that they cannot be mixed up with
-    /// commands from another sequence.
+    /// A random id that is put into every command in `commands`. It lets the state machine tell
+    /// these commands apart from those of another attempt to store replicated changes.
     plan_id: u64,
     /// The position of the next part in the sequence, from 0.
     next_number: u64,
@@ -48,9 +48,11 @@ impl Parts {
         }
     }
 
-    /// Splits `changes` into Raft commands, and appends those to `self.commands`. The last command
-    /// carries `end`, which says whether to apply the changes and record the progress of
-    /// replication.
+    /// Splits `changes` into Raft commands, and appends those to `self.commands`.
+    ///
+    /// `end` is put into the last command. It tells the state machine what to do then: keep
+    /// buffering the changes, apply them, or apply them and also record how far replication has
+    /// got.
     pub fn add(&mut self, changes: Vec<RowChange>, end: PartEnd) {
         let mut batches = batches(changes).into_iter().peekable();
         let mut group_rows = 0;
@@ -72,8 +74,8 @@ impl Parts {
                 self.push(batch, PartEnd::Hold);
             }
         }
-        // `changes` was empty. Add a command anyway, because `end` may record how far replication
-        // has got.
+        // We get here only if there were no changes to store. Still add one empty Raft command,
+        // because the argument `end` may carry a new replication position that has to be stored.
         self.push(Vec::new(), end);
     }
 

@@ -31,15 +31,18 @@ use crate::{CopyError, ServerContext, logins, rolling_upgrade};
 #[derive(Debug, Default)]
 pub(crate) struct CopyPlan {
     pub rows: Vec<RowChange>,
-    /// The differences from the source datacenter that must be recorded for an operator to resolve.
-    /// `None` removes the record for that row. A row without an entry keeps its stored record.
+    /// The changes to make to the conflict records, which tell an operator that a row differs from
+    /// the source datacenter's. `Some` stores a record for the row, and `None` deletes the row's
+    /// record. The records of rows that are not in this map stay as they are.
     pub conflicts: BTreeMap<RowId, Option<Conflict>>,
     /// True if a new write from the other datacenter is not applied, because this datacenter keeps
     /// its conflicting version of the row.
     pub skips_writes: bool,
-    /// Version vectors of the other datacenter's writes. They are merged into ours when `rows` are
-    /// stored, to record that we have replicated those writes. This is `None` if the other
-    /// datacenter has lost its data or is an unrelated cluster.
+    /// The other datacenter's version vectors, which summarize the writes that it has. When `rows`
+    /// are stored, these vectors are merged into ours, to record that we have those writes too.
+    ///
+    /// This is `None` if the other datacenter has no write history in common with us, because it
+    /// has lost its data or is an unrelated cluster.
     pub learned: Option<Lineage>,
 }
 
@@ -130,7 +133,10 @@ impl CopyPlan {
     /// Removes from `self.rows` the changes that would overwrite local edits which the other
     /// datacenter never received. Deletions of tokens, policies and roles stay in the list, because
     /// they may revoke access.
-    /// `promotion::catch_up` calls this, because a new primary cannot keep the edits as conflicts.
+    ///
+    /// This is for a datacenter that is about to become the primary. A secondary saves an
+    /// overwritten edit in a conflict record for the operator. A primary has no conflict records,
+    /// so the edit would be lost.
     pub fn spare_own_rows(&mut self, context: ServerContext<'_>) {
         let merged_ids = self.rows.iter().filter_map(|change| match change {
             RowChange::Merge(row, _) => Some(row.id()),
@@ -152,12 +158,12 @@ impl CopyPlan {
         self.skips_writes |= self.rows.len() < count_before;
     }
 
-    /// Resolves clashes in which a replicated ACL row has the same name or secret as a different
-    /// row that exists here and would otherwise be kept.
+    /// Handles replicated ACL rows that have the same name or secret as a different local row.
+    /// Names and secrets must be unique, so the two rows cannot both stay as they are.
     ///
-    /// A local policy or role is renamed, so that its tokens lose none of their rules, including
-    /// deny rules. A local token gives way to the replicated one. That is not reported as a
-    /// conflict, because clients can still use the same secret.
+    /// A local policy or role is renamed rather than deleted. Tokens link to it by id, so they keep
+    /// its rules, including deny rules. A local token is replaced by the replicated token. That is
+    /// not reported as a conflict, because clients can still use the same secret.
     fn rename_displaced_rows(&mut self, context: ServerContext<'_>) {
         let mut displaced_rows = Vec::new();
         for change in &self.rows {
@@ -187,14 +193,17 @@ impl CopyPlan {
                 continue;
             }
 
-            // `self.rows` may already hold a `RowChange::Confirm`, which updates only the version
-            // of the row that we are renaming. Combine the two into one change with the new name
-            // and the new version.
+            // The local policy or role `id` must be renamed. `self.rows` may already hold a
+            // `RowChange::Confirm` for it, which would update only its version. If so, remove that
+            // change and use its version for the rename, so that one change stores both the new
+            // name and the new version.
             let confirms_row = |change: &mut RowChange| match change {
                 RowChange::Confirm(confirmed_id, _) => *confirmed_id == id,
                 _ => false,
             };
-            // `RowChange::Merge` stores content that neither side had, so it serves for a rename.
+            // The rename is stored as a `RowChange::Merge`, although nothing is merged. That
+            // variant is for any row that this datacenter has computed itself, rather than
+            // received.
             let last_confirmation = self.rows.extract_if(.., confirms_row).last();
             let version = match last_confirmation {
                 Some(RowChange::Confirm(_, version)) => version,
@@ -209,9 +218,13 @@ impl CopyPlan {
 /// Returns true if storing the replicated `row` would destroy a local edit that the other
 /// datacenter never received.
 ///
-/// `row` can overwrite the edited row directly, or displace it by taking its name or secret. The
-/// edited rows are those with a `ConflictKind::Replaced` in `conflicts`. For a displaced row, being
-/// in `merged_ids` counts too.
+/// That can happen in two ways:
+///
+/// - `row` overwrites the edited row with the same id. `conflicts` then marks that id as
+///   `ConflictKind::Replaced`.
+/// - `row` has the same name or secret as an edited ACL row with another id, which has to make
+///   room. That id is then either marked as `Replaced`, or listed in `merged_ids` because the row
+///   is to be renamed.
 fn overwrites_local_row(
     context: ServerContext<'_>,
     conflicts: &BTreeMap<RowId, Option<Conflict>>,
@@ -261,10 +274,10 @@ fn deleted_intentions<'a>(
     let copies = context.view.copies();
     let source_rows = rows_by_id(answer);
     let pending = answer.deleted_intentions.iter().filter(|(id, write)| {
-        // Intention deletions that were already replicated are normally skipped. But if we kept our
-        // own version of a `service-intentions` entry in a conflict, we may have received a
-        // deletion without applying it. So retry the entry's deletions whenever the other
-        // datacenter changes that entry.
+        // Skip the deletions of intentions that we have already replicated, with one exception. If
+        // our `service-intentions` entry conflicted with the other datacenter's, we may have kept
+        // our entry, and so ignored a deletion. Process the deletions of a conflicting entry again
+        // whenever the other datacenter changes that entry.
         let entry = RowId::Entry(id.entry.clone());
         let source_version = source_rows.get(&entry).map(|row| row.version);
         let has_conflict_changed = copies.conflict(&entry).is_some_and(|conflict| {
@@ -308,10 +321,13 @@ fn source_relation(
 ) -> SourceRelation {
     let copies = context.view.copies();
     let head = &answer.head;
-    // A former primary wrote its ACL objects and entries itself, so they are not a first copy.
+    // A former primary may never have replicated ACL objects or configuration entries, because it
+    // wrote them itself. It must not be mistaken for a new datacenter that is replicating for the
+    // first time. This does not apply to KV prefixes, which do not belong to the primary.
     let was_primary = !matches!(scope, CopyScope::Keys(_)) && context.was_primary();
-    // `is_first` is true if we have no record of ever replicating these rows. Older versions of
-    // Tribune replicated without keeping that record, so `was_copied` checks for them separately.
+    // Find out whether we are replicating these rows for the first time. `is_first` is true if the
+    // Raft state has no record of an earlier replication. Older versions of Tribune did not write
+    // that record, so `was_copied` looks for other traces that those versions leave behind.
     let is_first = !copies.has_learned(scope) && !was_primary;
     let was_copied = !rolling_upgrade::origins(context.view, scope, source).is_empty();
     let has_never_copied = is_first && !was_copied;
@@ -321,7 +337,9 @@ fn source_relation(
     } else if head.is_restored() {
         SourceRelation::RestoredFromElsewhere(head.position.era())
     } else if is_first && rolling_upgrade::is_origin(context.view, scope, source, &head.origins) {
-        // An older version copied our rows from this very cluster, without recording the writes.
+        // Our rows were replicated from the same cluster that has sent `answer`. We have no write
+        // history in common with it only because we ran an older version of Tribune then, which
+        // kept no history.
         SourceRelation::Unrecorded
     } else if answer.is_complete && has_all_rows(context, scope, answer) {
         SourceRelation::Related
@@ -438,15 +456,18 @@ impl Planner<'_> {
         // the same accessor.
         let is_local_token = matches!(id, RowId::Acl(kind, id)
             if copy.is_none() && context.view.acl().get(*kind, id).is_some());
-        // Ignore an expired token only if we have received it before. On its first arrival it must
-        // be stored: this server's clock may be fast, and the primary datacenter will not send the
-        // token again.
+        // We do not have this token, and by our clock it has expired. If we have replicated this
+        // version of the token before, it has since been removed here, so do not store it again. If
+        // the token is new to us, store it anyway. Our clock may be wrong, and the primary
+        // datacenter will not send the token a second time.
         let has_expired_here = copy.is_none()
             && has_expired(context, &source_row.row)
             && !self.comparison.is_new(id, source_row);
 
-        // The first case ignores the source's row. The others differ only in what they pass to
-        // `decide` as its state: absent, present as sent, present with our secret, or deleted.
+        // Some rows are not replicated at all, and the first branch skips those. For any other row,
+        // `decide` compares our row with the source datacenter's. The later branches only work out
+        // what to pass to `decide` as the source datacenter's row, for example if its token has
+        // expired or was sent without its secret.
         if is_unused_token || is_local_token || is_locked(&source_row.row) {
             self.clear_conflict(id);
         } else if has_expired_here {
@@ -500,8 +521,11 @@ impl Planner<'_> {
             .conflict(id)
             .filter(|conflict| conflict.kind != ConflictKind::Replaced);
 
-        // The first three arms leave the local content as it is. `is_dispensable` then finds the
-        // rows that need no protection. Only the remaining rows are judged by their versions.
+        // Decide whether the source datacenter's row replaces ours. The first three arms handle
+        // cases in which our row's content stays as it is. The fourth handles rows that may always
+        // be replaced, such as an anonymous token that grants nothing. For all other rows,
+        // `verdict` uses the write history to check whether replacing our row would lose a local
+        // edit.
         let verdict = match (copy, source_row) {
             (None, None) => Verdict::Follow,
             (Some(copy), Some(source_row)) if copy.row.has_content_of(&source_row.row) => {
@@ -525,13 +549,14 @@ impl Planner<'_> {
             }),
         };
 
-        // If the local row is discarded below, the operator should learn what was lost.
-        // `unreported` is the row to show them. It is `None` if a conflict was already reported for
-        // this row.
+        // If the `match` below discards our version of the row, that version is saved in a conflict
+        // record, so that the operator can see what was lost. `unreported` is the version to save.
+        // It is `None` if the operator has already been told about a conflict for this row.
         let unreported = if open_conflict.is_some() { None } else { copy };
         match verdict {
             Verdict::Follow => self.follow(id, copy, source_row, None),
-            // Like `Follow`, but the local row is saved as a conflict for the operator.
+            // Make our row match the source datacenter's. That may discard a local edit, so also
+            // save our old row in a conflict record for the operator to review.
             Verdict::Overrule => self.follow(id, copy, source_row, copy.cloned()),
             // The primary datacenter never had this token, but has deleted the auth method that
             // issued it. So delete the token too.
@@ -573,9 +598,9 @@ impl Planner<'_> {
         self.plan.rows.push(change);
     }
 
-    /// Returns true if the other datacenter's state of a row may simply replace the local one, with
-    /// no conflict reported to the operator. An example is a local anonymous token that grants
-    /// nothing.
+    /// Returns true in the special cases where we accept the other datacenter's state of a row
+    /// without comparing versions or reporting a conflict. In these cases, nothing of value can be
+    /// lost here. For example, our anonymous token may be overwritten if it grants nothing.
     fn is_dispensable(
         &self,
         id: &RowId,
@@ -606,12 +631,13 @@ impl Planner<'_> {
         };
 
         if source_row.is_none() {
-            // Only the primary datacenter's `initial_management` token is valid. So when a
-            // secondary replicates for the first time, it deletes the token that it created from
-            // that setting.
+            // The primary datacenter does not have this ACL row. Check whether the row is the token
+            // that this datacenter created from its own `initial_management` setting. Only the
+            // primary's `initial_management` token should be valid, so a secondary deletes its own
+            // during its first replication.
             //
-            // Later replications leave a token with that secret alone, because it must have come
-            // from a primary, even if the current primary lacks it.
+            // After the first replication, any token with the `initial_management` secret was
+            // received from a primary, so it is not deleted here.
             let is_first_copy =
                 !context.was_primary() && !context.view.copies().has_learned(&CopyScope::Access);
             return is_first_copy
@@ -627,8 +653,9 @@ impl Planner<'_> {
             && !is_foreign
     }
 
-    /// Returns true if the local ACL row `copy` is purely our own. That means that it was last
-    /// written in this datacenter, and that the primary has never replicated from this datacenter.
+    /// Returns true if the ACL row `copy` was last written in this datacenter, and the primary
+    /// cannot have received that write. The primary could have received it if the roles were once
+    /// reversed, so this is false if the primary has ever replicated from this datacenter.
     fn is_local_write(&self, id: &RowId, copy: &VersionedRow) -> bool {
         let written = self.context.view.copies().written(&CopyScope::Access);
         !self.source_has_copied_from_us && written.knows(id, copy.version.changed)
@@ -671,12 +698,13 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns the version to store with a local row that we keep although the other datacenter's
-    /// row differs.
+    /// Returns the version to store with a local row when we keep that row and reject the other
+    /// datacenter's.
     ///
-    /// Our version vector will include the other datacenter's write, although we rejected it. Other
-    /// datacenters would conclude that our row is a later edit of that write. To prevent this, the
-    /// version gets a new random number in its `branch` field.
+    /// The rejected write is still added to our version vector, as if we had applied it. Other
+    /// datacenters would conclude that our row was written afterwards and supersedes the rejected
+    /// write. To prevent this, the version gets a new random number in its `branch` field. A
+    /// datacenter whose row has a different number does not draw that conclusion.
     fn branch_off(&self, kept: &VersionedRow, source_row: Option<&VersionedRow>) -> RowVersion {
         let branch = kept.version.branch;
         let Comparison {
@@ -686,17 +714,20 @@ impl Planner<'_> {
             ..
         } = &self.comparison;
         let needs_new_branch = match source_row {
-            // Both rows are on one branch. They part only if we reject a write that is new to us.
+            // Our row and the other datacenter's row have the same `branch` number, which says that
+            // they have the same edit history. Our row needs a new number only if we are rejecting
+            // a write that we have not received before.
             Some(source_row) if source_row.version.branch == branch => {
                 self.comparison.is_new(&kept.row.id(), source_row)
             }
-            // A new random `branch` number warns other datacenters that our row ignores some writes
-            // in our version vector. Here we cannot tell whether it does, because the other
-            // datacenter's row is missing or has a different number.
+            // A row gets a new random `branch` number to tell other datacenters that we have
+            // received a write to the row, but have not applied it. In this arm, the other
+            // datacenter's row is missing or has a different number, so we cannot tell whether we
+            // are skipping a write.
             //
-            // So assign a number if the row has none yet. Also assign one if our version vector is
-            // about to grow, because the added writes may include a third datacenter's change to
-            // this row.
+            // To be safe, assign a number if our row has none yet. Also assign one if this response
+            // adds any writes to our version vector, because one of them could be a third
+            // datacenter's change to this row.
             _ => {
                 let learns_writes = *relation != SourceRelation::Foreign
                     && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();
@@ -705,7 +736,8 @@ impl Planner<'_> {
             }
         };
         let branch = if needs_new_branch {
-            // Zero means that the row has never branched.
+            // Avoid 0, which is the `branch` value of a row for which no datacenter has ever
+            // rejected a replicated write.
             self.context.random.max(1)
         } else {
             branch
@@ -716,9 +748,9 @@ impl Planner<'_> {
         }
     }
 
-    /// Adds a conflict to `self.plan`, which tells the operator that the row `id` differs between
-    /// the two datacenters. `has_copy` is true if the row will exist here after the changes in
-    /// `self.plan` are applied.
+    /// Reports to the operator that the row `id` differs between this datacenter and the one that
+    /// it replicates from. The conflict record is added to `self.plan`, the list of changes to be
+    /// stored. `has_copy` is true if the row will exist in this datacenter after those changes.
     fn record_conflict(&mut self, id: &RowId, has_copy: bool, source_row: Option<&VersionedRow>) {
         if source_row.is_some_and(|source_row| self.comparison.is_new(id, source_row)) {
             self.plan.skips_writes = true;

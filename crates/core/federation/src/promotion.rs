@@ -72,7 +72,9 @@ pub fn check(
         report
             .obstacles
             .push(format!("{name} cannot copy from {previous}: {error}"));
-        // After the promotion, the old primary would borrow our token to replicate from us.
+        // After the promotion, the old primary has to replicate from us. If it has no replication
+        // token configured, it falls back on ours. Our token is not working, so tell the operator
+        // that the old primary needs its own.
         if error.is_about_token() && context.settings.has_acl {
             report.obstacles.push(format!(
                 "{previous} cannot copy with the token of {name}, so it needs its own \
@@ -133,7 +135,8 @@ fn unfinished_first_copy(context: ServerContext<'_>, is_planned: bool) -> Option
     let name = context.name();
     let previous = context.primary();
     let copies = context.view.copies();
-    // `has_learned` is true once the primary has told this datacenter which writes it has seen.
+    // `has_learned` is true once we have replicated a kind of data together with the primary's
+    // write history. If that holds for every kind, nothing blocks the promotion.
     if context
         .owned_scopes()
         .all(|scope| copies.has_learned(&scope))
@@ -141,7 +144,9 @@ fn unfinished_first_copy(context: ServerContext<'_>, is_planned: bool) -> Option
         return None;
     }
 
-    // An origin identifies the cluster that an older version has copied from.
+    // Find out whether the data was replicated after all, but by an older version of Tribune, which
+    // kept no write history. In that case, `origins` is not empty: it identifies the cluster from
+    // which the data came.
     let was_copied_without_lineage = context
         .owned_scopes()
         .filter(|scope| !copies.has_learned(scope))
@@ -206,8 +211,10 @@ pub fn peers_with_newer_rows(context: ServerContext<'_>, peers: &[Peer]) -> Vec<
 /// Returns the query that fetches the rows which a peer has and this datacenter lacks.
 pub fn query(context: ServerContext<'_>, scope: &CopyScope, peer: &str) -> CopyQuery {
     let stream = context.view.copies().streams().get(scope);
-    // Our cursor is usable only in the log of the datacenter that we replicate from, and only if
-    // that datacenter has past writes in common with us (it is not foreign).
+    // `cursor` is the position up to which we have replicated another datacenter's log. We can ask
+    // `peer` for just the changes since that position only if `peer` is that datacenter. `peer`
+    // must also share its write history with us (`is_foreign` is false). Otherwise, ask for all
+    // rows.
     let stream = stream.filter(|stream| stream.settings.source == peer && !stream.is_foreign);
     let after = stream.and_then(|stream| stream.cursor);
     let detail = if after.is_some() {
@@ -238,8 +245,9 @@ pub fn compare(
     let changes = CopyPlan::new(context, scope, peer, answer)?.rows;
     for change in &changes {
         let (id, state, source) = match change {
-            // Report only writes that came from the primary datacenter. If `peer` is a secondary
-            // and wrote the row itself, lacking the row does not mean that we lag behind.
+            // `peer` has a version of this row that we lack. Count it as missing here only if the
+            // write came from the primary datacenter. If `peer` is a secondary and made the write
+            // itself, we could never have replicated it, so it does not show that we lag behind.
             RowChange::Put(row, version)
                 if !answer.head.is_own(version.changed) || peer == context.primary() =>
             {
@@ -293,25 +301,29 @@ pub fn catch_up(
     }
 
     let mut plan = CopyPlan::new(context, &query.scope, peer, answer)?;
-    // `learned` is `None` if `peer` has lost its data, or is another cluster.
+    // Take nothing from `peer` if it has no write history in common with us, because it has lost
+    // its data or is an unrelated cluster. `plan.learned` is `None` in that case.
     let shares_history = plan.learned.is_some();
     if !shares_history {
         return Ok(Vec::new());
     }
-    // Do not let the rows from `peer` overwrite local edits. We are about to become the primary,
-    // and a primary keeps no conflict records in which those edits could be saved. `peer` will
-    // report the conflicts once it replicates from us.
+    // Do not let the rows from `peer` overwrite edits that were made in this datacenter. A
+    // secondary would save the overwritten edits for the operator. But we are about to become the
+    // primary, which cannot do that, so the edits would be lost. The operator still learns of the
+    // differences, because `peer` reports them once it replicates from us.
     plan.spare_own_rows(context);
-    // `learned` is added to our version vector, and claims that we have replicated the writes of
-    // `peer`. Leave it empty if we skipped any of them. Otherwise `peer` would later assume that
-    // our row is newer than the skipped write, and discard that write.
+    // `learned` is merged into our version vector, to record that we have all the writes of `peer`.
+    // If we have skipped one of those writes to keep a local edit, record nothing. Otherwise, when
+    // `peer` later replicates from us, it would think that our row supersedes its write, and would
+    // silently discard that write.
     let learned = if plan.skips_writes {
         Some(Lineage::default())
     } else {
         plan.learned
     };
     let progress = CopyProgress {
-        // A cursor is a position in the log of the stream's source, which `peer` need not be.
+        // `cursor` is meant for a position in the log of the datacenter that we normally replicate
+        // from. `peer` may be a different datacenter, so do not record a position from its log.
         cursor: None,
         learned,
         upstream: Vec::new(),
@@ -321,15 +333,18 @@ pub fn catch_up(
     Ok(parts.commands)
 }
 
-/// Returns true if we have replicated the other datacenter's log at least up to `target`, the
-/// position in its response to `query`. `cursor` is the position that we have reached.
-/// An epoch is a stretch of that log between two elections. An era is all epochs between two
-/// restores or recoveries.
+/// Returns true if we have already replicated another datacenter's log at least up to the position
+/// `target`. That datacenter reported `target` when it answered `query`. `cursor` is the position
+/// that our replication has reached.
 fn has_reached(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> bool {
-    // Two log positions are comparable if they have the same `epoch`, which changes with each
-    // election. The other datacenter may have held an election since we sent `query`. So also
-    // compare positions that no restore separates (the same `era`), but only if `cursor` has
-    // advanced since `query`. An older `cursor` may point at writes that were lost in a rollback.
+    // Comparing the indexes of `cursor` and `target` is meaningful only if the other datacenter has
+    // not lost part of its log in between. That is certain if both have the same `epoch`, which
+    // changes with each election or restore.
+    //
+    // If the epochs differ, the cause may be just an election. So also compare the indexes if both
+    // have the same `era`, which changes only with a restore or a recovery. In that case, `cursor`
+    // must also have advanced since we sent `query`. An older `cursor` could point at writes that
+    // were lost when the other datacenter's data was rolled back.
     let has_moved_within_era = Some(cursor) != query.after && cursor.era() == target.era();
     let is_comparable = cursor.epoch == target.epoch || has_moved_within_era;
     is_comparable && cursor.index >= target.index
@@ -347,8 +362,9 @@ pub fn claim(context: ServerContext<'_>, peers: &[Peer]) -> Option<Claim> {
 }
 
 /// Returns the command that records `claim`, the announcement that a datacenter was promoted to
-/// primary. Returns `None` if we already know this or a later promotion, or if the promotion is
-/// unrelated to our current primary.
+/// primary. Returns `None` if we already know this or a later promotion. Also returns `None` if the
+/// promotion does not affect us, because it replaced some other primary than ours (see
+/// `supersedes`).
 ///
 /// If this datacenter is the one being promoted, the command does not make it the primary yet. It
 /// must first fetch the last changes from the other datacenters.
@@ -370,11 +386,10 @@ pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
         ..context.ownership()
     };
     ownership.was_primary |= context.is_primary();
-    // We are only now learning that a new primary was promoted, but our `primary_datacenter`
-    // setting already names it. Record that the setting was changed after this promotion, rather
-    // than before it.
-    // `configured_in` is the number of promotions when the setting (`configured`) last changed. It
-    // later decides whether another change of the setting is outdated.
+    // This is the first promotion that we hear of, but our `primary_datacenter` setting already
+    // names the promoted datacenter. So the operator must have edited the setting after the
+    // promotion. `configured_in` holds the number of promotions that had happened when the setting
+    // was last edited, so update it to include this one.
     if context.claim().is_none() && claim.primary == ownership.configured {
         ownership.configured_in = claim.term;
     }

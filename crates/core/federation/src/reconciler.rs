@@ -61,8 +61,10 @@ pub struct OwnershipReconciler {
     /// The announcement of a new primary, if the other datacenters reported one when they were last
     /// asked.
     found_claim: Option<Claim>,
-    /// When this datacenter began to wait for the others' last changes, in order to become the
-    /// primary. It is `None` until the first survey of a takeover. An obstacle restarts the wait.
+    /// While this datacenter is becoming the primary, it waits a limited time to fetch the other
+    /// datacenters' latest changes. This is when that wait began, or `None` if it has not begun.
+    /// The time is reset as long as something else, such as missing tokens, keeps this datacenter
+    /// from becoming the primary.
     takeover_wait_since: Option<Duration>,
     /// The reason why this datacenter cannot become the primary, as a message for the operator.
     obstacle: Option<String>,
@@ -80,7 +82,9 @@ impl OwnershipReconciler {
         announced: Option<(u64, &str)>,
         is_pool_new: bool,
     ) -> ReconcileStep {
-        // A cluster tracks its writes, and can move the primary, once all its servers support it.
+        // Changing the primary datacenter requires a history of the writes that this cluster has
+        // made and replicated. The cluster starts that history only when all its servers run a
+        // version of Tribune that supports it. Until then, there is nothing to do.
         let tracks_writes = context.view.copies().has_begun();
         if !tracks_writes {
             return ReconcileStep::Idle;
@@ -97,7 +101,9 @@ impl OwnershipReconciler {
 
         let is_new_takeover = is_taking_over && self.takeover_wait_since.is_none();
         let needs_survey = is_taking_over || self.has_reason_to_survey(context, announced);
-        // Writes wait during a takeover that nothing blocks (see `is_moving`), so ask often then.
+        // While this datacenter is about to become the primary, clients' writes to the primary are
+        // held up (see `is_moving`). To keep that delay short, poll the other datacenters without
+        // backing off.
         let can_take_over = is_taking_over && self.obstacle.is_none();
         let resets_backoff = !needs_survey || is_pool_new || can_take_over;
         if resets_backoff {
@@ -126,11 +132,13 @@ impl OwnershipReconciler {
         self.found_claim = claim.cloned();
 
         if let Some(claim) = claim {
-            // Do not accept a new primary until our `primary_datacenter` setting is recorded in the
-            // Raft state. If the setting were recorded afterwards, it would be mistaken for an
-            // operator's request to switch back to the old primary.
-            // Only `copies().ownership()` shows whether a record is stored: `context.ownership()`
-            // substitutes a default.
+            // Another datacenter has been promoted to primary. Do not record that until our
+            // `primary_datacenter` setting, which may still name the old primary, is stored in the
+            // Raft state. If the setting were stored after the promotion, it would look as if an
+            // operator had just edited it to switch back to the old primary.
+            //
+            // `context.ownership()` cannot be used for this test, because it returns a default if
+            // nothing is stored.
             let is_ready = context.view.copies().ownership().is_some() || context.is_primary();
             if !is_ready {
                 return ReconcileStep::Idle;
@@ -144,14 +152,18 @@ impl OwnershipReconciler {
         resume_acl_replication(context, peers).map_or(ReconcileStep::Idle, ReconcileStep::Write)
     }
 
-    /// Call this after fetching the last changes from the other datacenters
-    /// (`ReconcileStep::CatchUp`). Decides whether this datacenter becomes the primary now.
-    /// `is_complete` is false if fetching or storing failed for any of them.
+    /// Decides whether this datacenter can complete its promotion to primary.
+    ///
+    /// Before it becomes the primary, a datacenter fetches the latest changes from other
+    /// datacenters (`ReconcileStep::CatchUp`). Call this after that step. Pass false for
+    /// `is_complete` if the changes of any datacenter could not be fetched or stored.
     pub fn caught_up(&mut self, context: ServerContext<'_>, is_complete: bool) -> ReconcileStep {
         let is_done = is_complete || !self.is_takeover_younger_than(context, CATCH_UP_TIME_MAX);
         if context.ownership().is_taking_over && is_done && unsettled_rows(context).is_none() {
-            // `None` keeps the stored claim. A promotion has stored its claim already, and a change
-            // of `primary_datacenter` makes none.
+            // Do not create a new announcement (`Claim`) that this datacenter is the primary. If
+            // `operator promote` started the change, its announcement is already stored, and `None`
+            // keeps it. If an edit of `primary_datacenter` started the change, there is no
+            // announcement.
             let new_claim = None;
             ReconcileStep::Write(promotion::take_over(context, new_claim))
         } else {
@@ -189,9 +201,10 @@ impl OwnershipReconciler {
         context: ServerContext<'_>,
         announced: Option<(u64, &str)>,
     ) -> bool {
-        // Check whether WAN gossip advertises a newer promotion to primary than the one that we
-        // have stored. If we have stored none, any promotion is newer, because `None` is less than
-        // `Some`.
+        // When a datacenter is promoted to primary, servers advertise that in WAN gossip
+        // (`announced`). Check whether the advertised promotion is newer than the last one in our
+        // Raft state (`claim`). If our Raft state has none, any promotion is newer, because `None`
+        // is less than `Some`.
         let is_announcement_newer = announced > context.claim().map(rank);
         if self.has_unrecorded_claim(context) || is_announcement_newer {
             return true;
@@ -203,9 +216,10 @@ impl OwnershipReconciler {
     /// datacenters whose last changes it must fetch first.
     fn continue_takeover(&mut self, context: ServerContext<'_>, peers: &[Peer]) -> ReconcileStep {
         self.obstacle = missing_tokens(context, peers).or_else(|| unsettled_rows(context));
-        // `takeover_wait_since` limits how long we wait for other datacenters before becoming the
-        // primary. Keep resetting it while something else, such as missing tokens, prevents the
-        // promotion.
+        // Before becoming the primary, we wait a limited time for the other datacenters to send
+        // their latest changes. Restart that wait as long as something else, such as missing
+        // tokens, keeps us from becoming the primary. Otherwise, the time could be used up before
+        // we have fetched anything.
         if self.obstacle.is_some() || self.takeover_wait_since.is_none() {
             self.takeover_wait_since = Some(context.now);
         }
@@ -215,8 +229,10 @@ impl OwnershipReconciler {
         // moment ago.
         let is_promoted = is_promoted(context);
         let is_primary_silent = answered(peers).all(|(name, _)| name != context.primary());
-        // Without a promotion, a changed setting has caused the takeover. The wait then only has to
-        // cover the time in which the restarted server finds the other datacenters.
+        // Choose how long to wait for the old primary to answer. If `operator promote` was not
+        // used, we are becoming the primary because this server was restarted with a new
+        // `primary_datacenter`. A short wait is then enough, just to let this server find the other
+        // datacenters again.
         let wait_max = if is_promoted {
             CATCH_UP_TIME_MAX
         } else {
@@ -232,9 +248,10 @@ impl OwnershipReconciler {
             .filter(|(name, _)| *name == context.primary())
             .map(|(name, _)| name.to_owned())
             .collect();
-        // Fetch from the other secondaries too, unless this is an `operator promote` and the old
-        // primary is reachable. In that case the old primary has everything that they have, apart
-        // from rows that they already report as conflicts.
+        // Before becoming the primary, also fetch the latest changes from the other secondaries,
+        // which may have writes that we lack. Skip that if `operator promote` was used and the old
+        // primary is reachable. The secondaries got their data from the old primary, so fetching
+        // from it is enough.
         if !is_promoted || is_primary_silent {
             for (name, status) in related_peers(context, peers) {
                 if name != context.primary() && status.is_in_step {
@@ -287,8 +304,10 @@ fn missing_tokens(context: ServerContext<'_>, peers: &[Peer]) -> Option<String> 
 /// becoming the primary.
 ///
 /// When replication overwrites a local edit, the edit is saved in a conflict record. Becoming the
-/// primary deletes those records, so the edit would be lost. After `operator promote` this returns
-/// `None`, because that command has its own check.
+/// primary deletes those records, so the edit would be lost.
+///
+/// This check is only for a change of the `primary_datacenter` setting. If `operator promote` has
+/// chosen this datacenter, the result is `None`, because that command checks for conflicts itself.
 fn unsettled_rows(context: ServerContext<'_>) -> Option<String> {
     let has_replaced_rows = |scope: CopyScope| {
         let mut conflicts = context.view.copies().conflicts(&scope);
@@ -313,9 +332,11 @@ fn keeps_own_tokens(context: ServerContext<'_>) -> bool {
 
 /// Returns the command that records this server's `primary_datacenter` setting in the Raft state,
 /// where the other servers can see it. Returns `None` if that value is already recorded.
-/// A changed setting passes three stages. A server reads it (`settings.primary`) and reports it
-/// (`copies().configured`). With a majority, it takes effect (`ownership().configured`). A
-/// promotion can still override it, so only `context.primary()` names the actual primary.
+///
+/// An edited setting does not take effect at once. Each server first records its own value with
+/// this command. When a majority of the servers have recorded the same value, the leader applies
+/// that value. `operator promote` can override the setting, so use `context.primary()` to get the
+/// actual primary.
 fn report_setting(context: ServerContext<'_>) -> Option<Command> {
     let in_effect = context.ownership().configured;
     let primary = &context.settings.primary;
@@ -360,7 +381,9 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
     if let Some(configured) = pending_majority_setting(context) {
         return Some(context.reconcile(ownership_after_config_change(context, configured)));
     }
-    // Keep the primary, and work out which streams the current settings call for.
+    // `primary_datacenter` has not changed, but other settings may have, such as `kv_replication`.
+    // Work out which data the current settings tell us to replicate, and compare that with the list
+    // in the Raft state.
     let wanted = context.update(context.view.copies().ownership().cloned());
     let current_streams = context
         .view
@@ -377,15 +400,18 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
 /// Returns the updated record of which datacenter is the primary, after the `primary_datacenter`
 /// setting has changed to `configured`.
 ///
-/// An outdated change does not move the primary. For example, an operator promotes A and sets
+/// Normally, `configured` becomes the primary. The exception is an edit of the setting that a later
+/// `operator promote` has overtaken. For example, an operator promotes A and sets
 /// `primary_datacenter` to A, but promotes B before the servers load that setting. B then stays the
 /// primary.
 pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &str) -> Ownership {
     let mut ownership = context.ownership();
     let is_outdated_setting = context.claim().is_some_and(|claim| {
-        // `claim.term` counts the promotions, and `configured_in` was that count when the setting
-        // last changed. After one more promotion, naming a former primary is a request to move
-        // back. After several, the setting may merely be catching up with an earlier one.
+        // `primary_datacenter` has been edited, and may name a datacenter that was the primary
+        // before. Count how often `operator promote` has run since the previous edit, which is
+        // `claim.term` minus `configured_in`. If it ran once, the operator evidently wants to undo
+        // that promotion. If it ran several times, the edit may have been made to match one of the
+        // earlier promotions, so treat the edit as outdated.
         let has_several_promotions = claim.term > ownership.configured_in.saturating_add(1);
         has_several_promotions && claim.former.contains(configured)
     });
@@ -401,9 +427,10 @@ pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &st
     ownership
 }
 
-/// Returns the command that starts ACL replication in a former primary datacenter that has no
-/// replication token. Without it, the datacenter would keep changing tokens that now belong to the
-/// new primary.
+/// Returns the command that starts ACL replication in a former primary datacenter, even though no
+/// replication token is configured there. Starting replication makes the datacenter stop managing
+/// global tokens on its own. Otherwise, it would keep changing tokens that belong to the new
+/// primary.
 ///
 /// We know that this datacenter was the primary if the current primary has replicated ACL writes
 /// from it.
@@ -416,8 +443,9 @@ fn resume_acl_replication(context: ServerContext<'_>, peers: &[Peer]) -> Option<
 
     let written_here = context.view.copies().written(&CopyScope::Access);
     let seen_by_primary = primary.lineage.within(&CopyScope::Access);
-    // Only a primary's ACL writes are replicated. If the current primary has seen none of ours,
-    // this datacenter has always managed its own tokens.
+    // Check whether this datacenter was ever the primary. If it was, the current primary will have
+    // replicated some of our ACL writes. If the current primary has none of them, we are just a
+    // secondary that manages its own tokens, and nothing needs to change.
     if !seen_by_primary.is_related_to(&written_here) {
         return None;
     }

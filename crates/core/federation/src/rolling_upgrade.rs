@@ -33,26 +33,32 @@ pub struct EarlierRows {
     /// ACLs this is the creation time of its anonymous token, for configuration entries the ids of
     /// its CA roots, and for keys its cluster id.
     pub origins: Vec<String>,
-    /// True if the cluster that sent `rows` was restored from a snapshot, which may have changed
-    /// the cluster id in `origins`. It is set only for KV entries, because only they use that id.
+    /// True if the other datacenter was restored from a snapshot. A restore can change a cluster's
+    /// id, so an unfamiliar id in `origins` then does not prove that it is a different cluster.
+    /// This is set only when KV entries are replicated, because the cluster id is not checked for
+    /// other data.
     pub is_restored: bool,
     pub index: Index,
 }
 
-/// Returns true if `reported` identifies the same cluster from which an older version of Tribune
-/// replicated our rows in `scope`. `reported` holds values such as a cluster id or the ids of CA
-/// roots, and one match is enough.
+/// Returns true if a remote cluster is the one from which our rows came. `scope` says which rows
+/// are meant: ACLs, configuration entries or a KV prefix. This works only for rows that were
+/// replicated with the protocol of older versions of Tribune.
+///
+/// `reported` holds the values by which the remote cluster identifies itself, such as its cluster
+/// id or the ids of its CA roots. One match is enough.
 pub(crate) fn is_origin(view: &View, scope: &CopyScope, source: &str, reported: &[String]) -> bool {
     origins(view, scope, source)
         .iter()
         .any(|origin| reported.contains(origin))
 }
 
-/// Returns values that identify the cluster from which our rows in `scope` came, such as its
-/// cluster id or the ids of its CA roots.
+/// Returns values that identify the cluster from which we have replicated our rows, such as its
+/// cluster id or the ids of its CA roots. `scope` says which rows are meant: ACLs, configuration
+/// entries or a KV prefix.
 ///
-/// This covers only rows that were replicated as older versions of Tribune do it, by comparing all
-/// rows. The list is empty if there are none.
+/// Older versions of Tribune keep no write history, so their replication protocol relies on these
+/// values to recognize the other cluster. The list is empty if no value is known.
 pub(crate) fn origins(view: &View, scope: &CopyScope, source: &str) -> Vec<String> {
     match scope {
         CopyScope::Access | CopyScope::Policies => match view.acl().origin() {
@@ -97,7 +103,9 @@ pub fn plan(
 ) -> Result<Vec<Command>, CopyError> {
     let changes = differing_rows(context, scope, answer)?;
     let is_same_cluster = is_origin(context.view, scope, source, &answer.origins);
-    // The id of a restored source proves nothing. Trust it if we have copied from it before.
+    // If the other datacenter was restored from a snapshot, its cluster id may have changed, so a
+    // mismatch does not prove that it is a different cluster. If we have replicated from that
+    // datacenter before, assume that it is still the same cluster.
     let may_have_new_id = answer.is_restored && !origins(context.view, scope, source).is_empty();
     if !is_same_cluster && !may_have_new_id {
         let lost_rows = changes
@@ -160,7 +168,9 @@ fn differing_rows(
         if let (CopiedRow::Acl(token), RowId::Acl(AclKind::Token, _)) = (row, &id)
             && !should_copy_token(context, token)
         {
-            // The token counts as missing in the source, so a copy of it here is deleted.
+            // This token must not be replicated, for example because it is local to the primary
+            // datacenter. Skip it, as if the primary did not have it. If we have replicated a token
+            // with this id before, ours will be deleted.
             continue;
         }
         let replicates_all_tokens = !context.lacks_tokens();
@@ -169,7 +179,9 @@ fn differing_rows(
         }
         let (_, new) = old_and_new.entry(id).or_default();
         *new = if is_secret_hidden {
-            // This is `None` if the accessor now belongs to another token, so ours is deleted.
+            // The primary sent this token without its secret, so fill in the secret from our token
+            // with the same accessor id. The result is `None` if the primary has reused the id for
+            // a different token. Our token is then deleted.
             with_secret(context, row)
         } else {
             Some(row.clone())
@@ -207,8 +219,9 @@ fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
     match (old, new) {
         (Some(old), Some(new)) => !old.has_content_of(new),
         // Delete an ACL row that the primary lacks, unless it is this datacenter's
-        // `initial_management` token. Older versions of Tribune keep that token, and one of them
-        // may still lead this cluster. Normal replication deletes it after the upgrade.
+        // `initial_management` token. Older versions of Tribune keep that token, and our Raft
+        // leader may still run an older version. Once the upgrade is complete, normal replication
+        // deletes the token.
         (Some(CopiedRow::Acl(old)), None) => {
             let initial_secret = context.settings.initial_management.expose();
             old.token()
@@ -232,12 +245,12 @@ fn loses_local_row(change: &Change) -> bool {
 /// The order in which changes to ACL rows are applied.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum CopyOrder {
-    /// The anonymous token is stored first. Its creation time identifies the cluster that we
-    /// replicate from, so that we can recognize that cluster even if replication is interrupted.
-    /// The kind is part of the key only because the row is recognized by its id alone.
+    /// The anonymous token is written before all other replicated ACL rows. We recognize the
+    /// cluster that we replicate from by this token's creation time. Writing the token first lets
+    /// us recognize that cluster even if replication is interrupted halfway.
     AnonymousToken(AclKind),
-    /// The remaining rows are sorted by kind, so that a policy is stored before the roles and
-    /// tokens that refer to it.
+    /// After the anonymous token, all other ACL rows are written in the order of their kinds. A
+    /// policy is thus stored before the roles and tokens that refer to it.
     OtherRow(AclKind),
     Deletion,
 }

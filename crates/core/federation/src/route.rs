@@ -68,8 +68,9 @@ pub fn route(
                 context.primary()
             ))
         }
-        // A secondary gets its tokens from the primary, so its one-time ACL bootstrap stays unused.
-        // A bootstrap needs no token, so anybody could use it here to get a management token.
+        // Refuse an ACL bootstrap in a secondary datacenter. A secondary gets its tokens from the
+        // primary, so it has never used its own one-time bootstrap. If we allowed the request,
+        // which needs no token, anybody could get a management token.
         AclCommand::Bootstrap { .. } => refuse(format!(
             "cannot bootstrap while primary_datacenter is {:?}: bootstrap that datacenter, and set \
              acl.tokens.replication here",
@@ -86,8 +87,9 @@ pub fn route(
         _ if context.has_own_tokens() || !context.settings.has_acl => Route::Here,
         AclCommand::Delete(kind, id) if is_own(&RowId::acl(*kind, id)) => Route::PrimaryAndHere,
         write if write.is_global(context.view.acl()) => Route::Primary,
-        // Only local objects are left. `lacks_tokens` means that this datacenter does replicate
-        // ACLs, but with `acl.enable_token_replication` off.
+        // Writes of global objects were routed above, so this creates a token that is local to this
+        // datacenter. Refuse that if this datacenter replicates ACLs but has
+        // `acl.enable_token_replication` off, which is what `lacks_tokens` means.
         AclCommand::Create(row) if row.token().is_some() && context.lacks_tokens() => {
             refuse("Local tokens are disabled: set acl.enable_token_replication".to_owned())
         }
@@ -105,7 +107,8 @@ pub fn may_send_on(from: &str, hops: usize, target: &str) -> bool {
 /// Returns the outcome of a write that this datacenter applied before it stopped being the primary.
 /// The new primary must not apply that write again.
 pub fn earlier_outcome(view: &View, origin: &Origin) -> Option<Outcome> {
-    // A write that was refused with `NotOwner` was not applied, so the primary must still get it.
+    // Ignore an earlier attempt that this datacenter refused because it was not the primary
+    // (`NotOwner`). That attempt changed nothing, so the write must still be sent to the primary.
     view.result_of(origin)
         .filter(|outcome| !matches!(outcome, Outcome::Refused(Refusal::NotOwner(_))))
 }
@@ -158,8 +161,9 @@ fn entry_deleted_from(context: ServerContext<'_>, write: &EntryWrite) -> Option<
     let Ok(Some(planned)) = write::plan(entries, &Permissions::All, context.name(), write) else {
         return None;
     };
-    // Deleting one of an entry's several intentions rewrites the entry. Its key is then in
-    // `planned.put` rather than in `planned.delete`. A deletion puts no other entry.
+    // Find the key of the affected configuration entry. If the whole entry is deleted, the key is
+    // in `planned.delete`. If only one of its intentions is deleted, the entry is rewritten, and is
+    // the only row in `planned.put`.
     let key = match planned.put.first() {
         Some(row) => row.key(),
         None => planned.delete.into_iter().next()?,

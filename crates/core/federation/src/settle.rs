@@ -79,14 +79,18 @@ pub enum SettleError {
 }
 
 /// Returns the rows that an operator has selected in a request to resolve replication conflicts.
-/// With `-keep=source`, tokens that were revoked here are skipped, because taking the primary's
-/// version would bring them back.
+/// The operator can list rows by name, or select all of them.
+///
+/// If the operator wants the other datacenter's versions to win (`-keep=source`), tokens that this
+/// datacenter has revoked are left out. Otherwise, they would become valid again.
 ///
 /// # Errors
 /// - A name in the request matches no conflict.
 /// - The caller may not write one of the rows.
-/// - The request names no rows, and would bring back a row that the other datacenter has deleted.
-/// - The request names a revoked token that would be skipped, or selects nothing else.
+/// - The operator wants our versions to win and has listed no names, but the other datacenter has
+///   deleted one of the rows. Bringing a deleted row back must be requested explicitly.
+/// - The operator has used `-keep=source`, and has either named a revoked token or selected only
+///   revoked tokens.
 pub fn choose(
     context: ServerContext<'_>,
     permissions: &Permissions,
@@ -99,10 +103,14 @@ pub fn choose(
     let mut unmatched_names: SortedSet<&String> = names.iter().collect();
     let has_wildcard = unmatched_names.remove(&ALL_ROWS.to_owned());
     let is_for_all = has_wildcard || names.is_empty();
-    // Both `*` and an empty list select all rows. But `*` also confirms that the operator has
-    // compared them, so only the empty list gets the extra checks below.
+    // The operator can select all conflicting rows either with `*` or by giving no names. By typing
+    // `*`, the operator confirms having reviewed how the rows differ between the datacenters.
+    // Without names there is no such confirmation, so extra checks below guard against overwriting
+    // the other datacenter's rows by mistake.
     let keeps_unnamed_rows = settlement.keep == Side::Copy && names.is_empty();
-    // A revoked token that was not named is skipped. That is an error only if nothing is left.
+    // If the operator has selected all rows, the loop below silently skips tokens that must stay
+    // revoked. This variable holds the error for a skipped token. The error is returned only if no
+    // other row was selected.
     let mut skipped_token_error = None;
 
     for (scope, stream) in copies.streams() {
@@ -195,7 +203,9 @@ fn unchosen_links(
         let Some(conflict) = context.view.copies().conflict(&linked_id) else {
             continue;
         };
-        // A `Replaced` row already has the primary's version here, so it no longer differs.
+        // Skip a linked policy or role that will be the same in both datacenters. That is so if the
+        // operator has selected it too (`chosen`), or if replication has already overwritten our
+        // version with the primary's (`Replaced`).
         if conflict.kind == ConflictKind::Replaced || chosen.contains(&linked_id) {
             continue;
         }
@@ -230,15 +240,21 @@ pub fn check_peer(
         .map(|cursor| cursor.epoch);
 
     for epoch in head.lineage.epochs_beyond(&seen_here) {
-        // `peer` has writes that we lack. If they are from the stretch of the log (`epoch`) that we
-        // are currently replicating, we are merely lagging, and they will arrive here too.
+        // The third datacenter `peer` has writes that we lack. `epoch` identifies the cluster and
+        // the leader's term in which they were made. If we are currently replicating writes of that
+        // same epoch, we are merely lagging and will receive them soon, so they are no reason to
+        // fail.
         if Some(epoch) == current_epoch {
             continue;
         }
-        // `peer` has writes that we lack, so the rows that we want to restore (`chosen`) may be
-        // outdated. We can ignore those writes only if `peer` made them itself, and none of our
-        // rows was written by `peer` in the same period. A period (`Era`) lasts from one restore of
-        // a cluster to the next.
+        // The operator wants to write our rows (`chosen`) to the datacenter that we replicate from.
+        // But the third datacenter `peer` has writes that we lack, which may be newer versions of
+        // those rows. Fail unless both of these hold:
+        //
+        // - `peer` made those writes itself, so they were not replicated from the datacenter that
+        //   is being repaired.
+        // - None of the chosen rows was last written by `peer` in the same `Era` (the time between
+        //   two snapshot restores of a cluster).
         let era = Era::of(epoch);
         let is_written_by_peer = head.has_era(era);
         if !is_written_by_peer || has_row_from_era(context, scope, chosen, era) {
@@ -261,12 +277,13 @@ fn has_row_from_era(
         .any(|row| row.version.changed.era() == era)
 }
 
-/// Call this before resolving conflicts by writing our rows (`chosen`) to the datacenter `source`.
-/// Checks that `source` did not already have our version of a row in the past, for example while it
-/// was still a secondary.
+/// Checks that it is safe to resolve conflicts by writing our rows (`chosen`) to `source`, the
+/// datacenter that we replicate from.
 ///
 /// # Errors
-/// Fails if it did. Somebody has then replaced that version on purpose, so ours is outdated.
+/// Fails if `source` once replicated the very version of a row that we want to write, for example
+/// while it was still a secondary. Somebody must have changed or deleted the row in `source` since
+/// then, and writing our version would undo that.
 pub fn check_source(
     context: ServerContext<'_>,
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
@@ -277,8 +294,10 @@ pub fn check_source(
         else {
             continue;
         };
-        // Two datacenters can hold different tokens with the same `RowVersion`, because a restore
-        // can add permissions without updating it. Neither token is newer then, so do not refuse.
+        // Below, we return an error if the other datacenter once had our version of the row,
+        // because its current row must then be newer. Make an exception if both rows still have the
+        // same version. A snapshot restore can add permissions to a token without changing its
+        // version, so the rows can differ although neither is newer.
         let has_same_version = conflict.kind != ConflictKind::Replaced
             && conflict
                 .other
@@ -426,7 +445,8 @@ fn with_free_name(
     if is_name_free {
         return row.clone();
     }
-    // This is the name that a local row gets when it is kept beside another of the same name.
+    // Another policy or role already has this name. Rename ours by adding part of its id, just as
+    // replication does when a local name clashes with a replicated one.
     with_kept_name(acl_row)
 }
 
@@ -444,12 +464,13 @@ pub fn check_entries(
     let mut adopted = Vec::new();
     for (id, conflict) in context.view.copies().conflicts(&CopyScope::Entries) {
         let RowId::Entry(key) = id else { continue };
-        // Make `entries` look like the primary's after the conflicts are resolved. It needs this
-        // datacenter's version of the entries that the operator selected (`chosen`), and the
-        // primary's version of the rest.
+        // `entries` starts as a clone of our configuration entries. Turn it into what the primary
+        // will have once the conflicts are resolved. That is our version of each entry in `chosen`,
+        // and the primary's version of every other entry.
         //
-        // `conflict.other` usually holds the primary's version. If replication has overwritten our
-        // edit (`Replaced`), it holds our edit instead.
+        // For each conflict, one version is in `entries` and the other is in `conflict.other`.
+        // Normally, `conflict.other` is the primary's version. If replication has overwritten our
+        // entry (`Replaced`), it is our old version.
         let is_chosen = chosen.contains(id);
         let is_other_ours = conflict.kind == ConflictKind::Replaced;
         let takes_other = is_chosen == is_other_ours;
@@ -472,10 +493,12 @@ pub fn check_entries(
 }
 
 /// Returns the commands to apply in this datacenter to resolve the replication conflicts of the
-/// rows in `chosen`. `keep` says whose version wins.
+/// rows in `chosen`. `keep` says which datacenter's version wins.
 ///
-/// If our version wins, first write it to the other datacenter with the commands from `for_source`.
-/// Most conflicts then disappear only once the rows are replicated back here.
+/// If our version wins, the caller must first write it to the other datacenter, using the commands
+/// from `for_source`. The returned commands then remove only the conflicts of kind `Replaced`. The
+/// other conflicts are cleared later, when replication finds that both datacenters have the same
+/// rows.
 pub fn for_copy(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -484,14 +507,16 @@ pub fn for_copy(
 ) -> Vec<Command> {
     let mut changes = Vec::new();
     for (id, conflict) in chosen_conflicts(context, scope, chosen) {
-        // Skip a token that was revoked here while the operator's request was being handled. Taking
-        // the primary's version would make it valid again.
+        // Skip a token that this datacenter has revoked since the operator's rows were selected.
+        // The primary still has that token, so taking the primary's version would make the token
+        // valid again.
         if awaits_primary(context.view.copies(), conflict) {
             continue;
         }
         match (conflict.kind, keep, &conflict.other) {
-            // Replication has already overwritten the local row with the other datacenter's
-            // version. All that is left to do is to remove the conflict record.
+            // In this kind of conflict, replication has already overwritten our row with the other
+            // datacenter's version. So the row needs no change, and only the record of the conflict
+            // is deleted below.
             (ConflictKind::Replaced, ..) => {}
             (_, Side::Copy, _) => continue,
             (_, Side::Source, None) => changes.push(RowChange::Delete(id.clone())),

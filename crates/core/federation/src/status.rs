@@ -17,13 +17,17 @@ use tribune_state::copies::{Claim, CopyScope, Lineage, RowId};
 
 use crate::ServerContext;
 
-/// A datacenter that announces itself as the new primary authenticates the announcement with hashes
-/// of ACL token secrets. This is the maximum number of hashes, one per token.
+/// The maximum number of hashes in a datacenter's announcement that it is the new primary.
+///
+/// The datacenter hashes the secrets of its privileged ACL tokens, one hash per token. A receiver
+/// trusts the announcement if one of the hashes matches a secret that the receiver knows.
 const PROOFS_MAX: usize = 256;
 /// The maximum number of recently deleted tokens that a `FederationStatus` lists.
 ///
-/// A secondary can still detect an older deletion. If the primary rejects a token although its
-/// version vectors (`lineage`) include the token's creation, it must have deleted the token.
+/// A secondary uses the list to find out whether the primary has deleted its replication token. If
+/// the deletion is too old to be listed, the secondary checks the primary's write history
+/// (`lineage`) instead. If that history includes the token's creation, but the primary does not
+/// accept the token, the primary must have deleted it.
 const REVOKED_MAX: usize = 64;
 
 /// What a datacenter reports about itself to the others: which datacenter it regards as the
@@ -85,7 +89,9 @@ impl FederationStatus {
         scopes.order();
         scopes.dedup();
 
-        // `has_learned` is true once the first copy from the primary has been stored.
+        // A kind of data, such as the ACL objects, is in step with the primary if we have
+        // replicated it at least once (`has_learned`), and no row is recorded as differing from the
+        // primary's.
         let is_in_step = |scope: CopyScope| {
             copies.has_learned(&scope) && copies.conflicts(&scope).next().is_none()
         };
@@ -112,7 +118,8 @@ impl FederationStatus {
 }
 
 fn digest(token: &RowId) -> [u8; 32] {
-    // The row id is no secret. `Caller` is used only for its hash function.
+    // This hashes the token's accessor id, not its secret. The id is wrapped in a `Caller`, which
+    // normally holds a secret, only to reuse that type's hash function.
     Caller::from(token.to_string().as_str()).digest()
 }
 
@@ -139,12 +146,13 @@ pub(crate) fn related_peers<'a>(
     answered(peers).filter(move |(_, status)| status.is_related_to(context))
 }
 
-/// Returns the newest promotion of a primary datacenter that `peers` have reported and that we
-/// should accept. Promotions that we already know, or that are unrelated to our current primary,
-/// are ignored.
+/// Returns the newest announcement of a new primary datacenter that `peers` have reported and that
+/// we should accept. An announcement is ignored if we already know it, or if it replaces some other
+/// primary than ours (see `supersedes`).
 ///
-/// A report is trusted if it comes from our current primary. Otherwise the promoted datacenter must
-/// prove that it knows the secret of a privileged ACL token.
+/// An announcement could be forged. It is trusted if our current primary has reported it.
+/// Otherwise, it must contain a hash which shows that its author knows the secret of a privileged
+/// ACL token.
 pub fn newer_claim<'a>(context: ServerContext<'_>, peers: &'a [Peer]) -> Option<&'a Claim> {
     let claims = answered(peers).filter_map(|(name, status)| {
         let claim = status.claim.as_ref()?;
@@ -160,9 +168,12 @@ pub fn newer_claim<'a>(context: ServerContext<'_>, peers: &'a [Peer]) -> Option<
     claims.max_by_key(|claim| rank(claim))
 }
 
-/// Returns true if we should accept `claim`, the announcement of a new primary datacenter. It must
-/// be newer than the last one that we accepted. It must also name our current primary as the new or
-/// a former primary, or come from a rival for the same role.
+/// Returns true if we should accept `claim`, the announcement of a new primary datacenter. The
+/// announcement must be newer than the last one that we accepted, and one of these must hold:
+///
+/// - The new primary is the datacenter that we already regard as the primary.
+/// - The announcement lists our current primary among the former primaries.
+/// - The new primary and our current primary were both promoted to replace the same datacenter.
 pub(crate) fn supersedes(context: ServerContext<'_>, claim: &Claim) -> bool {
     let accepted = context.claim();
     if accepted.is_some_and(|accepted| rank(claim) <= rank(accepted)) {
@@ -172,9 +183,11 @@ pub(crate) fn supersedes(context: ServerContext<'_>, claim: &Claim) -> bool {
     if claim.primary == context.primary() || claim.former.contains(context.primary()) {
         return true;
     }
-    // Suppose that B and C were both promoted to replace the primary A, unaware of each other, and
-    // that we follow B. C's announcement (`claim`) does not mention B. Accept it anyway, because it
-    // also replaces A and has won the `rank` comparison above.
+    // Suppose that datacenters B and C were both promoted to replace the primary A, unaware of each
+    // other. We have accepted B as the primary, and `claim` announces C. `claim` lists A as a
+    // former primary, but not B. Accept it anyway, so that all datacenters agree on one primary.
+    // The check at the top of this function has already shown that C's announcement takes
+    // precedence over B's.
     accepted.is_some_and(|accepted| {
         let replaces_same_primary = !accepted.former.is_disjoint(&claim.former);
         accepted.primary == context.primary() && replaces_same_primary
@@ -227,8 +240,9 @@ pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
     former.insert(context.primary().to_owned());
     former.remove(context.name());
 
-    // A datacenter without a replication token borrows the one in `claim.token`. `context.token()`
-    // is our configured token, or else the one that we have borrowed ourselves.
+    // The announcement names our replication token, so that a datacenter with no replication token
+    // configured can use ours to replicate from us. If we have none configured either,
+    // `context.token()` returns the token that the previous announcement named.
     let replication_token = context.view.acl().token(&context.token().expose().into());
     let mut claim = Claim {
         term: last_term.saturating_add(1),
@@ -242,12 +256,13 @@ pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
 }
 
 /// Adds hashes of ACL token secrets to `claim`, our announcement that we are the new primary.
-/// Another datacenter trusts the announcement if one hash matches a secret that it knows.
+/// Another datacenter trusts the announcement if one of the hashes matches its own replication
+/// token, or a token with `acl:write`.
 ///
-/// A datacenter may know only its own replication token. So we include every token that could be
-/// used for replication, up to `PROOFS_MAX`, beginning with those that are meant for it.
-/// A replication token needs only `acl:read` if token replication is off. The receiver accepts the
-/// proof of such a token only if it is the receiver's own.
+/// We do not know which tokens the other datacenters use for replication. So we hash every global
+/// token that has `acl:read`, which is the least that a replication token needs. At most
+/// `PROOFS_MAX` hashes fit, so our own token comes first, followed by tokens that were explicitly
+/// granted the permissions for replication.
 fn add_proofs(context: ServerContext<'_>, claim: &mut Claim) {
     let tokens = context.view.acl().list(AclKind::Token).map(|row| &**row);
     let mut candidates: Vec<_> = tokens

@@ -37,7 +37,8 @@ pub fn is_needed(context: ServerContext<'_>, caller: &Caller) -> bool {
         return false;
     };
     let is_unknown = context.view.acl().token(secret).is_none();
-    // A secondary that was never set up to replicate ACLs has only its own tokens.
+    // Do not ask the primary if this secondary was never set up to replicate ACLs
+    // (`has_own_tokens`). The primary's tokens are not valid in such a datacenter.
     is_unknown && !context.is_primary() && !context.has_own_tokens()
 }
 
@@ -59,17 +60,21 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
         };
     };
     let id = token.row.id();
-    // A conflict means that replication has delivered the token, and this datacenter rejected it.
+    // There is nothing to store if replication has already delivered the token. In that case, we
+    // either have the token, or have declined to store it and recorded a conflict instead.
     let is_already_replicated =
         context.view.copied_row(&id).is_some() || copies.conflict(&id).is_some();
-    // A foreign primary has lost its data or is another cluster, so its tokens are not taken.
+    // Also do not store the token if the primary has no write history in common with us
+    // (`is_foreign`). The primary has then lost its data or is an unrelated cluster, so its tokens
+    // cannot be trusted.
     if is_already_replicated || stream.is_foreign {
         return Lookup::Done;
     }
 
-    // Wait until ACL replication has caught up with the primary's last write to this token. Log
-    // indexes are comparable only within one `epoch` (a stretch of the log under one leader). So
-    // replication must first reach the epoch in which the primary answered.
+    // Before storing the token, we must know how far our ACL replication (`cursor`) has got
+    // compared with the primary's answer. Positions in the primary's log can be compared only if
+    // they have the same `epoch`, which changes with each election or restore. If the epochs
+    // differ, wait for replication to catch up.
     let answered_at = answer.head.position;
     let Some(cursor) = stream
         .cursor
@@ -77,19 +82,23 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
     else {
         return Lookup::Wait;
     };
-    // Replication has not reached the token's last write yet, so its policies may be missing.
+    // Wait if replication has not yet reached the primary's last write to this token. Until then,
+    // this datacenter may lack policies that the token links to.
     let changed_at = token.version.changed;
     if changed_at.epoch == cursor.epoch && changed_at.index > cursor.index {
         return Lookup::Wait;
     }
 
-    // Replication has caught up, but the token is still missing here. If full token replication is
-    // on, it has left the token out on purpose, so do not store it.
+    // Replication has processed the primary's last write to this token, and yet the token is not
+    // stored here. If this datacenter replicates all tokens, the replication code must have had a
+    // reason to skip or delete this one, so do not store it.
     let replicates_all_tokens = !stream.settings.lacks_tokens;
     if replicates_all_tokens || is_id_in_use(context, &id) {
         return Lookup::Done;
     }
-    // Replication has passed the answer, and may have passed a deletion of the token too.
+    // We have already replicated changes that the primary made after it sent us this token. One of
+    // them may have deleted the token, and storing it would then bring it back. So ask the primary
+    // for the token again.
     if cursor.index > answered_at.index {
         return Lookup::AskAgain;
     }

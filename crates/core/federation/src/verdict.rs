@@ -25,12 +25,13 @@ use tribune_state::copies::{
 /// whether its writes may overwrite our rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SourceRelation {
-    /// The normal case, in which the other datacenter's writes are trusted. It applies if the two
-    /// datacenters have past writes in common, if this is the first replication, or if the other
-    /// datacenter already has every local row.
+    /// We trust the writes of the datacenter that we replicate from. This is the normal state, in
+    /// which the two datacenters have past writes in common. It is also used for the very first
+    /// replication, and when the other datacenter already has all our rows.
     Related,
-    /// Our rows came from the cluster that we still replicate from, but an older version of Tribune
-    /// copied them. It kept no record of which writes it had copied.
+    /// The datacenter that we replicate from is the same cluster from which our rows came. However,
+    /// the rows were replicated by an older version of Tribune, which kept no write history. So we
+    /// cannot tell which datacenter's version of a row is newer.
     Unrecorded,
     /// The datacenter that this one replicates from was restored from an unrelated backup. Only its
     /// writes since that restore are known to be new. The `Era` identifies that part of its log.
@@ -118,8 +119,9 @@ impl Comparison<'_> {
         self.adjust_for_source_deletions(pair, verdict)
     }
 
-    /// Returns true if this datacenter has not yet seen the write that produced `source_row`. A new
-    /// write need not be a later one: the source may have made it without seeing our version.
+    /// Returns true if this datacenter has not yet received the write that produced `source_row`,
+    /// the other datacenter's version of a row. That does not mean that the write supersedes our
+    /// version, because the two datacenters may have edited the row independently.
     pub fn is_new(&self, id: &RowId, source_row: &VersionedRow) -> bool {
         !self.seen_by_copy.knows(id, source_row.version.changed)
     }
@@ -133,9 +135,10 @@ impl Comparison<'_> {
         if self.is_incremental {
             return true;
         }
-        // If an older version of Tribune replicated our rows, we cannot tell which datacenter's row
-        // is newer. So accept the other datacenter's row, unless that would bring back a revoked
-        // token.
+        // `Unrecorded` means that this datacenter replicated its rows while it ran an older version
+        // of Tribune, which kept no write history. Without that history, we cannot tell whether our
+        // row or the other datacenter's is newer. So accept the other datacenter's row, unless that
+        // would bring back a revoked token.
         self.relation == SourceRelation::Unrecorded && !self.copies.was_revoked(pair.id)
     }
 
@@ -153,13 +156,14 @@ impl Comparison<'_> {
             .is_some_and(|copy| self.seen_by_source.knows(pair.id, copy.version.created))
     }
 
-    /// Returns true if the other datacenter has replicated our version of the row, and then chose
-    /// `source_row` over it, for example by editing it. Overwriting our row then loses no write
-    /// that the other datacenter has overlooked.
+    /// Returns true if the other datacenter once had our version of the row, and then replaced it
+    /// with `source_row`, for example in an edit. `source_row` is then the successor of our row, so
+    /// we can safely overwrite ours.
     fn supersedes_copy(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> bool {
-        // A restore can add permissions to a token without updating `version.changed`. So even if
-        // that field is equal in both datacenters, the other datacenter may never have had our
-        // token's content.
+        // Equal versions normally mean that the other datacenter has had the same row as ours. That
+        // does not hold for a token, because a snapshot restore can add permissions to a token
+        // without changing its version. So we cannot conclude that the other datacenter's token is
+        // the successor of ours.
         let is_token = matches!(pair.id, RowId::Acl(AclKind::Token, _));
         let has_same_version = pair
             .copy
@@ -173,8 +177,9 @@ impl Comparison<'_> {
     /// Returns true if `write`, from the datacenter that we replicate from, can be assumed to be
     /// newer than our rows, and may thus replace them.
     ///
-    /// That is not so if the datacenter has become an unrelated cluster. If it was restored from an
-    /// unrelated backup, only the writes since the restore qualify.
+    /// This is normally true. It is false if that datacenter has no write history in common with
+    /// us, for example because it was wiped and set up again. If it was restored from a snapshot
+    /// that shares no history with us, this is true only for the writes made after the restore.
     fn trusts(&self, write: EpochIndex) -> bool {
         match self.relation {
             SourceRelation::Related | SourceRelation::Unrecorded => true,
@@ -184,31 +189,35 @@ impl Comparison<'_> {
     }
 
     /// Decides whether to accept, reject or merge `theirs`, the other datacenter's version of a
-    /// row. `is_later` is true if that datacenter had our version, and chose `theirs` over it.
+    /// row. `is_later` is true if `theirs` is known to be the successor of our version: the other
+    /// datacenter once had our version, and then replaced it with `theirs`.
     fn for_write(&self, pair: &RowPair<'_>, theirs: &VersionedRow, is_later: bool) -> Verdict {
         let verdict = if !is_later {
             self.for_conflicting_write(pair, theirs)
         } else if self.is_new(pair.id, theirs) {
             Verdict::Follow
         } else {
-            // The other datacenter knew our version of the row, but chose to keep an older one.
-            // Accept its choice, and save our version as a conflict for the operator.
+            // The other datacenter has received our version of the row, but holds a version that we
+            // already know. So it has deliberately gone with that earlier version. Accept its
+            // version, and save ours in a conflict record for the operator.
             Verdict::Overrule
         };
-        // A list of changes gets here only for a row with an open conflict. If the source has not
-        // seen our version, its write then counts as the operator's decision (rule 4), and
-        // intentions that were deleted here are not removed from the result.
+        // Normally, intentions that this datacenter has deleted are also removed from the other
+        // datacenter's entry before we store it. The exception is a write that arrives as an
+        // incremental change, and was made without knowledge of our version. Such a write reaches
+        // this function only if a conflict was already reported for the row. We assume that the
+        // operator made the write to resolve that conflict, so we let it bring back intentions.
         let applies_local_deletions = is_later || !self.is_incremental;
         self.adjust_for_deletions_on_both_sides(pair, theirs, verdict, applies_local_deletions)
     }
 
-    /// `verdict` says whether the local or the replicated version of a `service-intentions` entry
-    /// wins. This adjusts it, so that the winner does not bring back an `allow` intention that was
-    /// deleted. Comparing versions cannot catch that, because they are tracked only for whole
-    /// entries.
+    /// Adjusts `verdict` so that replication does not bring back a deleted `allow` intention.
     ///
-    /// Deletions in the other datacenter always apply. Deletions made here apply only if
-    /// `applies_local_deletions` is true.
+    /// `verdict` says whether our `service-intentions` entry or the other datacenter's wins. That
+    /// decision is made for the entry as a whole, so the winning entry may still contain an
+    /// intention that one datacenter has deleted. This function removes the `allow` intentions that
+    /// the other datacenter has deleted. If `applies_local_deletions` is true, it also removes
+    /// those that we have deleted.
     fn adjust_for_deletions_on_both_sides(
         &self,
         pair: &RowPair<'_>,
@@ -233,8 +242,10 @@ impl Comparison<'_> {
                     &intention_id(source_entry, caller, peer),
                 )
         };
-        // `without_deleted` never removes an intention that its second argument still has. That
-        // argument is the entry of the deleting side, which may have written the intention again.
+        // Remove the intentions that the other datacenter has deleted, and then those that we have
+        // deleted. A datacenter may have deleted an intention and later created it again. So each
+        // call also gets that datacenter's current entry, and keeps any intention that is still in
+        // it.
         let remaining = chosen_entry
             .and_then(|entry| self.without_source_deletions(entry, Some(source_entry)))
             .and_then(|entry| merge::without_deleted(&entry, copy_entry, &was_deleted_here));
@@ -249,8 +260,9 @@ impl Comparison<'_> {
     /// to be a successor of ours. Either we do not have the row, or it might have been written
     /// without knowledge of our version.
     fn for_conflicting_write(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> Verdict {
-        // We have already received the write that produced `source_row`. If our row differs, it was
-        // changed or deliberately kept after that write, so keep it.
+        // The other datacenter's row is not news: we have received that write before. If our row
+        // differs, we have either edited it since, or already decided to reject that write. In both
+        // cases, keep our row.
         if !self.is_new(pair.id, source_row) {
             return Verdict::Keep;
         }
@@ -264,8 +276,10 @@ impl Comparison<'_> {
             return Verdict::Follow;
         }
 
-        // Intentions are merged one by one. An open conflict admits all of the source's changes
-        // since it was recorded (rule 4). Otherwise only stricter intentions are taken (rule 3).
+        // A `service-intentions` entry is merged intention by intention. If a conflict was already
+        // reported for the entry, and we trust the other datacenter, take all the changes that it
+        // has made since then. We assume that the operator made them to resolve the conflict.
+        // Otherwise, take only the intentions that are stricter than ours.
         if let Some(source_entry) = intentions_entry(Some(source_row)) {
             let versions = Versions {
                 copy: intentions_entry(pair.copy),
@@ -280,12 +294,14 @@ impl Comparison<'_> {
             return Verdict::Merge(merged);
         }
 
-        // Other rows are kept or replaced whole. Rule 2 keeps them, unless the source is trusted
-        // and the final `match` finds that rule 3 or 4 applies.
+        // Any row other than a `service-intentions` entry cannot be merged, so we either keep our
+        // row or take the other datacenter's. Keep ours if we cannot assume that the other
+        // datacenter's write is newer, for example because that datacenter is an unrelated cluster.
         if !is_trusted {
             return Verdict::Keep;
         }
-        // Bringing back a deleted ACL row could undo a revocation.
+        // The other datacenter has an ACL row that we may have deleted. Do not store it, because
+        // that could restore access that was revoked.
         if is_acl_row(pair.id) && may_revive_row {
             return Verdict::Keep;
         }
@@ -308,14 +324,16 @@ impl Comparison<'_> {
             return Verdict::Follow;
         }
 
-        // Our version vector may include this deletion although we still have the row. That happens
-        // if the vector was passed on by a third datacenter. So do not skip the deletion just
-        // because it is not new to us.
+        // The other datacenter reports that it has deleted a row that we still have. Check whether
+        // our version vector already includes that deletion. It can, because we may have taken over
+        // the vector of a third datacenter that received the deletion but kept the row. So even a
+        // deletion that is not new must be considered below.
         let is_new_deletion = !self.seen_by_copy.knows(pair.id, deletion);
         if is_acl_row(pair.id) {
-            // ACL ids are never shared by unrelated rows, so the other datacenter has deleted this
-            // very row. Always delete it here too. If we had seen the deletion before, our row
-            // has outlived it, so also save the row as a conflict for the operator.
+            // The ids of ACL rows are unique, so the other datacenter has deleted the same object
+            // that we have. Always delete it here too. If our version vector already included the
+            // deletion, the row was kept or written despite that deletion. In that case, also save
+            // our row in a conflict record for the operator (`Overrule`).
             return if is_new_deletion {
                 Verdict::Follow
             } else {
@@ -332,13 +350,20 @@ impl Comparison<'_> {
     }
 
     /// Decides whether to delete a local row that the other datacenter neither has nor reports as
-    /// deleted. That datacenter may have deleted the row earlier, or may never have had it. Its
-    /// version vector shows which is the case.
+    /// deleted.
+    ///
+    /// The other datacenter may have deleted the row long ago, or may never have had it. To tell
+    /// which, we check whether its version vector includes the writes to the row. If so, it once
+    /// had the row, and must have deleted it.
     fn for_absent_row(&self, pair: &RowPair<'_>) -> Verdict {
         if self.source_has_seen_version(pair) {
-            // The other datacenter once had our version of the row and now lacks the row, so delete
-            // it here too. If we still have a conflict for the row, the other datacenter resolved
-            // it differently before it became the primary. Then save our version for the operator.
+            // The other datacenter once had our version of the row, and does not have the row any
+            // more. So delete the row here too.
+            //
+            // We may have an unresolved conflict for this row. In that case, the other datacenter
+            // had the same conflict while it was a secondary, and resolved it by dropping the row.
+            // Our operator has not made that decision, so also save our row for review
+            // (`Overrule`).
             return if pair.open_conflict.is_some() {
                 Verdict::Overrule
             } else {
@@ -346,9 +371,9 @@ impl Comparison<'_> {
             };
         }
 
-        // The other datacenter once had this ACL row and now lacks it, so the row was deleted
-        // there. A deletion revokes access, so apply it here too, even though the row has a later
-        // edit.
+        // The other datacenter once had this ACL row and does not have it any more, so the row was
+        // deleted there. Our row has an edit that the other datacenter never received. Delete the
+        // row anyway, because the deletion may be meant to revoke access.
         if is_acl_row(pair.id) && self.source_has_seen_creation(pair) {
             return Verdict::Overrule;
         }
@@ -367,8 +392,9 @@ impl Comparison<'_> {
     /// Decides what to keep of a local row that the source datacenter has deleted without having
     /// seen the latest local change.
     fn for_conflicting_deletion(&self, pair: &RowPair<'_>) -> Verdict {
-        // The other datacenter has deleted a row that differs here. If that difference was already
-        // reported as a conflict, assume that the operator deleted the row to resolve it.
+        // The other datacenter has deleted this row, but our version has changes that it never
+        // received. If a conflict was already reported for the row, assume that the operator
+        // deleted the row there to resolve the conflict. We then apply the deletion here too.
         let is_operator_decision =
             pair.open_conflict.is_some() && self.relation != SourceRelation::Foreign;
 
@@ -397,7 +423,9 @@ impl Comparison<'_> {
     /// Returns true if an ACL row or a configuration entry is missing in this datacenter, and may
     /// have been deleted here rather than not yet replicated.
     fn may_have_deleted(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> bool {
-        // A key that comes back restores no permission, so a missing key counts as not yet copied.
+        // Always return false for a KV entry, so that a missing entry is simply replicated. If the
+        // entry had been deleted here, bringing it back is harmless, because a KV entry grants no
+        // permissions.
         if pair.copy.is_some() || matches!(pair.id, RowId::Key(_)) {
             return false;
         }
@@ -407,16 +435,18 @@ impl Comparison<'_> {
             || !self.trusts(created)
     }
 
-    /// Returns true if we have deleted `intention`, and the other datacenter might have written its
-    /// entry (`source_row`) without applying that deletion.
+    /// Returns true if this datacenter has deleted `intention`, and the other datacenter may not
+    /// have applied that deletion. `source_row` is the other datacenter's version of the
+    /// `service-intentions` entry to which the intention belongs.
     fn source_missed_deletion(
         &self,
         pair: &RowPair<'_>,
         source_row: &VersionedRow,
         intention: &IntentionId,
     ) -> bool {
-        // A row on another branch may ignore writes that its datacenter has seen. Having seen our
-        // deletion proves nothing then, so every deletion made here counts.
+        // Normally, the other datacenter's version vector shows whether it has applied our
+        // deletion. But if `is_other_branch` is true, it may have received our writes to this entry
+        // and rejected them. In that case, assume that it has applied none of our deletions.
         if is_other_branch(pair.copy, source_row) {
             self.copies.has_deleted(intention)
         } else {
@@ -425,9 +455,11 @@ impl Comparison<'_> {
         }
     }
 
-    /// Handles a `service-intentions` entry that the other datacenter no longer has, but that
-    /// `verdict` keeps here. The returned verdict also removes the `allow` intentions that the
-    /// other datacenter has explicitly deleted. Other verdicts are returned unchanged.
+    /// Adjusts `verdict`, the decision about a `service-intentions` entry that exists here but not
+    /// in the datacenter that we replicate from.
+    ///
+    /// If the decision is to keep all or part of our entry, this removes the `allow` intentions
+    /// that the other datacenter has explicitly deleted. Any other decision is returned unchanged.
     fn adjust_for_source_deletions(&self, pair: &RowPair<'_>, verdict: Verdict) -> Verdict {
         let kept_entry = match &verdict {
             Verdict::Follow | Verdict::Overrule => None,
@@ -476,11 +508,12 @@ fn previous_source_row<'a>(pair: &RowPair<'a>) -> Option<&'a VersionedRow> {
     pair.open_conflict?.other.as_ref()
 }
 
-/// Returns true if the other datacenter has made only a cosmetic edit to an ACL row since
-/// `conflict` was recorded. That edit does not resolve the conflict.
+/// Returns true if the other datacenter has changed only the name or the description of an ACL row,
+/// and the row's permissions still differ from those of our version, `copy`.
 ///
-/// An edit is cosmetic if it changes only the name or the description, and the row's permissions
-/// still differ from ours (`copy`).
+/// `conflict` records that the row differs between the datacenters, and holds the other
+/// datacenter's row from before the edit. An edit normally counts as the operator's way of
+/// resolving the conflict, but a mere change of name or description does not.
 fn only_relabels(
     conflict: &Conflict,
     source_row: &VersionedRow,
@@ -509,12 +542,13 @@ fn has_same_details(row: &AclRow, other: &AclRow) -> bool {
     with_other_details.has_content_of(row)
 }
 
-/// Returns true if `source_row` might ignore our writes to the row, even if the other datacenter's
-/// version vector includes them.
+/// Returns true if the other datacenter may have received our writes to this row but rejected them.
+/// Its version vector then includes those writes, although its row, `source_row`, does not reflect
+/// them.
 ///
-/// That happens when a datacenter receives a conflicting write, but keeps its own row. It then
-/// marks the row with a random `branch` number, which later versions inherit. The number is 0 for a
-/// row that was never marked.
+/// A datacenter that rejects a replicated write puts a random number into the `branch` field of its
+/// own row. Later versions of the row inherit that number, which is otherwise 0. So we check
+/// whether `source_row` has a nonzero number that our row, `copy`, does not have.
 fn is_other_branch(copy: Option<&VersionedRow>, source_row: &VersionedRow) -> bool {
     let source_branch = source_row.version.branch;
     let has_branched = source_branch != 0;

@@ -88,8 +88,10 @@ impl Broadcasts {
     pub fn push_other(&mut self, topic: Topic, message: Vec<u8>) -> BroadcastId {
         let other_count = self.queue.len() - self.subjects.len();
         if other_count >= OTHERS_MAX {
-            // Skip `OldLiveness` at the end of the queue. `Liveness` sorts first, and other
-            // messages are queued here, so the message that is found is never about liveness.
+            // The queue has too many messages that are not about liveness, so drop the one with the
+            // lowest priority. The queue is sorted by topic: `Liveness` comes first, then the
+            // messages that we may drop, and `OldLiveness` last. So the message to drop is the last
+            // one before `OldLiveness`.
             let lowest_priority = self
                 .queue
                 .last_where(|position| position.topic < Topic::OldLiveness);

@@ -77,8 +77,8 @@ pub struct Timing {
     /// How often this node exchanges its whole state with one other node. The interval grows in
     /// pools of more than 32 nodes.
     pub push_pull_interval: Duration,
-    /// The number of probe intervals that a suspected node has to answer before it is declared
-    /// dead. Default: 3 (memberlist: 4).
+    /// How long a suspected node is given to refute the suspicion before it is declared dead, as a
+    /// number of probe intervals. Default: 3 (memberlist: 4).
     ///
     /// In a pool of more than 32 nodes, this time is multiplied by the base-32 logarithm of the
     /// pool size (memberlist uses base 10). Until other nodes confirm the suspicion, it is also

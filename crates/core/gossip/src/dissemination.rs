@@ -116,10 +116,12 @@ pub(crate) fn on_due(state: &mut State) {
         .nodes
         .next_for_gossip(state.timing.gossip_nodes, is_wanted)
     {
-        // A node that only the member list shows as left has probably stopped: it was forced to
-        // leave, or fell silent while leaving. It gets only liveness messages and join or leave
-        // intents, so that it can refute its removal if it is still running. It gets no events,
-        // because that would waste their few retransmissions.
+        // The member list can show a node as left although the node never announced its departure
+        // to the failure detector. This happens if an operator forced it to leave, or if it fell
+        // silent while leaving. The node has probably stopped. In case it has not, send it the
+        // liveness, join and leave messages, so that it can refute its removal. Do not send it
+        // events, because each event is retransmitted only a few times, and this send would
+        // probably be wasted.
         let last_topic = if state.members.has_left(&name) {
             Topic::Intent
         } else {
@@ -140,8 +142,9 @@ fn take_broadcasts(state: &mut State, free_bytes: usize, last_topic: Topic) -> V
     // raised to one send for each other node, up to `2 * multiplier` sends.
     let sends_max = (multiplier * digits).max(other_nodes.min(2 * multiplier));
     state.broadcasts.take(free_bytes, last_topic, |topic| {
-        // `OldLiveness` is learned from another node's full state. The pool probably knows it
-        // already, so it is sent less often.
+        // An `OldLiveness` message says that a node is alive, which we learned in a push/pull
+        // exchange. Most nodes probably know that already, so this message is retransmitted fewer
+        // times than other broadcasts.
         if topic == Topic::OldLiveness {
             multiplier
         } else {

@@ -176,8 +176,10 @@ pub(crate) fn on_reply(state: &mut State, id: ExchangeId, reply: Result<&[u8], S
     let result = reply.and_then(|bytes| read_reply(state, &purpose, bytes));
     match purpose {
         Purpose::Join(id, address) => on_join_reply(state, id, address, result),
-        // The ping named the node, and a node with another name does not reply. So any reply other
-        // than an error counts as a sign of life.
+        // We have pinged an address to find out whether a node with a disputed name is running
+        // there. The ping included that name, and a node does not acknowledge a ping for another
+        // name. So any successful reply shows that a node with the disputed name is running at that
+        // address.
         Purpose::CheckConflict(conflict, from) if result.is_ok() => {
             on_namesake_answer(state, from, conflict);
         }
@@ -322,9 +324,10 @@ fn answer_push_pull(state: &mut State, request: &PushPull<'_>) -> Result<Vec<u8>
     }
     let reply = encode_own_state(state, request.is_join);
     merge(state, request, Topic::Liveness)?;
-    // This node counts as joined only once it has learned the pool's members, and a sender that
-    // lists only itself has told it none. In that case, this node asks for the member list later,
-    // when the sender's first UDP packet arrives.
+    // Another node has sent us its member list. We count as having joined the pool only if that
+    // list has more nodes than just the sender. If it has only the sender, we have learned nothing
+    // about the pool. We then ask the sender for its member list again later, when its first UDP
+    // packet arrives.
     if request.nodes.len() > 1 && partner_of(state, request).is_some() {
         mark_joined(state);
     }
@@ -343,8 +346,8 @@ fn encode_own_state(state: &State, is_join: bool) -> Vec<u8> {
         node: state.local.describe(),
         state: own_liveness,
     };
-    // `in_order` starts at the node that is probed next, so the size limit cuts off different nodes
-    // over time.
+    // In a large pool, not all nodes fit into the push/pull message. `in_order` starts at the node
+    // that we will probe next, which keeps changing. So each message leaves out different nodes.
     let others = state.nodes.in_order().map(|(_, node)| NodeState {
         node: node.describe(),
         state: node.state,
@@ -517,11 +520,12 @@ fn check_unique_tag(
     Ok(())
 }
 
-/// Handles a push/pull reply that lists this node's name at an address other than its own. This
-/// node announces itself with a higher incarnation. The pool then switches to this node's address
-/// as soon as the node at the other address has failed.
+/// Handles a push/pull reply in which this node's name is listed with a different address, for
+/// example because this node had that address before a restart.
 ///
-/// While the node at the other address is alive, `Effect::NameHolder` reports that address.
+/// This node announces itself with a higher incarnation than the listed one. The other members
+/// accept our address once they see that the node at the listed address has failed. While that node
+/// is still alive, its address is reported with `Effect::NameHolder`.
 fn reclaim_own_name(state: &mut State, reply: &PushPull<'_>) {
     let own_entry = reply
         .nodes

@@ -61,9 +61,10 @@ pub(crate) fn on_query(state: &mut State, query: &QueryMessage<'_>) -> bool {
 
 fn is_safe_to_forward(keyring: &Keyring, action: KeyAction) -> bool {
     if keyring.keys.is_empty() {
-        // Without encryption, an outsider may have forged the request, so forward only requests to
-        // list the keys. Those contain no key. They are forwarded unencrypted, so no member
-        // mistakes a forged one for an authenticated one.
+        // Gossip is not encrypted, so an outsider may have forged this request about encryption
+        // keys. Forward it only if it asks for the list of keys, because that kind of request
+        // contains no key itself. We forward it without encryption, so other members will not take
+        // it for an authenticated request.
         return action == KeyAction::List;
     }
     keyring.is_strict()
@@ -106,7 +107,8 @@ fn choose_relays(state: &mut State, destination: SocketAddr, relay_factor: u8) -
     relays
 }
 
-/// Handles another member's answer to a key request, by emitting it as an `Effect::KeyAnswer`.
+/// Handles another member's answer to a request about the gossip encryption keys, such as to list
+/// or install them. The answer is passed to the caller as an `Effect::KeyAnswer`.
 pub(crate) fn on_response(state: &mut State, response: &QueryResponse<'_>) {
     if let Ok(answer) = KeyAnswer::decode(response.payload) {
         let id = response.id;

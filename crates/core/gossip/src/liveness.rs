@@ -82,9 +82,12 @@ fn on_alive_self(state: &mut State, alive: &Alive<'_>) {
     }
 }
 
-/// Handles an alive message that gives a new address for a node that is still alive. The message is
-/// kept in `name_claim` until the old address has failed or left, because it usually comes from the
-/// same node after a restart.
+/// Handles an alive message that gives a new address for a node that we still consider alive at its
+/// old address.
+///
+/// The new address is not accepted yet. Usually, though, the node has simply restarted at that
+/// address. So the message is saved in `name_claim`, and is applied once the node at the old
+/// address has failed or left.
 fn on_new_address(state: &mut State, alive: &Alive<'_>) {
     let now = state.now;
     let message = Message::Alive(*alive).encode();
@@ -101,8 +104,9 @@ fn on_new_address(state: &mut State, alive: &Alive<'_>) {
         message,
     }));
     if let Some(suspicion) = &mut node.suspicion {
-        // Nodes that have accepted the new address no longer probe the old one, so they will not
-        // confirm the suspicion.
+        // We already suspect this node, and it has now announced a different address. Members that
+        // have accepted the new address have stopped probing the old one, so they will never
+        // confirm our suspicion. Do not wait for confirmations, and use the shortest timeout.
         suspicion.expect_no_confirmation();
         schedule_suspicion(state, alive.node);
     }
@@ -152,8 +156,9 @@ pub(crate) fn suspect(state: &mut State, accusation: &Accusation<'_>) -> bool {
         }
     } else {
         let mut suspicion = Suspicion::new(state.now, accusation.from, pool_size, &state.timing);
-        // The suspect has announced a new address. Nodes that have accepted it no longer probe the
-        // old one, so they will not confirm the suspicion.
+        // The suspected node has announced that it has moved to a new address. Members that have
+        // switched to the new address have stopped probing the old one, so they will never confirm
+        // our suspicion. Do not wait for confirmations, and use the shortest timeout.
         if node.name_claim.is_some() {
             suspicion.expect_no_confirmation();
         }
@@ -215,8 +220,9 @@ fn reschedule_suspicions(state: &mut State) {
     if !state.timers.has_suspicion() {
         return;
     }
-    // A suspicion counts at most `suspicion_mult - 2` confirmations. With more than
-    // `suspicion_mult` live nodes, enough of them can always confirm it.
+    // In a large pool, there is nothing to recompute. The timeout of a suspicion depends on how
+    // many nodes could confirm it, but only up to `suspicion_mult - 2` nodes. If more than
+    // `suspicion_mult` nodes are alive, that maximum is always reached.
     let small_pool_max = usize::try_from(state.timing.suspicion_mult).unwrap_or(usize::MAX);
     let alive = state.nodes.iter().filter(|(_, node)| is_alive(node));
     // `take` avoids counting all the nodes of a large pool.
@@ -339,11 +345,14 @@ fn on_accused(state: &mut State, accusation: &Accusation<'_>) {
     }
     let is_already_refuted = is_later(state.local.incarnation, accusation.incarnation);
     if is_already_refuted {
-        // The accuser has missed the refutation, so this node repeats it.
+        // Another node claims that this node is suspect or dead, but uses an old incarnation
+        // number. So we have already refuted the claim, and the sender has missed our alive
+        // message. Broadcast that message again.
         return announce(state);
     }
-    // Being accused usually suggests that this node answers probes too slowly. The exception is
-    // a message sent under this node's own name, which comes from before a restart.
+    // If another node says that we are suspect or dead, we have probably been too slow to answer
+    // its probes. That does not apply if the message names us as its sender. We must then have sent
+    // it ourselves before a restart, for example when leaving the pool.
     if *accusation.from != *state.local.name {
         // This node was accused, so it may be slow. Raise its Lifeguard awareness score, which
         // gives its own probes more time.

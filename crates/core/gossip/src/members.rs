@@ -404,12 +404,13 @@ pub(crate) fn on_join_intent(state: &mut State, intent: &JoinIntent<'_>) -> bool
     if time <= listed.status_time {
         return false;
     }
-    // The time is checked first, because this node's own join intent comes back with an equal time
-    // and needs no answer.
+    // This test must come after the comparison of Lamport times above. Gossip brings our own join
+    // messages back to us, and that comparison filters them out. Otherwise, we would react to each
+    // of them by broadcasting another one.
     if *intent.node == *state.local.name && state.local.stage.is_member() {
-        // Someone else has sent a join intent in this node's name, so a leave intent in its name
-        // may be circulating too. Broadcast a newer join intent, so that no node marks this one as
-        // leaving.
+        // This join message is about us, but we did not send it. Another node sends one on our
+        // behalf when it thinks that some members still have us marked as left. Broadcast a newer
+        // join message ourselves, to override any leave message about us that is still circulating.
         spread_join_intent(state);
         return false;
     }
@@ -462,10 +463,12 @@ pub(crate) fn merge(state: &mut State, other: &SerfState<'_>) -> Result<(), Wire
         if is_present || !state.members.listed.contains_key(node) {
             continue;
         }
-        // The push/pull partner lists this member as left, so mark it as left here too. Add to the
-        // Lamport time, because `on_leave_intent` ignores a leave message that is no newer than the
-        // last one it saw for the member. Adding 2 keeps the time odd or even, so that a leave
-        // intent and a join intent never tie.
+        // The push/pull partner lists this member as left, so mark it as left here too. Increase
+        // the Lamport time, because `on_leave_intent` ignores a leave message that is no newer than
+        // the last one it saw for the member.
+        //
+        // Add 2 rather than 1. We give odd times to leave messages and even times to join messages,
+        // so that the two never have the same time.
         let intent = LeaveIntent {
             time: time.saturating_add(2),
             node,

@@ -124,7 +124,9 @@ impl Pool {
         let first_push_pull = exchanges::first_push_pull(&mut state);
         state.start_timer(Timer::PushPull, first_push_pull);
         state.start_timer(Timer::Reconnect, state.timing.reconnect_interval);
-        // This is only the first delay. Later rounds use the fixed interval in `on_reap_due`.
+        // The reap timer removes members that failed or left long ago. `reconnect_interval` is used
+        // only for its first run. After that, `on_reap_due` restarts the timer with
+        // `REAP_INTERVAL`.
         state.start_timer(Timer::Reap, state.timing.reconnect_interval);
         liveness::announce(&mut state);
         Ok(Pool {
@@ -235,13 +237,17 @@ impl Pool {
     fn advance_clock(&mut self, now: Duration) {
         let lateness = now.saturating_sub(self.next_deadline());
         if lateness > LATE_MAX {
-            // Set the pool's clock back to the deadline of the overdue timer.
+            // We were called well after the next timer was due, so this process was probably
+            // paused. Our gossip clock is the real time minus `clock_offset`. Add the delay to that
+            // offset, so that the pause does not count towards any timeout.
             self.clock_offset += lateness;
             let deadline = self.state.timers.next().unwrap_or_default();
             if deadline > self.postponed_deadline {
-                // Set the clock back by `probe_timeout` more, so that waiting packets are read
-                // before the timer fires. Do this only once per timer. Otherwise, a constantly
-                // overloaded machine would never fire a timer, and never detect a failure.
+                // After a pause of this process, replies from other nodes may be waiting unread in
+                // the socket. Delay the overdue timer by another `probe_timeout`, so that those
+                // replies are read before it fires. Do this only once per timer. Otherwise, a
+                // constantly overloaded machine would never fire a timer, and never detect a
+                // failure.
                 self.clock_offset += self.state.timing.probe_timeout;
                 self.postponed_deadline = deadline;
             }

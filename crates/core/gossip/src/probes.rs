@@ -128,7 +128,9 @@ pub(crate) fn on_end(state: &mut State) {
     // Add 1 in total, and not 1 for each missing nack. Agents built on memberlist send their nacks
     // too late, so they would inflate the score.
     let has_all_nacks = probe.nacks >= probe.nacks_expected;
-    // If no nack was asked for, nothing shows that this node's own network works.
+    // Also raise the score of our own slowness if we asked no other node for a nack. We then have
+    // no evidence that the probe failed because of its target, rather than because of our own
+    // network.
     if probe.nacks_expected == 0 || !has_all_nacks {
         state.change_awareness(1);
     }
@@ -201,8 +203,10 @@ pub(crate) fn on_ping(state: &mut State, from: SocketAddr, ping: &Ping<'_>) {
     if let Some(sender) = state.nodes.get(sender_name)
         && sender.state == NodeState::Dead
     {
-        // The sender was cut off, and does not know that it was declared dead. A suspect message
-        // makes it refute that just as a dead message would, by raising its incarnation.
+        // We have been pinged by a node that we consider dead. It was probably cut off from the
+        // network, and does not know that it was declared dead. Add a suspect message about it to
+        // our ack. The node then announces that it is alive with a higher incarnation, which also
+        // overrides its dead status.
         let incarnation = sender.incarnation;
         answer.push(Message::Suspect(Accusation {
             incarnation,

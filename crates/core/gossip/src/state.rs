@@ -35,7 +35,8 @@ pub(crate) struct State {
     pub envelope: Envelope,
     pub rng: ChaCha12Rng,
     pub local: Local,
-    /// The failure detector's view of the other nodes: alive, suspect, dead or left.
+    /// What the SWIM failure detector knows about each of the other nodes in the pool, including
+    /// whether that node is alive, suspect, dead or has left.
     pub nodes: Nodes,
     /// The member list that operators see. It includes this node, and keeps failed members for much
     /// longer than `nodes` does.
@@ -65,8 +66,11 @@ pub(crate) struct Local {
     /// The address of another live node that holds this node's name. The pool ignores this node for
     /// as long as that node is alive.
     pub name_holder: Option<SocketAddr>,
-    /// Set during the moment in which this server announces itself as dead and then rejoins. That
-    /// is the only way to make Consul's agents drop it from their server lists.
+    /// `Some` while this server is pretending to have failed.
+    ///
+    /// Consul's agents remove a server from their server lists only when it fails. So a server that
+    /// should not be used by them any more briefly announces that it is dead, and then rejoins with
+    /// new tags.
     pub absence: Option<FeignedFailure>,
 }
 
@@ -172,11 +176,13 @@ impl Local {
 /// from their server lists. The node does not refute accusations during that time.
 #[derive(Debug)]
 pub(crate) struct FeignedFailure {
-    /// The tags with which this node rejoins the pool, after it has faked a failure to get off the
-    /// server lists of Consul's agents.
+    /// The new gossip tags that this node announces when it stops pretending to be dead. A server
+    /// pretends that for a moment when Consul's agents should stop using it, because they drop a
+    /// server only when it fails.
     pub tags: Tags,
-    /// How many more times this node announces itself as dead before it rejoins. It fakes this
-    /// failure so that Consul's agents drop it from their server lists.
+    /// How many more dead messages this node will send about itself before it announces that it is
+    /// alive again. A server sends these messages when Consul's agents should stop using it,
+    /// because they drop a server only when it fails.
     pub reports_left: u8,
 }
 

@@ -34,8 +34,9 @@ pub(crate) enum Timer {
     /// While this node is leaving the pool, the wait for the current step of that procedure is
     /// over.
     Leave,
-    /// The next step of a faked failure is due. To get off the server lists of Consul's agents, a
-    /// server announces itself as dead a few times, and then rejoins.
+    /// Consul's agents stop using a server only when it fails. So a server that wants them to stop
+    /// sends a few dead messages about itself, and then announces that it is alive. This timer
+    /// fires when the next of those messages must be sent.
     Absence,
 }
 

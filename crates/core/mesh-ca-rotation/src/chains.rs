@@ -33,38 +33,45 @@ pub struct LaggingDatacenters(pub Vec<String>);
 /// Returns the certificates that link a new root to the earlier roots, as one PEM string.
 /// `cross_signature` is the new root, signed by the currently active root.
 ///
+/// The length of this chain is limited. If it would be too long, the certificates that link to the
+/// oldest roots are left out.
+///
 /// # Errors
-/// If the chain grows too long, its links to the oldest roots are dropped. Fails if another
-/// datacenter may know only those oldest roots, because it could then not verify the chain.
+/// Fails if the chain had to be shortened, and another datacenter may not have received any of the
+/// roots that the chain still links to. That datacenter could not verify our new certificates.
 pub fn plan_rotation(
     context: CaContext<'_>,
     wan: &WanDatacenters,
     cross_signature: String,
 ) -> Result<String, LaggingDatacenters> {
-    // `own` holds the roots of this datacenter's own CA. Its chain lists the earlier
-    // cross-signatures, newest first.
+    // Each earlier rotation has produced a cross-signed certificate, in which the old root signed
+    // the new one. `own.chain` lists those certificates, newest first. Put the certificate for this
+    // rotation in front of them.
     let own = Trust::of_own_roots(context.view.connect());
     let mut chain = vec![cross_signature];
     chain.extend(own.chain.iter().cloned());
-    // Drop the oldest cross-signatures if nobody trusts their issuers any more. The first element
-    // is the new cross-signature, which always stays.
+    // Each certificate in `chain` was signed by an earlier root, and is useful only while that root
+    // is trusted. Remove certificates from the old end of the chain if their root has been retired.
+    // Always keep the first certificate, which links the new root to the current one.
     let has_retired_issuer = |pem: &String| issuer(context, pem, &own).is_none();
     while chain.len() > 1 && chain.last().is_some_and(has_retired_issuer) {
         chain.pop();
     }
 
-    // If the active root was created when this datacenter became the primary, it is linked to
-    // earlier roots only by the datacenter's former intermediate certificate. That intermediate may
-    // not have CA certificates below it. So keep only the new cross-signature, and drop the rest of
-    // the chain.
+    // When a secondary datacenter becomes the primary, it creates a root from its former
+    // intermediate certificate. That intermediate is the root's only link to earlier roots, and it
+    // is allowed to sign only leaf certificates. So a chain from yet another root through that
+    // intermediate would not verify. If the active root was created in this way, keep only the
+    // certificate that links the new root to the active one.
     let is_promoted = own
         .active()
         .is_some_and(|root| is_from_promotion(context, root));
     let length_max = if is_promoted { 1 } else { CROSS_SIGNATURES_MAX };
     let is_cut_short = chain.len() > length_max;
     chain.truncate(length_max);
-    // A secondary datacenter rotates its own roots too, but they sign only the certificates of its
-    // agents. No other datacenter depends on them.
+    // If the chain was shortened, check that all other datacenters can still verify it. Only the
+    // primary needs this check (`owns_mesh_roots`). A secondary's roots sign only the certificates
+    // of its own agents, which no other datacenter verifies.
     if is_cut_short && context.owns_mesh_roots() {
         let lagging = unreached_datacenters(context, wan, &chain, &own);
         if !lagging.is_empty() {
@@ -74,8 +81,10 @@ pub fn plan_rotation(
     Ok(chain.concat())
 }
 
-/// Returns the datacenters that may be unable to verify `chain`. A datacenter can verify it if the
-/// last root that it is known to have received signed one of the chain's certificates.
+/// Returns the datacenters that may be unable to verify `chain`.
+///
+/// For each datacenter, we have recorded the newest root that it has received. The datacenter can
+/// verify `chain` if that root has signed one of the certificates in the chain.
 fn unreached_datacenters(
     context: CaContext<'_>,
     wan: &WanDatacenters,
@@ -93,28 +102,32 @@ fn unreached_datacenters(
     unreached.into_keys().collect()
 }
 
-/// Checks that a secondary datacenter may rotate its CA key. The new key needs a new intermediate
-/// certificate, which the primary signs with its active root.
+/// Checks that a secondary datacenter can safely rotate its CA key. The new key needs a new
+/// intermediate certificate, which the primary signs with its active root.
+///
+/// A datacenter that has not received that root yet can normally verify the intermediate through a
+/// cross-signature from an earlier root. That does not work if the root was created when the
+/// primary was promoted from secondary.
 ///
 /// # Errors
-/// Fails if another datacenter might be unable to verify the new intermediate, because both of
-/// these hold:
-///
-/// - That datacenter may not have received the primary's active root yet.
-/// - The active root may have been created when the primary took over from another datacenter.
-///   Intermediates under such a root cannot be verified with any earlier root.
+/// Fails if another datacenter has not confirmed receiving the primary's active root, unless we
+/// know that the root was not created in a promotion.
 pub fn check_new_key(
     context: CaContext<'_>,
     received: PrimaryReport<'_>,
 ) -> Result<(), LaggingDatacenters> {
     let stored_trust = context.view.trust();
-    // `stored_trust` is this datacenter's copy of the primary's roots. If the primary reports
-    // another active root, that root is unknown here, and may come from a promotion.
+    // Find the primary's active root among the roots that we have replicated from the primary
+    // (`stored_trust`). If the primary reports a different root, we cannot inspect that root. We
+    // must then assume the worst, namely that it has no usable cross-signature from an earlier
+    // root.
     let primary_root = stored_trust
         .active()
         .filter(|root| received.report.active.as_ref() == Some(&root.id));
     let leads_to_earlier_roots = primary_root.is_some_and(|root| !is_from_promotion(context, root));
-    // `received.secondary` is this datacenter, which gets the root along with its intermediate.
+    // Find the datacenters that may not have received the primary's active root yet. Leave out our
+    // own datacenter (`received.secondary`), because we will receive that root together with our
+    // new intermediate certificate.
     let lagging = received.report.lagging_except(received.secondary);
     if leads_to_earlier_roots || lagging.is_empty() {
         return Ok(());
@@ -123,24 +136,27 @@ pub fn check_new_key(
 }
 
 /// Returns the certificate chain with which a secondary datacenter may continue to sign, or `None`
-/// if it needs a new intermediate certificate.
+/// if it needs a new intermediate certificate from the primary.
 ///
-/// `is_awaited` is true if some other datacenter may not have received the primary's active root
-/// yet. If that root is the result of a change of primary, the secondary puts off getting a new
-/// intermediate, which the other datacenter could not verify.
+/// A datacenter that is promoted to primary creates a new root. Intermediates under that root
+/// cannot be verified with any earlier root. So the secondary keeps its old intermediate until the
+/// other datacenters have the new root. Pass true for `is_awaited` if some datacenter may not have
+/// received the primary's active root yet.
 pub fn reusable_chain(
     context: CaContext<'_>,
     primary_trust: &Trust,
     is_awaited: bool,
 ) -> Option<Vec<String>> {
-    // This datacenter's own root has the key that its intermediate must match.
+    // A secondary also has a root of its own, and signs service certificates with that root's
+    // private key. So the intermediate certificate is usable only if it was issued for that key.
     let own_root = context.view.connect().active()?;
     let primary_root = primary_trust.active()?;
     let chain = signing_chain(context);
     let signer = chain
         .first()
         .filter(|pem| can_sign(context, own_root, pem))?;
-    // `stored_trust` is this datacenter's copy of `primary_trust`, and may be older.
+    // `primary_trust` holds the primary datacenter's current root certificates. `stored_trust`
+    // holds the ones that we have saved in our Raft state, which may be outdated.
     let stored_trust = context.view.trust();
     let has_primary_root = stored_trust
         .active()
@@ -153,16 +169,18 @@ pub fn reusable_chain(
         ));
     }
 
-    // A newly promoted primary creates a new root, and an intermediate issued by it cannot be
-    // verified with any earlier root. So the local datacenter, a secondary, keeps signing with its
-    // current intermediate until every datacenter has had time to receive the new root.
+    // When a datacenter is promoted to primary, it creates a new root. Certificates from an
+    // intermediate under that root can be verified only by datacenters that already have the root.
+    // So this secondary does not ask for a new intermediate yet. It keeps signing with its current
+    // one until every datacenter has had time to receive the new root.
     let root_issued_at_s = made_at_s(primary_root.not_before_s);
     let age_s = context.now_s.saturating_sub(root_issued_at_s);
     let half_leaf_life_s = (context.service_life / 2).as_secs().cast_signed();
     let is_new = age_s < half_leaf_life_s;
     let must_wait = is_from_promotion(context, primary_root) && (is_new || is_awaited);
-    // Waiting is possible only while a root that the primary still trusts has signed a certificate
-    // of the current chain.
+    // We can keep signing with our old intermediate certificate only if its chain still leads to a
+    // trusted root. So check that one of the primary's current roots has signed a certificate in
+    // `chain`.
     let is_old_chain_trusted = chain
         .iter()
         .any(|pem| issuer(context, pem, primary_trust).is_some());
@@ -218,8 +236,9 @@ pub(crate) fn signing_root(context: CaContext<'_>) -> Option<String> {
 /// the certificates above it.
 fn signing_chain(context: CaContext<'_>) -> Vec<String> {
     let mut chain = context.view.trust().chain;
-    // In a secondary datacenter, `chain` starts with the intermediate that signs. In the primary,
-    // it has only cross-signatures, and the root itself signs.
+    // The result must begin with the CA certificate that signs service certificates. In a secondary
+    // datacenter, that is the intermediate, which is already first in `chain`. The primary signs
+    // with its root, which is not in `chain`, so insert the root at the front.
     let signs_with_own_root = context.view.mesh_ca().primary.is_none();
     if signs_with_own_root && let Some(own_root) = context.view.connect().active() {
         chain.insert(0, own_root.root_cert.clone());
@@ -237,12 +256,12 @@ fn issuer<'a>(context: CaContext<'_>, pem: &str, trust: &'a Trust) -> Option<&'a
     roots.find(|root| context.is_issued_by(pem, root))
 }
 
-/// Returns true if a secondary datacenter created `root` from its intermediate certificate when it
-/// became the primary.
+/// Returns true if `root` was created by a secondary datacenter when it was promoted to primary.
 ///
-/// The former intermediate links `root` to the earlier roots, but it is valid only for signing leaf
-/// certificates. A peer that trusts only earlier roots can therefore verify leaves issued by
-/// `root`, but not CA certificates.
+/// Such a root has the same name and key as that datacenter's former intermediate certificate. So a
+/// peer that trusts only earlier roots can verify the root's leaf certificates through that
+/// intermediate. The peer cannot verify CA certificates issued by the root, because the
+/// intermediate is allowed to sign only leaves.
 fn is_from_promotion(context: CaContext<'_>, root: &PublicCaRoot) -> bool {
     let facts = context.reader.read(&root.root_cert);
     facts.is_some_and(|facts| facts.subject.starts_with(INTERMEDIATE_NAME_START))

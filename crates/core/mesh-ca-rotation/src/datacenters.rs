@@ -38,8 +38,8 @@ pub struct RootReport {
     /// The ids of the roots that may still be required to verify the service certificates that the
     /// datacenter has signed.
     pub needed: BTreeSet<String>,
-    /// The other datacenters that the sender of this report knows. Each has the id of the last
-    /// active root that it is known to have received.
+    /// Maps each other datacenter to the id of the newest CA root that it has confirmed receiving,
+    /// according to the records of the datacenter that sent this `RootReport`.
     pub datacenters: Confirmations,
 }
 
@@ -109,9 +109,10 @@ pub fn known(context: CaContext<'_>, wan: &WanDatacenters) -> Confirmations {
 /// This state lives only in the leader's memory, and starts empty after an election.
 #[derive(Debug, Default)]
 pub struct Enrollment {
-    /// The WAN datacenters that this leader has at some point seen in the CA's replicated list of
-    /// datacenters. If one of them is later missing from the list, an operator has removed it. The
-    /// leader then does not add it back unless it is alive.
+    /// The CA keeps a list of the other datacenters in the Raft state. This set holds the names
+    /// that this leader has seen in that list. If one of those names later disappears from the
+    /// list, an operator must have removed it. The leader then adds the name again only if that
+    /// datacenter is alive in WAN gossip.
     enrolled: BTreeSet<String>,
 }
 
@@ -130,7 +131,8 @@ impl Enrollment {
                 self.enrolled.insert(name.clone());
                 continue;
             }
-            // The name was on the list earlier, and is missing now.
+            // The datacenter `name` is in the WAN pool, but not in the CA's list of datacenters. If
+            // we have seen it in that list before, an operator must have removed it.
             let was_removed_by_operator = self.enrolled.contains(name);
             if wan.alive.contains(name) || !was_removed_by_operator {
                 let confirmed_root = None;
@@ -151,8 +153,10 @@ pub fn writes_to_confirm(context: CaContext<'_>, reports: &Reports) -> Vec<Comma
     let mut commands = Vec::new();
     for (name, report) in reports {
         let is_recorded = context.ledger().datacenters.get(name) == Some(&own_report.active);
-        // A datacenter outside the mesh never lags, so it is recorded as having the root too. It
-        // verifies none of the mesh's certificates, and must not block a rotation.
+        // Record that this datacenter has received our active root, unless its report shows that it
+        // still uses another one. `lags_behind` is also false for a datacenter that is not part of
+        // our mesh, so that one is recorded as well. It never verifies our certificates, and would
+        // otherwise block root rotations forever.
         if !is_recorded && !report.lags_behind(&own_report) {
             commands.push(put_datacenter(name, own_report.active.clone()));
         }

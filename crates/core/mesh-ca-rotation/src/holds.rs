@@ -22,18 +22,19 @@ use crate::{CaContext, chains, change_ledger};
 /// The leader counts down, in steps, how long each CA root must stay trusted. This is the longest
 /// step. Each step is written to Raft, so an election loses no more progress than this.
 const STEP_MS_MAX: u64 = 3_600_000;
-/// The leader gradually lowers the stored time for which an old CA root must stay trusted. Once no
-/// more than this is left, the leader goes to zero in one step. All certificates under the root
-/// have expired by then.
+/// For each replaced CA root, the Raft state stores how much longer the root must stay trusted. The
+/// leader counts that time down, normally by a fraction at a time. Once the remaining time is at
+/// most this many milliseconds, the leader waits for all of it to pass, and then sets it to zero.
 const LAST_STEP_MS: u64 = 3000;
 
-// The next three constants depend on each other. Each CA root has a stored time for which it must
-// stay trusted. A server signs a certificate only if that time is at least 1.5 certificate
-// lifetimes. The leader may subtract up to a third of it right afterwards, which still leaves the
-// one lifetime that the new certificate needs.
+// The next three constants depend on each other. For each CA root, the Raft state stores how much
+// longer the root must stay trusted. The leader counts that time down, subtracting up to a third of
+// it in one write. Such a write may come just after a server has signed a certificate. So a server
+// signs only if the stored time is at least 1.5 certificate lifetimes. Two thirds of that still
+// cover the lifetime of the new certificate.
 
-/// A server signs a certificate only if the CA root will stay trusted for at least this many half
-/// lifetimes of the certificate.
+/// A server signs a certificate only if the CA root will stay trusted for at least 1.5 times the
+/// certificate's lifetime. This constant is twice that factor, so that it is an integer.
 const SIGNING_HOLD_LIFE_HALVES: u64 = 3;
 /// The leader gradually lowers the stored time for which a CA root must stay trusted. Each step
 /// except the last subtracts at most `1 / STEP_DIVISOR` of that time.
@@ -78,9 +79,12 @@ struct StepTimer {
 }
 
 impl Countdown {
-    /// Returns the commands that update each hold, the time for which a CA root must stay trusted.
-    /// A hold is kept at two certificate lifetimes for a root in use, and gradually lowered to zero
-    /// for any other. `now` comes from the monotonic clock.
+    /// For each CA root, the Raft state stores how much longer the root must stay trusted. This
+    /// returns the commands that update those times.
+    ///
+    /// While new certificates depend on a root, its time stays at twice the lifetime of a
+    /// certificate. Once the root has been replaced, its time is counted down to zero. `now` comes
+    /// from the monotonic clock.
     pub fn step(&mut self, context: CaContext<'_>, now: Duration) -> Vec<Command> {
         if !context.has_ledger() {
             return Vec::new();
@@ -89,7 +93,8 @@ impl Countdown {
         let in_use = current_uses(context);
         let mut changes = Vec::new();
 
-        // Give each replaced root that has no hold yet a first one to count down from.
+        // A replaced CA root stays trusted until a countdown in the Raft state (`holds_ms`) reaches
+        // zero. Start a countdown for each replaced root that does not have one yet.
         for root_use in trusted_uses(context) {
             if !in_use.contains(&root_use) && !holds_ms.contains_key(&root_use) {
                 let hold_ms = first_hold_ms(context, root_use.kind);
@@ -97,14 +102,16 @@ impl Countdown {
             }
         }
 
-        // A timer measures how long a hold has had its current value. Drop the timer of each hold
-        // that has changed, and `lowered_ms` starts a new one.
+        // `holds_ms` says how much longer each CA root must stay trusted. Each timer measures how
+        // much time has passed since one of those values was stored. If a value has changed, its
+        // timer is obsolete, so drop the timer. `lowered_ms` will start a new one.
         self.timers
             .retain(|root_use, timer| holds_ms.get(root_use) == Some(&timer.hold_ms));
 
-        // Move `hold_ms`, the time for which each root must stay trusted, towards its floor. The
-        // floor is two certificate lifetimes for a root that still signs, and zero for any other
-        // root.
+        // `hold_ms` is how much longer a root must stay trusted, and `floor_ms` is the least that
+        // it should be. The minimum is two certificate lifetimes for a root that is still in use,
+        // and zero for a replaced root. Raise a value that is below the minimum at once. Count a
+        // value that is above the minimum down as time passes.
         for (root_use, &hold_ms) in holds_ms {
             let root_use = root_use.clone();
             let floor_ms = if in_use.contains(&root_use) {
@@ -131,9 +138,11 @@ impl Countdown {
         changes.into_iter().map(change_ledger).collect()
     }
 
-    /// Returns the next lower value for `hold_ms`, the stored time for which a CA root must stay
-    /// trusted. The value falls in steps. Returns `None` until the length of the next step has
-    /// elapsed since the first call with this `hold_ms`, which starts the timer.
+    /// Counts down `hold_ms`, the stored time for which a CA root must stay trusted.
+    ///
+    /// The first call with a given `hold_ms` starts a timer for a part of that time, at most
+    /// `STEP_MS_MAX`. Calls return `None` while the timer runs. Once it has expired, they return
+    /// `hold_ms` minus the duration of the timer.
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
         let new_timer = StepTimer {
             hold_ms,
@@ -178,8 +187,10 @@ fn current_uses(context: CaContext<'_>) -> SortedSet<RootUse> {
     let own_root_id = context.view.connect().active().map(|root| root.id.clone());
     let mut uses: SortedSet<RootUse> = uses_of(own_root_id, LeafKind::Agent).collect();
     if context.has_mesh {
-        // The mesh's active root and the signing root differ while a secondary datacenter still
-        // signs with an intermediate from an earlier root. Both count as in use.
+        // Service certificates can depend on two roots. One is the primary's active root. The other
+        // is the root that issued the CA certificate with which we sign. They differ if this
+        // secondary datacenter has not replaced its intermediate since the last rotation. Both
+        // roots must stay trusted.
         let mesh_root_id = context.view.trust().active().map(|root| root.id.clone());
         uses.extend(uses_of(mesh_root_id, LeafKind::Service));
         uses.extend(uses_of(chains::signing_root(context), LeafKind::Service));

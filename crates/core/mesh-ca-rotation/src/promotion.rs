@@ -20,10 +20,11 @@ pub struct Successor {
 }
 
 /// Describes the CA root that this datacenter must create after it has been promoted from secondary
-/// to primary. Returns `None` if it can reuse its old root, because it was the primary before and
-/// the mesh still trusts that root.
+/// to primary.
 ///
-/// Also returns `None` if this datacenter has no root of its own, or no copy of a primary's roots.
+/// Returns `None` if no new root is needed, because this datacenter was the primary before and the
+/// mesh still trusts its root from that time. Also returns `None` if this datacenter's CA has not
+/// been initialized, or has never received roots from a primary.
 pub fn successor(context: CaContext<'_>) -> Option<Successor> {
     let own_root = context.view.connect().active()?;
     let primary_trust = context.view.mesh_ca().primary.as_ref()?;
@@ -38,20 +39,25 @@ pub fn successor(context: CaContext<'_>) -> Option<Successor> {
         .iter()
         .any(|root| root.id == own_root.id);
     let has_no_intermediate = signer.is_none_or(|pem| *pem == own_root.root_cert);
-    // No new root is needed if the mesh still trusts this datacenter's root from an earlier time as
-    // primary, and the datacenter has not switched to an intermediate certificate since.
+    // This datacenter is becoming the primary, and may have been the primary before. It can go on
+    // using its old root if the mesh still trusts that root, and if it has not started signing with
+    // an intermediate certificate in the meantime.
     if is_trusted && has_no_intermediate {
         return None;
     }
-    // Without a certificate for its key, the datacenter starts from an unrelated root.
+    // This datacenter is becoming the primary, but has no signing certificate that matches its
+    // private key. So nothing can link its new root to the earlier roots. The new root gets a new
+    // name and no cross-signed certificates.
     let Some(signer) = signer else {
         return Some(Successor {
             name: None,
             cross_signed: String::new(),
         });
     };
-    // `signer` is the intermediate, or the datacenter's own root if the mesh no longer trusts that.
-    // In both cases, the new root takes its name.
+    // This datacenter is becoming the primary, and must create a root. That root gets the same
+    // subject name as `signer`, the CA certificate with which we have signed so far. `signer` is
+    // usually our intermediate. It can also be a root of our own that the mesh has stopped
+    // trusting.
     let name = context.reader.read(signer).map(|facts| facts.subject);
     Some(Successor {
         name,
@@ -130,8 +136,10 @@ impl<'a> Handover<'a> {
         conflicts
     }
 
-    /// Returns true if the new primary datacenter inherits the CA setting `name` from the old one.
-    /// It does if the setting was set through the API in the old primary, but not in the new one.
+    /// Returns true if the new primary datacenter inherits the CA setting `name` from the old
+    /// primary. Two things must hold for that. The old primary's value must have been set through
+    /// the API. The new primary must either have no value, or one that comes from its configuration
+    /// files.
     fn is_inherited(self, name: &str, of_primary: &SettingValue) -> bool {
         let of_promoted = self.promoted.values.get(name);
         !of_primary.is_from_files && of_promoted.is_none_or(|value| value.is_from_files)

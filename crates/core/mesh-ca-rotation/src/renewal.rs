@@ -11,16 +11,21 @@ use crate::context::made_at_s;
 /// The leader periodically updates the CA's state, for example to replace old roots and to record
 /// new datacenters. This is the longest time between two of these runs.
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// The leader checks the CA roots at least this many times during the lifetime of a service or
-/// agent certificate, whichever is shorter. It therefore notices promptly when an old root can be
-/// removed.
+/// How often the leader checks the CA roots, as the minimum number of checks per certificate
+/// lifetime. Service and agent certificates have different lifetimes, and the shorter lifetime is
+/// used. Frequent checks let the leader notice promptly when an old root can be removed.
 const CHECKS_PER_LIFE: u32 = 50;
-/// The longest time for which the leader delays rotating a CA root that, by the wall clock, is past
-/// half of its lifetime. The leader distrusts the wall clock, and normally waits until the cluster
-/// has also been running for that long. After a restore or a long downtime, that would be too late.
+/// The longest time for which the leader postpones the rotation of a CA root.
+///
+/// A root is due for rotation when the wall clock says that half of its lifetime has passed. That
+/// clock may be wrong, so the leader also waits until the cluster's measured running time confirms
+/// the root's age. After a restore or a long downtime, the running time is far less than the real
+/// age. Without this limit, the root could then expire before it is rotated.
 const OVERDUE_TIME_MAX: Duration = Duration::from_hours(7 * 24);
-/// Once the wall clock says that a CA root is due for rotation, the leader may delay the rotation
-/// in case the clock is wrong. The delay is at most the root's lifetime divided by this number.
+/// When the wall clock says that a CA root is due for rotation, the clock may be wrong. So the
+/// leader waits until the cluster's measured running time confirms the root's age. This constant
+/// limits that wait to a fraction of the root's lifetime, so that the root is still replaced well
+/// before it expires.
 const OVERDUE_PARTS_OF_LIFE: u32 = 20;
 
 /// Returns how long the leader waits between two checks of the roots.
@@ -39,10 +44,10 @@ pub struct RootRenewal {
 impl RootRenewal {
     /// Returns true if the leader should replace the CA root. `now` comes from the monotonic clock.
     ///
-    /// A root is replaced after half of its lifetime, by the wall clock. If that clock is ahead,
-    /// however, the new root would get a start date in the future. So the leader also waits until
-    /// the cluster has been running for half of the lifetime, but for no longer than
-    /// `OVERDUE_TIME_MAX`.
+    /// A root is due once half of its lifetime has passed by the wall clock. But if that clock is
+    /// ahead, the new root would get a start date in the future. So the leader also waits until the
+    /// cluster has really been running for half of the root's lifetime since it stored the root.
+    /// This extra wait lasts at most `OVERDUE_TIME_MAX`.
     pub fn is_due(&mut self, context: CaContext<'_>, now: Duration) -> bool {
         let active = context.view.connect().active();
         let Some(root) =

@@ -53,7 +53,8 @@ pub fn awaited_datacenters(context: CaContext<'_>, wan: &WanDatacenters) -> Vec<
 /// them. `reports` says which roots each other datacenter still uses, and must have just been
 /// received.
 ///
-/// No check of `has_ledger` is needed here: a root without a record counts as needed.
+/// This is safe to call during a rolling upgrade, before the cluster records how long each root is
+/// needed. A root for which that time is not recorded is never retired.
 pub fn decide(context: CaContext<'_>, wan: &WanDatacenters, reports: &Reports) -> Retirement {
     let mut unused = unused_here(context);
     let mut silent = Vec::new();
@@ -93,10 +94,10 @@ fn unused_here(context: CaContext<'_>) -> BTreeSet<String> {
         .filter(|root| !needed_by_agents.contains(root))
         .collect_set();
     if context.owns_mesh_roots() {
-        // So far, only agent certificates have been considered. In the primary datacenter, the
-        // roots are also used for service certificates, so do not count a root as unused while
-        // those depend on it. `is_needed` takes a datacenter's report and the primary's, and here
-        // they are the same.
+        // `unused` holds the roots that no agent certificate depends on. In the primary datacenter,
+        // service certificates depend on the same roots, so remove the roots that our service
+        // certificates need. `is_needed` takes two summaries of the roots in use: one for the
+        // datacenter to check, and one for the primary. We are both, so pass our own summary twice.
         let own_report = RootReport::of(context);
         unused.retain(|root| !is_needed(root, &own_report, &own_report));
     }

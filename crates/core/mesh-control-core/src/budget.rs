@@ -22,18 +22,21 @@ pub struct Budget {
     spare_bytes: AtomicUsize,
 }
 
-/// The spare pool, a reserve on top of the memory budget, is a tenth of the budget.
+/// When the memory budget for proxies is used up, a small extra reserve (the spare pool) still lets
+/// them reconnect. The size of that reserve is the budget divided by this number.
 const SPARE_DIVISOR: usize = 10;
-/// One reservation may take at most the budget divided by this number from the spare pool.
+/// Limits how much one proxy or connection may take from the spare pool, a small reserve for when
+/// the memory budget is used up. The limit is the size of the budget divided by this number.
 const SPARE_SHARE_DIVISOR: usize = 256;
 const BYTES_PER_MIB: usize = 1024 * 1024;
 
-/// What a share of the memory budget is reserved for. As memory runs out, `Client` is refused
-/// first, then `Connection`, and `Proxy` last.
+/// The kind of consumer for which memory is reserved. It sets the consumer's priority when the
+/// agent's memory budget runs low. Proxyless xDS clients are refused first, then unidentified
+/// connections, and mesh proxies last.
 #[derive(Clone, Copy, Debug)]
 pub enum Holder {
-    /// An xDS client that calls a service directly, without a sidecar. It has one reservation for
-    /// each service that it calls.
+    /// An xDS client that calls services directly, without a sidecar. The agent reserves memory
+    /// separately for each service that the client calls.
     Client,
     /// The memory is for an incoming connection or stream that has not been identified as a proxy's
     /// yet.
@@ -56,12 +59,12 @@ pub struct Reservation {
     budget: Arc<Budget>,
     holder: Holder,
     bytes: usize,
-    /// The largest size that this reservation reached while the budget still had plenty of room.
-    /// Once the budget is nearly used up (70 to 90 percent, depending on `holder`), the reservation
-    /// may grow only to twice this size.
+    /// The largest number of bytes that this reservation has held while memory was not scarce.
+    /// Memory counts as scarce once 70 to 90 percent of the agent's budget is in use, depending on
+    /// the kind of consumer. The reservation may then grow only up to twice `granted_bytes`.
     granted_bytes: usize,
-    /// The bytes that did not fit into the memory budget, and were taken from the spare pool
-    /// instead. They are not included in `bytes`.
+    /// The bytes that did not fit into the memory budget, and were taken from the spare pool, a
+    /// small emergency reserve on top of the budget. They are not included in `bytes`.
     spare_bytes: usize,
 }
 
@@ -97,18 +100,22 @@ impl Reservation {
     /// Changes the size of this memory reservation. Shrinking always succeeds.
     ///
     /// A reservation grows freely until the shared budget is 70 to 90 percent full, depending on
-    /// its `Holder`. After that, it may grow only to twice its earlier size. This keeps new holders
-    /// from taking the memory that running ones need for their updates.
+    /// the kind of consumer. The rest of the budget is kept for consumers that are already being
+    /// served, so that they can still get updates. Within that rest, a reservation may grow only to
+    /// twice the size that it had reached before.
     ///
     /// # Errors
     /// Fails if there is not enough memory. The reservation then keeps its size.
     pub fn resize(&mut self, bytes: usize) -> Result<(), OverBudget> {
         let Err(error) = self.resize_main_part(bytes) else {
-            // Everything fits into the budget, so give back what the spare pool has lent.
+            // The new size fits into the regular memory budget. So release any memory that this
+            // reservation had taken from the emergency reserve (the spare pool).
             self.resize_spare_part(0);
             return Ok(());
         };
-        // The part in the budget keeps its old size. The spare pool may lend the rest.
+        // The regular memory budget has no room for the new size. Keep the bytes that we already
+        // have from that budget, and try to take the missing bytes from the emergency reserve (the
+        // spare pool).
         let lacking_bytes = bytes - self.bytes;
         let may_use_spare = !matches!(self.holder, Holder::Client)
             && lacking_bytes <= self.budget.bytes_max / SPARE_SHARE_DIVISOR;
@@ -119,8 +126,9 @@ impl Reservation {
         }
     }
 
-    /// Sets how many bytes this reservation takes from the spare pool, the reserve on top of the
-    /// budget. Returns false if the pool has no room. Shrinking always succeeds.
+    /// Sets how many bytes this `Reservation` takes from the spare pool, which is extra memory for
+    /// when the regular budget is used up. Returns false if the pool has no room. Shrinking always
+    /// succeeds.
     fn resize_spare_part(&mut self, bytes: usize) -> bool {
         let Budget {
             bytes_max,
@@ -141,8 +149,8 @@ impl Reservation {
         has_room
     }
 
-    /// Sets how many bytes this reservation takes from the memory budget. Unlike `resize`, this
-    /// never falls back on the spare pool.
+    /// Sets how many bytes this reservation takes from the regular memory budget. If the budget has
+    /// no room, this fails, whereas `resize` would go on to try a small emergency reserve.
     fn resize_main_part(&mut self, bytes: usize) -> Result<(), OverBudget> {
         let budget = &self.budget;
         let growth_bytes = bytes.saturating_sub(self.bytes);
@@ -157,7 +165,9 @@ impl Reservation {
         } else if budget.take(growth_bytes, headroom_start) {
             self.granted_bytes = self.granted_bytes.max(bytes);
         } else {
-            // In the headroom, the new size may be up to twice `granted_bytes`.
+            // The memory budget is nearly used up, and what is left is kept for consumers that are
+            // already being served. Let this reservation grow only to twice the largest size that
+            // it had before memory became scarce (`granted_bytes`).
             let may_use_headroom = bytes / 2 <= self.granted_bytes;
             let has_room = may_use_headroom && budget.take(growth_bytes, budget.bytes_max);
             if !has_room {
@@ -182,8 +192,11 @@ impl Reservation {
             ..
         } = &*self.budget;
         let old_bytes = self.bytes;
-        // Add before subtracting, so that no other thread sees the old bytes as free.
-        // `granted_bytes` stays, because it counts only sizes that fitted below the headroom.
+        // Add the new size to the shared counter before subtracting the old size. Otherwise,
+        // another thread could briefly see this reservation's memory as free, and take it.
+        //
+        // Do not update `granted_bytes`. It records only sizes that were reached while the budget
+        // had plenty of room.
         let used_before = used_bytes.fetch_add(bytes, Relaxed);
         used_bytes.fetch_sub(old_bytes, Relaxed);
         self.bytes = bytes;

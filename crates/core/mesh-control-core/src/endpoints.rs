@@ -71,8 +71,11 @@ impl Endpoints {
 
 impl ServiceBehindProxies {
     /// `is_filtered` is true if ACLs have hidden some of the service's instances. Returns `None` if
-    /// they have hidden all of them. An empty list would wrongly suggest that the instances were
-    /// deregistered, and their sidecars would lose traffic.
+    /// ACLs have hidden all of them.
+    ///
+    /// An empty list would be misleading in that case. A sidecar whose instance is not in the list
+    /// is assumed to have lost its instance, so callers would use that sidecar only as a last
+    /// resort.
     pub fn new(
         instances: &[Instance],
         is_filtered: bool,
@@ -86,9 +89,11 @@ impl ServiceBehindProxies {
         if let Some(subset) = subset {
             in_subset.retain(|instance| subset.matches(instance, &budget));
         }
-        // Each sidecar is matched with its own instance, so a partial list is still of use for
-        // sidecars. A gateway is ranked by all instances together, and a hidden one may be the only
-        // healthy one.
+        // The list of instances may be incomplete, because ACLs hide some or the filter was too
+        // expensive to evaluate. For sidecars, the list is still useful, because each sidecar
+        // depends only on the health of its own instance. A terminating gateway counts as failing
+        // if no instance behind it is healthy. An incomplete list cannot show that, so it is not
+        // used for gateways.
         let is_complete = !is_filtered && !budget.is_exceeded();
         Some(ServiceBehindProxies {
             for_sidecars: instances.to_vec(),

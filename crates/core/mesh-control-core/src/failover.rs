@@ -39,8 +39,9 @@ struct SourceState {
 enum Confirmation {
     #[default]
     Current,
-    /// The datacenter's servers do not answer or have no leader, so its list of instances may be
-    /// outdated. Those instances keep their failover priority until the time `due_s`.
+    /// The servers of the datacenter that has these instances do not answer or have no leader, so
+    /// our list of the instances may be outdated. If that is still so at the time `due_s`, the
+    /// instances are moved towards the end of the failover order.
     Missing { due_s: u64 },
     /// The datacenter's servers have been unreachable or leaderless for too long, so its instances
     /// are moved towards the end of the failover order.
@@ -68,12 +69,12 @@ impl FailoverOrder {
         state.effective_rank() != earlier_rank
     }
 
-    /// Records that the instances of `source` could not be read, because their datacenter's servers
-    /// do not answer. Returns true if the failover order may have changed.
+    /// Records that the instances of the failover target `source` could not be read, because their
+    /// datacenter's servers do not answer. Returns true if the failover order may have changed.
     ///
-    /// The instances normally move back in the failover order only after a short delay. If this
-    /// agent has never read them, they move back at once: the proxy's list of them may date from
-    /// before the agent restarted, and be long out of date.
+    /// An unreachable target is normally moved towards the end of the failover order after a short
+    /// delay. There is no delay if this agent has never read the target's instances. In that case,
+    /// the proxy may still be using a very old list from before the agent restarted.
     pub fn note_failure(&mut self, source: &Source, now_s: u64) -> bool {
         if let Some(state) = self.sources.get_mut(source) {
             state.miss_confirmation(now_s);
@@ -122,9 +123,10 @@ impl FailoverOrder {
         for split in routes.flat_map(|route| &mut route.splits) {
             split.targets.order_by_key(rank_at);
         }
-        // An xDS client without a sidecar has a separate failover list for each service that it
-        // calls. Sort this service's list by priority. If `direct.routes` lead to other services,
-        // the client asks for each of those too, and this function runs on that other `Plan`.
+        // If this configuration is for an xDS client without a sidecar, it covers a single service.
+        // Sort that service's failover targets by priority. The service's routes may lead to other
+        // services, but the client requests a separate configuration for each of those, and their
+        // targets are sorted there.
         if let Some(direct) = &mut plan.direct {
             direct.own_targets.order_by_key(rank_at);
         }
@@ -132,8 +134,12 @@ impl FailoverOrder {
 }
 
 impl SourceState {
-    /// Returns the rank, or `Unconfirmed` if the list of instances is overdue and that is worse. A
-    /// greater rank is tried later, and the default, `Normal`, is tried first.
+    /// Returns the position of these instances in the failover order. `Normal` is tried first, and
+    /// greater ranks are tried later.
+    ///
+    /// The result is normally `self.rank`, which reflects the instances' health. If their
+    /// datacenter has been unreachable or leaderless for too long, the result is at least
+    /// `Unconfirmed`.
     fn effective_rank(&self) -> FailoverRank {
         if self.confirmation == Confirmation::Overdue {
             return self.rank.max(FailoverRank::Unconfirmed);

@@ -84,9 +84,10 @@ impl Planner<'_> {
         Some(planned)
     }
 
-    /// Computes only the intentions for a proxy whose token has been revoked or has lost
-    /// `service:write`. `services` are the services that the proxy acted for until then, and
-    /// `permissions` are those of the agent's token.
+    /// Computes a partial configuration for a proxy whose token has been revoked or has lost
+    /// `service:write`. That proxy may still be running, so it must keep getting its intentions,
+    /// but it gets no other updates. `services` are the services that the proxy acted for until
+    /// then, and `permissions` are those of the agent's token.
     ///
     /// The data is read with the agent's token, which may see more than the proxy's token ever did.
     /// So the result must reveal nothing about services that are not in `services`.
@@ -96,7 +97,9 @@ impl Planner<'_> {
         services: &[String],
         permissions: &Permissions,
     ) -> Option<Planned> {
-        // An ingress gateway takes no calls from the mesh, so it has no intentions.
+        // Mesh services do not call an ingress gateway, so it has no intentions to update. Return
+        // an empty configuration. `is_partial` tells the gateway to keep the rest of its current
+        // configuration.
         if proxy.kind == ProxyKind::IngressGateway {
             let plan = Plan {
                 is_partial: true,
@@ -135,8 +138,9 @@ impl Planner<'_> {
             services.into_iter().partition(|name| may_use(name));
         // The services for which this proxy accepts calls, and whose intentions it therefore needs.
         let destinations = match proxy.kind {
-            // A sidecar always asks for its own service. If `may_use` rejects that service, it is
-            // still reported in `forbidden`.
+            // Always read the intentions of a sidecar's own service, even if `may_use` says that
+            // the ACL token lacks permission for it. The missing permission is still reported,
+            // because the service is then in `forbidden`.
             ProxyKind::Sidecar => vec![proxy.service.clone()],
             ProxyKind::IngressGateway => Vec::new(),
             ProxyKind::TerminatingGateway => allowed.clone(),
@@ -222,7 +226,9 @@ impl Planner<'_> {
             .iter()
             .flat_map(|row| &row.links)
             .filter(|link| *link != WILDCARD);
-        // The gateway's own name is included, because its `service-defaults` entry may restrict it.
+        // Besides the services that the gateway is linked to, also read the configuration entries
+        // for the gateway's own name. Its `service-defaults` entry may have a setting that
+        // restricts who can call it, such as a rate limit.
         let services = linked.chain([&name]).chain(&wildcard).cloned().collect();
         Some(Scope {
             services,
@@ -240,7 +246,8 @@ impl Planner<'_> {
 
     /// Subscribes to `topic`, and returns its data if that has already arrived.
     ///
-    /// Each `Topic` has its own variant of `Reading`, so callers never meet another variant.
+    /// The variant of the returned `Reading` always corresponds to the variant of `topic`. For
+    /// example, `Topic::Entries` yields `Reading::Entries`.
     pub fn read(&mut self, topic: Topic) -> Option<Reading> {
         self.subscriptions.want(self.reader, topic).reading.clone()
     }

@@ -53,9 +53,12 @@ pub struct Roster {
     last_connection: u64,
     /// Converts times on the monotonic clock to dates.
     calendar: Calendar,
-    /// An index over the connections in `members`, which it must match exactly. It finds a
-    /// connection by the version number of its proxy's configuration, or by the deadline for
-    /// acknowledging that configuration.
+    /// A lookup table for the proxy connections in `members`. It must be updated whenever one of
+    /// those connections changes.
+    ///
+    /// When a proxy acknowledges a configuration, it sends only the configuration's version number,
+    /// and this table finds the connection for that number. The table also finds the connections
+    /// whose acknowledgment is overdue.
     pub(crate) index: ConnectionIndex,
 }
 
@@ -72,8 +75,9 @@ struct Member {
     /// True if the proxy may have lacked the latest configuration when it disconnected. The agent
     /// then shows the proxy as outdated at once, without the usual grace period for reconnecting.
     was_outdated: bool,
-    /// When the proxy last disconnected, for each ACL token that it has used. After a restart of
-    /// the agent, each time is initially the time of that restart.
+    /// For each ACL token that the proxy has used, the time at which the proxy last disconnected.
+    /// These times are not saved, so when the agent restarts, they are all set to the time of the
+    /// restart.
     token_disconnected_at_s: SortedMap<[u8; 32], u64>,
 }
 
@@ -131,11 +135,13 @@ pub struct Admission {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RosterChange {
     Nothing,
-    /// The proxy was sent a new configuration, and nothing else changed. Operators see no
-    /// difference, unless the proxy fails to acknowledge the configuration in time.
+    /// The only change is that the proxy was sent a new configuration (a `Plan`). This does not
+    /// affect the health that the agent reports for the proxy, unless the proxy later fails to
+    /// acknowledge the configuration in time.
     Plan,
-    /// Any other change. It may affect the proxy records that the agent saves, the ports that
-    /// proxies occupy, or the problems that are reported for them.
+    /// Something other than the version of the proxy's configuration has changed. The change may
+    /// affect what the agent saves on disk about its proxies, which ports they occupy, or which
+    /// problems are reported for them.
     Facts,
 }
 
@@ -200,9 +206,10 @@ impl Roster {
             member.forget_expired_tokens(now_s, self.calendar);
         }
 
-        // A running proxy may reconnect even if it was deregistered or its token was revoked. In
-        // that case, the agent relies on its record of the proxy's earlier connections. A newly
-        // started proxy gets no such exception.
+        // A proxy that is already serving traffic may reconnect even if it has been deregistered or
+        // its token has been revoked. To allow that, look up the registration and the tokens that
+        // we saved from its earlier connections. Do not use them for a proxy process that has just
+        // started, which must be registered and have a valid token.
         let remembered = if is_running {
             self.members.get(&id).map(|member| &member.record)
         } else {
@@ -212,8 +219,9 @@ impl Roster {
         let registration = registration
             .or_else(|| remembered.map(|record| record.registration.clone()))
             .ok_or_else(|| Refusal::Unknown(id.clone()))?;
-        // The record knows the token only if the proxy has had a certificate with it, for the same
-        // service. Only such a token is admitted without its permission.
+        // Check whether this proxy has obtained a certificate with the same ACL token before, for
+        // the same service. `record` lists only tokens for which that is true. If so, the proxy may
+        // reconnect even if the token has since lost `service:write`.
         let earlier_use = remembered
             .filter(|record| record.registration.service == registration.service)
             .and_then(|record| record.find(&token));
@@ -238,8 +246,9 @@ impl Roster {
         self.refused_at_s.remove(&id);
 
         let status = UpdaterStatus {
-            // The version starts at a random number, and grows with each new configuration. Halving
-            // the number keeps it from overflowing.
+            // Each configuration that is sent on this connection has a version, which starts at a
+            // random number and then counts up. Divide `random` by 2, so that the version has room
+            // to grow without overflowing.
             version: random / 2,
             is_deregistered,
             is_revoked,
@@ -253,7 +262,8 @@ impl Roster {
         let member = self.members.entry(id.clone()).or_insert_with(|| {
             let record = ProxyRecord {
                 registration: registration.clone(),
-                // `update` records the token, once the proxy has had a certificate for it.
+                // Do not record the proxy's ACL token yet. `update` adds the token once the proxy
+                // has used it to obtain a certificate.
                 tokens: Vec::new(),
             };
             Member::new(record, now_s, now_s)
@@ -313,7 +323,9 @@ impl Roster {
         if connection.status == *status && record.registration == *proxy {
             return RosterChange::Nothing;
         }
-        // The keys in `index` depend on the version and the deadline, which may change below.
+        // `self.index` finds this connection by the version of the proxy's configuration, and by
+        // the deadline for acknowledging that configuration. Both may change below, so remove the
+        // connection from the index, and insert it again afterwards.
         self.index.remove(connection.index_keys(connection_id));
         if connection.confirms_plans && status.version != connection.status.version {
             connection.unconfirmed_since_s.get_or_insert(now_s);
@@ -487,11 +499,13 @@ impl Roster {
         faults
     }
 
-    /// Returns true if no short timeout is running, so that the caller may poll `held_ports` and
-    /// `faults` less often. A timeout runs for a while after a proxy has disconnected, or has been
-    /// refused because of its token.
+    /// Returns true if the agent is not waiting for any proxy to reconnect, and has not recently
+    /// refused a proxy because of its token.
     ///
-    /// The caller must watch [`Roster::next_overdue_s`] and [`Roster::next_silence_s`] separately.
+    /// In those two situations, the results of `held_ports` and `faults` can change within seconds
+    /// merely because time passes. So when this returns true, the caller may poll those methods
+    /// less often. The caller must still watch [`Roster::next_overdue_s`] and
+    /// [`Roster::next_silence_s`] separately.
     pub fn is_settled(&self, now_s: u64) -> bool {
         self.refused_at_s.is_empty()
             && self
@@ -551,8 +565,10 @@ impl Member {
     }
 
     fn state(&self, now_s: u64, calendar: Calendar) -> ProxyState {
-        // After a restart of the agent, `expected_until_s` keeps the port for a minute. A missing
-        // proxy is reported sooner, so it has its own deadline here.
+        // Report a problem if the proxy has been disconnected for `RETURN_S_MAX`, or at once if its
+        // configuration was already outdated. Do not use `expected_until_s` as the deadline. That
+        // field says how long the proxy's listening port stays reserved, which is a whole minute
+        // after the agent restarts.
         let is_overdue = self.was_outdated || self.disconnected_at_s + RETURN_S_MAX <= now_s;
         if self.connections.is_empty() && is_overdue {
             let since = calendar.timestamp(self.disconnected_at_s);

@@ -80,13 +80,16 @@ pub(crate) struct Journal {
     /// The check statuses that were loaded from disk when the agent started. Each is kept here
     /// until its check is registered.
     pub restored: SortedMap<CheckId, PersistedState>,
-    /// Counts the changes that have been queued for the file. Each line adds 1, and so does a
-    /// requested rewrite. Changed check states add 1 together, when a save takes them.
+    /// Counts the changes that have been queued for the journal, the file in which the agent saves
+    /// its services and checks. A queued line counts as one change, and so does a request to
+    /// rewrite the file. When a write includes new check statuses, all of those statuses count as
+    /// one change.
     pub put: u64,
-    /// The value that the counter `put` had when the last successful save began.
+    /// How many of the changes that were queued for the agent's journal file have been written to
+    /// disk. The field `put` counts all the queued changes, whether written or not.
     pub saved: u64,
-    /// The value that `saved` will take when the current write to disk succeeds, or `None` if no
-    /// write is in progress.
+    /// The number of queued changes that will be on disk once the current write to the journal file
+    /// succeeds. It is `None` if no write is in progress.
     put_being_saved: Option<u64>,
     /// The length of the file, including a write that is in progress.
     file_bytes: usize,
@@ -436,9 +439,9 @@ fn check_state_line(state: &State, id: &CheckId) -> Option<Line> {
             state.settings.wall_ms_at_zero.saturating_add(since_start)
         });
 
-    // For a mesh proxy's check, the agent may have appended a line that says what is wrong with the
-    // proxy. Do not save that line, because it may be false by the time this state is restored.
-    // That line, the note, always follows a newline of its own, even if the output is empty.
+    // If this check belongs to a mesh proxy, the agent may have appended a newline and a note to
+    // the output, to say what is wrong with the proxy. Cut the note off before saving, because it
+    // may be false by the time the agent restarts.
     let output = match check.row.output.rsplit_once('\n') {
         Some((without_note, _)) if check.history.had_note => without_note,
         _ => check.row.output.as_str(),

@@ -32,7 +32,9 @@ pub(crate) struct Service {
     /// True until the tags from the service's definition have been written to the catalog. After
     /// that, if `enable_tag_override` is set, the agent adopts tags that are changed in the catalog
     /// instead of overwriting them.
-    /// `anti_entropy` clears this after the write, and `restore` at the agent's start.
+    ///
+    /// This is false for a service that the agent has loaded from disk, so that a restart does not
+    /// overwrite the tags in the catalog.
     pub has_new_tags: bool,
 }
 

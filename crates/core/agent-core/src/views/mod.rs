@@ -103,8 +103,9 @@ pub struct Views {
     /// The highest version number given out so far. Whenever an entry in `views` changes, it gets
     /// the next number.
     last_version: u64,
-    /// A counter that increases when a token gains or loses access to one of `views`. A view can be
-    /// read only once it has content, so its first content counts too.
+    /// A counter that increases whenever an ACL token gains or loses access to an entry in the
+    /// cache. It also increases when a new entry is first filled with data, because no token can
+    /// read the entry before then.
     grants: u64,
     effects: Vec<ViewEffect>,
 }
@@ -193,8 +194,9 @@ impl Views {
         Some(Found {
             content: view.content.clone()?,
             version: view.version,
-            // The older of the two streams counts. A live stream has the age `None`, which is
-            // lowest.
+            // Both the cached data and the token's cached permissions can be stale, so report the
+            // greater of the two ages. An age is `None` while a server is sending updates, and
+            // `None` is less than any `Some`.
             age: view.stream.age(now).max(token.stream.age(now)),
             is_followed: token.stream.is_followed() && view.stream.is_followed(),
         })
@@ -231,20 +233,22 @@ impl Views {
         services
     }
 
-    /// Returns the newest cached list of a service's instances that a server has signed. The list
-    /// is for another agent that cannot reach a server.
+    /// Returns the cached instances of `service`, for another agent that cannot reach a server. The
+    /// result is the newest list for which this agent has a server's signature, so the other agent
+    /// can verify it.
     ///
-    /// `keepers` names the client agents that cache services for others, and each service is
-    /// assigned to a few of them. Returns `None` unless `service` is assigned to this agent, whose
-    /// name is `own_name`.
+    /// `keepers` names the client agents that offer to answer these lookups. Each service is
+    /// assigned to a few of those agents. Returns `None` unless `service` is assigned to this
+    /// agent, whose name is `own_name`.
     pub fn hand_out<'a>(
         &self,
         service: &ServiceName,
         own_name: &str,
         keepers: impl Iterator<Item = &'a str>,
     ) -> Option<&SealedRows> {
-        // Only a few agents are responsible for caching each service for others. If this agent is
-        // not one of them, its cached instances may be outdated, so do not return them.
+        // During a server outage, agents look up a service at a few client agents that are assigned
+        // to keep that service cached. If this agent is not assigned to `service`, it has no duty
+        // to keep its list of instances current. The list may be outdated, so do not return it.
         if !keepers::holders(service, keepers).contains(&own_name) {
             return None;
         }
@@ -261,9 +265,12 @@ impl Views {
             .max_by_key(|sealed| sealed.recency())
     }
 
-    /// The query and token with which to start a stream, or `None` if the stream is no longer
-    /// wanted.
-    /// If no token with a known secret reads a view, this also stops the view's stream.
+    /// Returns the query and the ACL token with which to subscribe to a server's stream of cache
+    /// updates. Returns `None` if the stream `id` is not needed any more.
+    ///
+    /// Subscribing requires the secret of a token, and secrets are not saved across a restart. If
+    /// the stream updates a cache entry, and the agent lacks the secret of every token that may
+    /// read the entry, this also stops the stream.
     pub fn subscription(&mut self, id: &StreamId) -> Option<(FeedQuery, Caller)> {
         let (topics, after, caller) = match id {
             StreamId::Token(id) => {
@@ -320,8 +327,9 @@ impl Views {
         true
     }
 
-    /// Updates the cache with `batch`, a server's response to a single request for changes. Also
-    /// records that the cached data and the caller's permissions were up to date at the time in
+    /// Updates the cache after the agent has sent a one-off `query` to a server, with the ACL token
+    /// `caller`, to ask what has changed. `batch` is the server's response. This also records that
+    /// the cached data and the token's cached permissions were up to date at the time in
     /// `confirmed`.
     pub fn confirm(
         &mut self,
@@ -461,8 +469,11 @@ impl Views {
         self.remove_unused_tokens();
     }
 
-    /// Returns what may be saved across a restart. `live_age` is recorded as the age of the data
-    /// whose stream is live. `wall_ms` lets `restore` work out how long the agent was down.
+    /// Returns the parts of the cache that may be written to disk, so that they survive a restart.
+    ///
+    /// Each entry is saved with its age, which says how stale it is. Entries that a server is
+    /// currently keeping up to date get the age `live_age`. `wall_ms` is the current time, from
+    /// which `restore` later works out how long the agent was down.
     pub fn save(&self, now: Duration, wall_ms: u64, live_age: Duration) -> SavedViews {
         saved::save(self, now, wall_ms, live_age)
     }
@@ -490,24 +501,28 @@ impl Views {
         }
     }
 
-    /// Records the cluster and the permissions that a server has reported in `batch` for the
-    /// caller's ACL token. Data is cached separately for each cluster and set of permissions. So if
-    /// either has changed, the token reads different cache entries from now on.
+    /// Records the cluster and the permissions that a server has reported in `batch` for the ACL
+    /// token `caller`. Data is cached separately for each cluster and set of permissions. So if
+    /// either has changed, the token reads different cache entries from then on.
     ///
-    /// Returns the token's stream, so that the caller can mark it as live or as confirmed.
+    /// Returns the state of the agent's subscription to that token's permissions, so that the
+    /// calling function can mark the permissions as up to date.
     fn set_scope(&mut self, now: Duration, caller: &Caller, batch: &Batch) -> Option<&mut Stream> {
         let id = caller.digest();
         let scope = batch.end.scope?;
         let token = self.tokens.get_mut(&id)?;
         let old_scope = token.scope();
-        // Compare indexes only within one epoch (a stretch of the log without an election, a
-        // restore or a recovery). Between epochs, the index may have gone backwards. A batch that
-        // *rewinds* goes back on purpose, because the servers may have lost writes.
+        // `batch` is an update from a server. It is outdated if its index is lower than that of the
+        // last update for this token. There are two exceptions. If the `epoch` differs, an
+        // election, a restore or a recovery has happened in between, so the indexes cannot be
+        // compared. If `rewinds` is true, the servers may have lost writes, and have gone back to a
+        // lower index on purpose.
         let is_outdated_batch = token.position.is_some_and(|current| {
             let is_same_epoch = batch.end.epoch == current.epoch;
             is_same_epoch && batch.end.index < current.index && !batch.rewinds(current)
         });
-        // The indexes of another cluster say nothing about age, so its batch is always taken.
+        // If this update comes from a different cluster than the previous update, their indexes
+        // cannot be compared. So accept the update even if its index is lower.
         let is_other_cluster = old_scope.is_none_or(|old| old.cluster != scope.cluster);
         if !is_outdated_batch || is_other_cluster {
             token.position = Some(batch.end);
@@ -523,9 +538,12 @@ impl Views {
         self.tokens.get_mut(&id).map(|token| &mut token.stream)
     }
 
-    /// Applies `batch`, which reflects the log entry `at`, to the view of `topic`. Drops the view
-    /// if it no longer fits into memory. Returns the view's stream, if the view still exists, so
-    /// that the caller can mark it as live or as confirmed.
+    /// Applies a server's `batch` of changes to the cache entry for `topic`, such as a service.
+    /// `at` is the server's position in the Raft log. Drops the cache entry if it has grown too
+    /// large.
+    ///
+    /// If the entry still exists, returns the state of its subscription to updates, so that the
+    /// caller can mark the entry as up to date.
     fn apply(
         &mut self,
         now: Duration,
@@ -603,8 +621,9 @@ impl Views {
         }
     }
 
-    /// Call this when an ACL token stops using the cache entry for `topic` and `scope`. Drops the
-    /// entry if no other token uses it.
+    /// Drops a cache entry unless some ACL token still needs it. Call this whenever a token has
+    /// lost access to the entry, or has not read it for a while. The entry is identified by `topic`
+    /// (such as a service) and `scope` (a cluster and a set of permissions).
     fn release_view(&mut self, topic: FeedTopic, scope: Option<Scope>) {
         self.grants += 1;
         self.effects.push(ViewEffect::Changed(topic.clone()));

@@ -24,8 +24,8 @@ pub struct SavedViews {
 #[derive(Debug, Serialize, DeserializePositional)]
 struct SavedToken {
     id: TokenId,
-    /// The position in the servers' log of changes at which the token's permissions were last
-    /// confirmed. It includes a fingerprint of those permissions.
+    /// How far the agent had read the servers' stream of changes when a server last reported this
+    /// ACL token's permissions. The value also holds a hash of those permissions.
     position: Option<Position>,
     expires_ms: Option<u64>,
     /// The age of the token's cached permissions when this record was written to disk.
@@ -38,8 +38,9 @@ struct SavedToken {
 struct SavedView {
     topic: FeedTopic,
     content: Content,
-    /// If this cache entry is for a service: the most recent list of its instances that came with a
-    /// server's signature.
+    /// If this cache entry is for a service, this is the newest list of its instances that a server
+    /// has signed. The agent gives the list to other agents during a server outage, and the
+    /// signature lets them verify it.
     sealed: Option<SealedRows>,
     /// How stale the data was at the time of the save.
     age: Duration,
@@ -99,10 +100,12 @@ pub(super) fn save(cache: &Views, now: Duration, wall_ms: u64, live_age: Duratio
     }
 }
 
-/// True if the agent may save to disk that `token` can read the cached data for `topic`.
+/// When the agent saves its cache to disk, it also saves which ACL tokens may read each entry.
+/// Returns true if `token` may be saved as a reader of the entry for `topic`.
 ///
-/// This is false for KV entries. It is also false if the data changed after the agent stopped
-/// getting updates about the token, because the token may have been revoked by then.
+/// This is false for KV entries. It is also false if the entry changed while the agent was not
+/// being told about changes to the token's permissions, because the token may have been revoked by
+/// then.
 fn may_save_access(cache: &Views, token: &Token, topic: &FeedTopic) -> bool {
     if topic.has_keys() {
         return false;
@@ -155,8 +158,9 @@ fn restored_token(saved: SavedToken, downtime: Duration) -> Token {
 /// Adds an entry that was loaded from disk to `cache`. Skips the entry if it is older than
 /// `age_max`, or if no ACL token in `cache.tokens` may read it.
 fn restore_view(cache: &mut Views, saved: SavedView, downtime: Duration, age_max: Duration) {
-    // The scope (the cluster and the permissions) is not saved separately. A view only takes
-    // batches of its own scope, so its position always names that scope.
+    // Each cache entry is keyed by its `scope`, which is the cluster and the ACL permissions with
+    // which its data was read. The file has no separate field for that key. Take it from
+    // `position`, where the server's last update to the entry has recorded the same value.
     let scope = saved.content.position.scope.unwrap_or_default();
     let stream = restored_stream(saved.age, downtime);
     let has_reader = cache
@@ -183,7 +187,8 @@ fn restore_view(cache: &mut Views, saved: SavedView, downtime: Duration, age_max
 fn restored_stream(saved_age: Duration, downtime: Duration) -> Stream {
     Stream {
         confirmed: Confirmation {
-            // The agent's clock starts at zero, so this is the moment of the restart.
+            // The saved data is being loaded while the agent starts. The agent's clock counts from
+            // its start, so the current time is zero.
             at: Duration::ZERO,
             age: saved_age.saturating_add(downtime),
         },

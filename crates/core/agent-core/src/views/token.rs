@@ -12,11 +12,12 @@ use tribune_state::feed::{FeedTopic, Position, Scope};
 
 use super::view::{Stream, TopicView};
 
-/// How long after the last update about an ACL token the cached data may change, and still be
-/// served to that token.
+/// A grace period for ACL tokens when the agent loses its connection to the servers.
 ///
-/// Token updates and data updates arrive on separate streams. When the connection is lost, the
-/// streams end up to this far apart, which should not lock the token out of the cache.
+/// The agent receives cached data on one stream, and changes to a token's permissions on another.
+/// Data that arrives after the token's stream has ended is normally hidden from the token, which
+/// may have been revoked. But the two streams do not break at exactly the same moment. So data that
+/// arrives within this period is still served.
 const LOSS_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -24,8 +25,9 @@ pub(super) struct Token {
     /// The token's secret. It is not saved, so it is `None` after a restart until a client sends
     /// it.
     pub caller: Option<Caller>,
-    /// The position in the servers' log of changes at which this token's permissions were last
-    /// confirmed. It includes a fingerprint of the token's ACL rules.
+    /// How far the agent had read the servers' stream of changes when a server last reported this
+    /// ACL token's permissions. The value also holds a hash of the token's ACL rules, which
+    /// determines the cache entries that the token may read.
     pub position: Option<Position>,
     pub expires_ms: Option<u64>,
     /// The state of the agent's subscription to changes of this token's permissions.
@@ -40,23 +42,29 @@ impl Token {
         self.position?.scope
     }
 
-    /// True if this token uses the cache entry for `topic` and `scope`. A server must have allowed
-    /// the token to read `topic`, and `scope` must match the token's cluster and ACL permissions.
+    /// Returns true if this ACL token has access to a given entry in the agent's cache.
+    ///
+    /// `topic` says what the entry holds, such as a service. A server must have allowed the token
+    /// to read that data. `scope` is the cluster and the permissions with which the entry was
+    /// fetched, and must equal the token's own.
     pub fn reads(&self, topic: &FeedTopic, scope: Scope) -> bool {
         self.scope() == Some(scope) && self.topics.contains_key(topic)
     }
 
-    /// True if the cached data in `view` may be served to this token at the time `wall_ms`. The
-    /// token must not have expired, and must be known to have been valid when the data last
-    /// changed.
+    /// Returns true if the cached data in `view` may be served to this ACL token at the time
+    /// `wall_ms`. The token must not have expired. The agent must also know that the token was
+    /// still valid when the data last changed, so that a revoked token cannot see newer data.
     pub fn is_valid_for(&self, view: &TopicView, wall_ms: u64) -> bool {
         let is_expired = self.expires_ms.is_some_and(|at_ms| wall_ms >= at_ms);
         self.is_confirmed_for(view) && !is_expired
     }
 
-    /// True if this ACL token is known to have been valid when the cached data in `view` last
-    /// changed. If the agent stopped hearing about the token before that change, the token may have
-    /// been revoked, and must not see the new data.
+    /// Returns true if this ACL token is known to have been valid when the cached data in `view`
+    /// last changed.
+    ///
+    /// A server tells the agent over a stream when the token is revoked. If that stream broke
+    /// before the data changed, the agent may have missed a revocation, so the token must not see
+    /// the new data.
     pub fn is_confirmed_for(&self, view: &TopicView) -> bool {
         if self.stream.is_live {
             return true;

@@ -24,8 +24,9 @@ pub struct Content {
     pub index: TopicIndex,
     /// How far into the stream of changes `rows` have been updated. A new stream resumes here.
     pub position: Position,
-    /// The Raft log entry as of which `rows` are current. `position.index` is not a Raft index: it
-    /// counts in the indexes of the API, as `index` does.
+    /// The Raft log entry up to which the cached `rows` include all changes. This is a Raft index.
+    /// The indexes in the other fields `index` and `position` are the ones that API clients see,
+    /// which can differ from Raft indexes by an offset.
     pub at: LogIndex,
     /// The position in the Raft log at which this struct's `rows` or `index` field last changed.
     pub changed_at: LogIndex,
@@ -38,7 +39,8 @@ impl Content {
         let body = self.rows.answer(query)?;
         Some(Answer {
             index,
-            // A view reports the same index to blocking and to non-blocking queries.
+            // An answer from the agent's cache has the same index for blocking and non-blocking
+            // queries.
             index_without_wait: index,
             at: self.at,
             body,
@@ -53,7 +55,8 @@ impl Content {
 pub struct SealedRows {
     /// The server's statement about `rows`: their hash, their index and the time.
     pub seal: Seal,
-    /// The server's signature over the `seal` field, which holds the hash of `rows`.
+    /// The signature of the server that issued `seal`. Since `seal` contains a hash of the
+    /// instances in `rows`, another agent can use this signature to verify them.
     pub signature: Bytes,
     pub rows: TopicRows,
 }
@@ -74,7 +77,8 @@ impl SealedRows {
             index: self.seal.index,
             is_filtered: filter.is_filtered(),
         };
-        // A seal names no Raft log entry, so `at` keeps its default.
+        // The server's signed statement about these instances does not include a position in the
+        // Raft log. So the field `Content::at`, which would hold that position, keeps its default.
         let content = Content {
             rows: rows.into(),
             index,
@@ -89,8 +93,9 @@ impl SealedRows {
 pub struct Confirmation {
     /// The time since the agent started.
     pub at: Duration,
-    /// How stale the server's own data was at the time `at`, when the server told the agent that
-    /// its cache was current.
+    /// How far the confirming server itself may have lagged behind the Raft leader at the time
+    /// `at`. The agent's cache matched that server's data, so the cache may have been stale by the
+    /// same amount.
     pub age: Duration,
 }
 
@@ -132,8 +137,8 @@ impl Stream {
         Some(self.confirmed.age(now))
     }
 
-    /// True if the agent is trying to keep this stream open, and no server has turned it away for
-    /// being too busy. The stream need not be connected at the moment.
+    /// Returns true if the agent wants to keep receiving cache updates on this stream, and has not
+    /// been turned away by an overloaded server. This can be true while the stream is disconnected.
     pub fn is_followed(self) -> bool {
         self.is_started && !self.is_delayed
     }
@@ -184,13 +189,16 @@ impl TopicView {
     /// If the result is true, the caller must update `self.version` and `self.changed_at`.
     pub fn apply(&mut self, batch: &Batch, at: LogIndex, sender: BatchSender) -> bool {
         if let Some(position) = self.position() {
-            // If the servers may have lost writes, for example in a restore, the cached data must
-            // go back to an older index. Accept that only from the long-lived stream of updates. A
-            // response to a single request may simply be late, and would undo changes that are
-            // never sent again.
+            // `batch.rewinds` is true if the servers may have lost writes, for example in a
+            // restore. The cache must then go back to an older index. Go back only if the batch
+            // came on the long-lived stream of updates. A response to a one-off request may simply
+            // have arrived late. Applying that response would undo newer changes, which the server
+            // never sends again.
             let is_rewind = sender == BatchSender::Stream && batch.rewinds(position);
             if is_rewind {
-                // A rewind always carries a snapshot. The signed rows may contain lost writes.
+                // The servers may have lost writes, and `batch` holds a snapshot that replaces the
+                // cached data. Also discard the signed list of instances that we keep for other
+                // agents, because it may include the lost writes.
                 self.sealed = None;
             } else if batch.end.index <= position.index {
                 return false;
@@ -232,9 +240,10 @@ impl TopicView {
     /// with the cached instances. Does nothing if the cached instances are not at `seal.index`, or
     /// if ACLs have hidden some of them.
     pub fn seal(&mut self, seal: Seal, signature: Bytes) {
-        // The server has signed the complete list of the service's instances, so `signature` does
-        // not match a list that ACLs have filtered. A lagging server may not know that our list is
-        // filtered, so check that here.
+        // `signature` covers the complete list of the service's instances at `seal.index`. So store
+        // it only if our cached list is at that index, and ACLs have hidden no instance from us. We
+        // cannot rely on the server to check this, because a server that lags behind may not know
+        // that our list is filtered.
         let unfiltered_index = TopicIndex {
             index: seal.index,
             is_filtered: false,

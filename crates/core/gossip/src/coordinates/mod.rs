@@ -86,7 +86,10 @@ impl Coordinates {
     /// round-trip time that the distance to `other` does not explain.
     fn update_adjustment(&mut self, other: &Coordinate, measured: f64) {
         self.residuals.rotate_right(1);
-        // Use `distance` and not `predicted`, which includes the adjustment that is computed here.
+        // Record how far the measured round-trip time is from the plain distance between the two
+        // coordinates. These errors are averaged into `adjustment`, an offset for later
+        // predictions. Do not use `predicted` here, because it already includes that offset, which
+        // would then hide the very error that it is meant to correct.
         self.residuals[0] = measured - distance(&self.own, other);
         // The adjustment is half of the average residual, because a prediction adds the adjustments
         // of both nodes.
@@ -121,8 +124,10 @@ fn apply_force(own: &mut Coordinate, other: &Coordinate, force: f64, seed: u64) 
     let mut direction = difference(own, other);
     let separation = length(&direction);
     if separation > DISTANCE_MIN {
-        // The height takes a share of the force, in proportion to both heights relative to the
-        // separation. It grows when the nodes are pushed apart.
+        // In Vivaldi, a coordinate has a position and a height. The height models the delay that a
+        // node has to all destinations. The force changes the height too: it grows if the nodes are
+        // pushed apart, and shrinks if they are pulled together. The change is larger the more the
+        // two heights outweigh the distance between the positions.
         own.height =
             (own.height + (own.height + other.height) * force / separation).max(HEIGHT_MIN);
     } else {
@@ -169,8 +174,8 @@ fn is_plausible(coordinate: &Coordinate) -> bool {
         adjustment,
         height,
     } = coordinate;
-    // Beyond `GRAVITY_SCALE` seconds, gravity alone would move a node by more than a second per
-    // update. No real network has such distances.
+    // Reject a coordinate that is more than `GRAVITY_SCALE` seconds from the origin in any
+    // dimension. No real network has such delays.
     let is_near = |seconds: &f64| seconds.abs() <= GRAVITY_SCALE;
     vec.iter().chain([adjustment, height]).all(is_near) && (0.0..=ERROR_MAX).contains(error)
 }

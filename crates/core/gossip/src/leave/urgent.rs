@@ -29,10 +29,12 @@ const FAILURE_REPORTS: u8 = 4;
 /// Consul agent could process the rejoin before the dead message.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How far `vouch_for` advances the Lamport clock before it announces that a member who once left
-/// has rejoined. Agents ignore that announcement unless its time is later than the time at which
-/// they think the member left. Their record of that time creeps upwards with every push/pull
-/// exchange, so the margin is wide.
+/// The margin by which `vouch_for` advances the Lamport clock before it announces that a member has
+/// rejoined.
+///
+/// Other agents may still list that member as left, with a Lamport time. They ignore our
+/// announcement unless it has a later time. The time that they have stored increases with every
+/// push/pull exchange, so we need a wide margin to be sure of exceeding it.
 const VOUCH_AHEAD: u64 = 1024;
 
 /// Makes Consul's agents drop this node from their server lists, which they do only when a server
@@ -101,7 +103,9 @@ pub(crate) fn report_stopped(state: &mut State, name: &str) {
     if *name == *own_name {
         return;
     }
-    // Leave intents get odd times and join intents even ones, so that the two never tie.
+    // Get a Lamport time for the leave message. The clock gives odd times to leave messages and
+    // even times to join messages. So when a leave and a join are about the same member, one of
+    // them is always the later one.
     let is_leaving = true;
     let time = state.members.clock.advance(is_leaving);
     let intent = LeaveIntent {

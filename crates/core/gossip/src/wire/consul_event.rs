@@ -10,8 +10,9 @@ pub const CONSUL_EVENT_PREFIX: &str = "consul:event:";
 
 /// The version of the format in which Consul's agents encode an event's payload.
 const VERSION: u8 = 1;
-/// The map key that marks an event as a duplicate: the sender has also sent it in Tribune's own
-/// format. Consul's agents do not know this key, and skip it.
+/// Tribune sends a user event twice: once in its own format, and once in Consul's. It adds this key
+/// to the MessagePack payload of the Consul version, so that Tribune's agents can ignore that
+/// duplicate. Consul's agents do not know the key, and skip it.
 const IS_COPY_KEY: &str = "tribune";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -280,7 +280,9 @@ fn decompress(plain: Cow<'_, [u8]>, bytes_max: usize) -> Result<Cow<'_, [u8]>, W
     if algorithm != LZW {
         return Err(WireError::Malformed("unknown compression"));
     }
-    // Any message may expand to the size of a packet. Only beyond that does the ratio limit it.
+    // Limit the decompressed size, so that a tiny message cannot make us allocate a lot of memory.
+    // The limit is `COMPRESSION_RATIO_MAX` times the compressed size, plus the size of one packet
+    // to allow for small messages that compress very well.
     let bytes_max = bytes_max.min(PACKET_BYTES_MAX + packed.len() * COMPRESSION_RATIO_MAX);
     decode_lzw(packed, bytes_max).map(Cow::Owned)
 }

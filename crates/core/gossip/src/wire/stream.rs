@@ -212,14 +212,17 @@ impl MessageEnd {
         let rest = bytes.get(self.position..).unwrap_or_default();
         let mut reader = Reader::new(rest);
         while self.pending_values > 0 {
-            // `skip_head` skips one token, and returns the new number of pending values. The start
-            // of an array or a map adds its elements to that number.
+            // `pending_values` counts the MessagePack values that remain until the end of the
+            // message. `skip_head` skips one scalar, or the header of an array or a map, and
+            // returns the new count. After a header, the count includes the elements of that array
+            // or map.
             self.pending_values = reader.skip_head(self.pending_values)?;
             self.position = bytes.len() - reader.rest().len();
         }
         reader.take(self.tail_bytes)?;
         self.position += self.tail_bytes;
-        // A further call must not count these bytes again.
+        // The raw bytes at the end of the message have been added to `position`. Reset their count,
+        // so that another call does not add them a second time.
         self.tail_bytes = 0;
         Ok(())
     }
