@@ -73,9 +73,12 @@ pub enum Event {
         /// permissions of existing tokens.
         changes_permissions: bool,
     },
-    /// The server's buffer of recent row changes was cleared, or half of it is new. This wakes all
-    /// subscribers and gives them the current index. Otherwise, idle subscribers would fall so far
-    /// behind that the buffer could not serve them.
+    /// All clients that subscribe to row changes must be woken and given the current index.
+    ///
+    /// The server keeps recent row changes in a buffer of limited size. A subscriber whose rows
+    /// never change would stay at an old index until the buffer had dropped the changes after that
+    /// index. To prevent that, this event occurs each time half a buffer's worth of changes has
+    /// been added. It also occurs when the buffer is cleared.
     JournalTurned,
     /// A staged rollout (a write of many keys that reaches the nodes in steps) has started a step,
     /// or has ended.

@@ -38,9 +38,12 @@ pub const LEVEL_ROOTS: Level = Level(6);
 /// forward a message to another node's agent, and the other asks why the leader was elected.
 pub const LEVEL_RELAY: Level = Level(7);
 
-/// The version of the log format that adds the change history of KV keys, and pushes (writes of
-/// many keys at one index). Also, nodes that copy KV values to local files or programs can report
-/// their progress to the leader.
+/// The version of the log format that adds three features:
+///
+/// - A history of the changes to KV keys.
+/// - Pushes, which write many keys at one index.
+/// - Reports in which a node tells the leader which KV values it has copied to its local files or
+///   programs.
 pub const LEVEL_HISTORY: Level = Level(8);
 
 /// The version of the log format that adds three rules:
@@ -102,10 +105,11 @@ pub const LEVEL_ADDRESSES: Level = Level(17);
 ///   after the backup.
 pub const LEVEL_EXPIRY: Level = Level(18);
 
-/// From this version of the log format on, a log entry raises the indexes of a node's service
-/// instances only once, even if it changes several of the node's checks.
+/// When a node-level check changes, the blocking-query index of every service on that node is
+/// raised. From this version of the log format on, that is done only once per node and log entry,
+/// even if the entry changes several checks of the node.
 ///
-/// All servers must adopt this optimisation together, because it makes an entry emit fewer events.
+/// All servers must switch to this behaviour together, because it makes an entry emit fewer events.
 /// Servers compare a hash of those events, and would otherwise conclude that their states differ.
 pub const LEVEL_TOUCH_ONCE_PER_ENTRY: Level = Level(19);
 

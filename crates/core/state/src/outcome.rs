@@ -60,7 +60,8 @@ pub enum Refusal {
     /// A check in a registration refers to a different node than the registration does.
     #[error("Node '{other}' for check '{check}' doesn't match register request node '{node}'")]
     OtherNode {
-        /// The node name given in the check, which differs from `node`.
+        /// The node name in the offending health check. It differs from the name of the node that
+        /// is being registered.
         other: String,
         check: String,
         /// The registration's node.

@@ -22,7 +22,7 @@ pub const KEYS_MAX: usize = 500;
 /// An overview of the state: the number of rows in each table, and the first rows of each.
 #[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct Summary {
-    /// The number of distinct service names. In the catalog's tables, `services` means instances.
+    /// The number of distinct service names. A service with several instances counts once.
     pub services: usize,
     /// The nodes with a failing check, followed by the healthy nodes. Both groups are sorted by
     /// name. Each node includes its node checks, but not its services.
@@ -56,8 +56,10 @@ pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
     let catalog = &tables.catalog;
     let kv = &tables.kv;
 
-    // The owners of failing checks, by lower-case node name. A node check is listed under the empty
-    // service id. The keys of `catalog.nodes` are in lower case too, but `row.node` is not.
+    // Collect a pair of node name and service id for each failing check. For a node-level check,
+    // the service id is empty. The node names in this set are in lower case, so look them up with
+    // the keys of `catalog.nodes`, and not with the name in a node's row, which keeps its original
+    // case.
     let failing: BTreeSet<InstanceKey> = catalog
         .failing_checks()
         .map(|(node, row)| (node.clone(), row.service_id.clone()))

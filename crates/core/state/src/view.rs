@@ -59,7 +59,9 @@ impl View {
     pub fn answer(&self, query: &Query, permissions: &Permissions) -> Answer {
         let filter = &RowFilter::new(permissions);
         let (index, body) = self.index_and_body(query, permissions, filter);
-        // No answer may have an index from before the last restore or recovery.
+        // Restoring a backup, or recovering the cluster after a loss of quorum, can change the
+        // result of any query. So report at least the index of the last such operation. Otherwise,
+        // a client with a blocking query could miss the change.
         let index_min = self.tables.index_min();
         let index = index.max(index_min);
         // A few catalog queries report a lower index if the client does not block, as in Consul.
@@ -137,8 +139,9 @@ impl View {
                 Body::BackupSchedule(self.backup_schedule()),
             ),
             Query::TxnBytes(query) => {
-                // Estimate the size of a transaction's response. Operations that cannot be decoded
-                // would return no rows, so treat them as an empty transaction.
+                // Estimate the size of a transaction's response, so that the caller can reserve
+                // memory before it runs the transaction. If the operations cannot be decoded, the
+                // transaction will not produce any rows, so use the estimate for an empty one.
                 let ops = codec::decode_ops(&query.ops).unwrap_or_default();
                 (
                     NON_BLOCKING_INDEX,
@@ -233,7 +236,9 @@ impl View {
             Query::Txn(_) | Query::TxnBytes(_) | Query::Summary | Query::BackupSchedule => {
                 Vec::new()
             }
-            // These cannot block either. A client waits for a list with `Query::ListIndex`.
+            // These two kinds of queries cannot be blocking queries, so there is nothing to watch.
+            // To learn when the result of a `Query::List` may have changed, a client blocks on
+            // `Query::ListIndex` instead.
             Query::List(_) | Query::History(_) => Vec::new(),
             Query::Push(_) => vec![Topic::Rollouts],
             Query::Prepared(_) => vec![Topic::PreparedQueries],
@@ -246,11 +251,11 @@ impl View {
         }
     }
 
-    /// Returns the indexes of a query's answer without computing the answer. This shortcut exists
-    /// only for catalog queries; all others return `None`.
+    /// Returns the indexes that a blocking query needs, without running the query. This shortcut
+    /// exists only for catalog queries; all others return `None`.
     ///
-    /// `answer` is the index that the answer would have. `change` is that of the last change which
-    /// should wake a blocking query.
+    /// In the result, the field `answer` is the index that the query would report to the client.
+    /// The field `change` is the index of the last change that should wake the query.
     pub fn indexes(&self, query: &Query) -> Option<ReadIndexes> {
         let Query::Catalog(query) = query else {
             return None;
@@ -301,8 +306,9 @@ impl View {
             backup::Row::CaRoot(_) => {
                 self.acl().is_initialized() || self.system().level >= crate::level::LEVEL_MESH
             }
-            // This row records which writes the datacenter has seen. The one for the family
-            // `Access` counts as an ACL row, and is left out until ACLs are initialised.
+            // These rows record which replicated writes this datacenter has seen, with one row for
+            // each kind of data. The row for ACL data (`RowFamily::Access`) goes into the backup
+            // only once ACLs have been initialised.
             backup::Row::Lineage(row) => {
                 self.acl().is_initialized() || row.family() != RowFamily::Access
             }

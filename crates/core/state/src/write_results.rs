@@ -56,8 +56,12 @@ pub(crate) struct WriteResults {
 /// The writes of one process, which is one run of a server or client agent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, DeserializePositional)]
 pub(crate) struct Process {
-    /// No write up to this sequence number is applied again. Normally the process has replied to
-    /// its clients for all of them. The number also rises when `dropped` has too many ranges.
+    /// Each agent numbers the writes that it sends to the leader. A write from this agent with a
+    /// number up to and including this one is treated as a duplicate, and is not applied.
+    ///
+    /// Normally, the agent itself reports this number, once it has replied to its clients for all
+    /// those writes. The number is also raised when the list `dropped` grows too long, so that the
+    /// lowest numbers in that list can be removed from it.
     answered: u64,
     /// The log position of the last write from this process.
     last_write: LogIndex,
@@ -183,9 +187,9 @@ impl WriteResults {
 }
 
 impl Process {
-    /// Returns true if the write with this sequence number must not be applied again, although its
-    /// result is not stored. There are two cases: the sender has promised not to retry the write,
-    /// or the result was evicted to save memory.
+    /// Returns true if a write with this sequence number is a duplicate, and so must not be
+    /// applied. This check is for writes whose results are not stored any more. A result is
+    /// discarded when the sender promises not to retry the write, or earlier if memory runs short.
     fn contains(&self, sequence: u64) -> bool {
         let in_range = |(first, last): &(u64, u64)| (*first..=*last).contains(&sequence);
         sequence <= self.answered || self.dropped.iter().any(in_range)

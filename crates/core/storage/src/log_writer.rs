@@ -36,8 +36,9 @@ pub enum LogJob {
 /// An event that the replica must know of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogEvent {
-    /// The batch of log entries is durable. `is_space_low` is true if the disk is too full for the
-    /// placeholder file that the log normally keeps to free space in an emergency.
+    /// The batch of log entries is durable. `is_space_low` warns that the disk is nearly full. The
+    /// log normally keeps a dummy file that it can delete to gain space in an emergency, and the
+    /// flag is true while the disk has no room for that file.
     Appended { is_space_low: bool },
     /// The log cannot be written at the moment, for example because the disk is full. If a batch is
     /// pending, the writer retries it, and accepts no other batch until it is durable. If someone
@@ -77,12 +78,17 @@ pub struct LogWriter<D: Disk> {
     prefill: Option<SegmentPlan>,
     /// The batch that has been accepted, but could not be written yet.
     waiting: Option<WaitingBatch>,
-    /// After an append, the writer normally prepares the next log file and reserves emergency disk
-    /// space, if needed. It skips both until this time, after the first has failed or the second
-    /// was tried. This keeps a busy log from repeating them on every append. `time_out` ignores the
-    /// pause, because it runs only when nothing else has happened for a while.
+    /// Until this time, the writer does no maintenance after an append.
+    ///
+    /// There are two maintenance tasks: creating the next log file in advance, and recreating the
+    /// file that reserves disk space for emergencies. The pause begins when creating a log file has
+    /// failed, and after each attempt to reserve space. Without the pause, a busy server with a
+    /// full disk would repeat those tasks after every append. Maintenance on an idle log is not
+    /// paused.
     upkeep_paused_until: Duration,
-    /// True if `time_out` has done the work for an idle log since the last job.
+    /// True if `LogWriter::time_out` has already run the maintenance that is due when the log goes
+    /// idle, such as preparing the next log file. Each new request to append to or compact the log
+    /// resets this to false.
     is_idle: bool,
 }
 
@@ -125,12 +131,17 @@ impl<D: Disk> LogWriter<D> {
     /// then, because it detects that the log files were removed.
     pub fn wait_max(&self) -> Option<Duration> {
         match &self.waiting {
-            // The call of `prefilled` will continue the append.
+            // The pending entries are waiting for another thread to create the next log file. No
+            // timer is needed, because `LogWriter::prefilled` is called when that file is ready,
+            // and appends them.
             Some(WaitingBatch::ForSegment(_)) => None,
             Some(WaitingBatch::ForDisk(_)) => Some(RETRY_AFTER),
-            // The work for an idle log, such as the closing frame, is still to be done.
+            // The log was changed recently. If it stays quiet for `IDLE_AFTER`, the writer runs its
+            // maintenance, such as preparing the next log file.
             None if !self.is_idle => Some(IDLE_AFTER),
-            // Only the emergency reserve of disk space may be left to restore.
+            // The log is idle, and its maintenance has been done. A timer is needed only while the
+            // disk is nearly full, so that the writer keeps trying to recreate the file that
+            // reserves space for emergencies.
             None => self.is_space_low.then_some(RETRY_AFTER),
         }
     }
@@ -183,9 +194,11 @@ impl<D: Disk> LogWriter<D> {
             return Ok(());
         }
 
-        // Append an empty record after the last batch. A record is written only once the previous
-        // one is synced, so crash recovery can then tell that the batch was durable. The record is
-        // optional, so temporary errors such as a full disk are ignored.
+        // Append an empty record after the last batch of entries. Crash recovery cannot otherwise
+        // tell whether a damaged last batch was never synced, or was synced and corrupted later.
+        // The log writes a record only after syncing the previous one, so finding the empty record
+        // proves that the batch was synced. The record is optional, so ignore temporary errors such
+        // as a full disk.
         let closed = self.wal.close_frame();
         if let Err(error) = closed
             && error.obstacle().is_none()
@@ -236,8 +249,9 @@ impl<D: Disk> LogWriter<D> {
             return;
         }
         self.is_removed = is_removed;
-        // The replica judges the disk by the latest event alone, so any `Space` event tells it that
-        // the log is writable again.
+        // If the log files were removed, report that appends must wait. If the files are back,
+        // report the free space instead. The consensus code looks only at the latest event, so a
+        // `Space` event also tells it that the log is writable again.
         let event = if is_removed {
             LogEvent::AppendWaits(Obstacle::Removed)
         } else {

@@ -143,8 +143,10 @@ impl Segments {
         } else {
             self.active.number + 1
         };
-        // `needed_bytes` just fits the pending frame. `smallest` is the lowest regular size, and
-        // only a full disk leads to a segment below it.
+        // Choose the size of the new log file. `needed_bytes` is just enough for the record that is
+        // waiting to be written. Normally a file is also at least as large as a new log's first
+        // file, which gives the minimum `smallest`. The loop below goes under that minimum only if
+        // the disk is full.
         let smallest = needed_bytes.max(options.segment_bytes_first);
         let mut size = if is_space_low {
             smallest
@@ -204,11 +206,13 @@ impl Segments {
         dropped.map(|segment| segment.index_max).max().unwrap_or(0)
     }
 
-    /// Removes the oldest segments whose entries all have an index up to `through_index` and whose
-    /// number is below `before_number`. Returns how many it removed.
+    /// Deletes the oldest log files. A file is deleted only if all its entries have an index up to
+    /// `through_index`, and its number is below `before_number`. Returns the number of deleted
+    /// files.
     ///
-    /// The log passes the number of the segment with its last frame. That segment must stay even if
-    /// its entries may go, because the frame holds the newest term, vote and commit index.
+    /// As `before_number`, pass the number of the file that contains the log's newest record. That
+    /// file must stay even if its entries are not needed, because the record holds the current
+    /// term, vote and commit index.
     pub(crate) fn drop_through(
         &mut self,
         disk: &mut dyn Disk,
@@ -251,8 +255,10 @@ fn numbered_segment(options: &WalOptions, number: u64, capacity_bytes: u64) -> S
     Segment::new(number, salt, capacity_bytes)
 }
 
-/// Returns the size of the smallest log file that can hold a record of `frame_bytes`. This includes
-/// room for the empty record that may follow to mark it as durable.
+/// Returns the size of the smallest log file that can hold a record of `frame_bytes`.
+///
+/// The size includes room for one more record header. When the log goes idle, it appends an empty
+/// record, from which crash recovery can tell that the preceding record was synced.
 pub(crate) fn segment_bytes(frame_bytes: u64) -> u64 {
     whole_pages(FRAMES_OFFSET + frame_bytes + FRAME_HEADER_BYTES as u64)
 }

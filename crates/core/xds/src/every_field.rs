@@ -32,8 +32,10 @@ struct Fixture {
 /// One setting to test: its JSON pointer into `Fixture::mesh`, and the values to try for it.
 type Case = (String, Vec<Value>);
 
-/// Returns the values to try for a field. They are varied so that at least one passes the field's
-/// validation and differs from the fixture: "v2" is a subset, 503 a status, 100 a percentage.
+/// Returns the values to try for a configuration field of the given type. At least one of them
+/// should pass the field's validation, and differ from the value in the test configuration. That is
+/// why they vary: for example, "v2" is valid as the name of a service subset, 503 as an HTTP
+/// status, and 100 as a percentage.
 fn values_of(shape: &Shape) -> Vec<Value> {
     let values = match shape {
         Shape::Keyword(words) => json!(words),
@@ -59,7 +61,8 @@ fn values_of(shape: &Shape) -> Vec<Value> {
 fn add_cases(shape: &Shape, pointer: String, cases: &mut Vec<Case>) {
     match shape {
         Shape::List(item) => add_cases(item, pointer + "/0", cases),
-        // Every map is tested at the key "v1", because some keys must name a subset of the fixture.
+        // Use "v1" as the key for every map. The keys of some maps must be names of service
+        // subsets, and the test configuration defines a service subset called "v1".
         Shape::Map(item) => add_cases(item, pointer + "/v1", cases),
         Shape::Object(fields) => {
             for (key, shape) in fields.iter().filter(|(key, _)| key.name != "Kind") {
@@ -160,7 +163,9 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
     outcome.for_own_proxy += &update.to_line();
     let is_grpc = false;
     let mut inputs = Inputs::new(is_grpc);
-    // Nothing is built without a trust domain. `Revoked` supplies one without a certificate.
+    // `of_proxy` below builds no Envoy resources until `inputs` knows the mesh's trust domain. The
+    // domain normally arrives with a certificate. `Update::Revoked` carries it too, so using that
+    // update saves this test from creating a certificate.
     inputs.take(
         Update::Revoked {
             trust_domain: "test.consul".into(),
@@ -209,7 +214,8 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
 /// - One of `changes` is applied. Only changes to the field's own config entry or proxy are used.
 /// - One field is removed from the JSON object that contains the tested field.
 fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value> {
-    // The pointer up to its third slash names the entry or proxy, as in `/proxies/sidecar/`.
+    // `pointer` is the JSON pointer of the field under test. Its beginning, up to the third slash,
+    // names the config entry or the proxy that has the field, as in `/proxies/sidecar/`.
     let owner: String = pointer.split_inclusive('/').take(3).collect();
     let changed = changes
         .iter()
@@ -221,7 +227,8 @@ fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value
         }
         mesh
     });
-    // A pointer that ends in `/0` names an item of a list. The tested field is then the list.
+    // Find the JSON object that contains the field under test, whose JSON pointer is `pointer`. If
+    // the field is a list, `pointer` ends in `/0` for the list's first item, so strip that first.
     let parent = pointer.trim_end_matches("/0").rsplit_once('/').unwrap().0;
     let neighbours = mesh
         .pointer(parent)
@@ -254,8 +261,10 @@ fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Opti
     for (position, mut mesh) in surroundings(fixture, pointer).into_iter().enumerate() {
         let is_plain_mesh = position == 0;
         let before = if is_plain_mesh { None } else { outcome(&mesh) };
-        // `plain`, the outcome of the unchanged fixture, is the baseline for the first mesh. It
-        // also stands in for a mesh that is invalid until the tested field is set.
+        // To see whether the field under test has an effect, compare with the proxy configuration
+        // that results without setting it. That is `before`, if it is available. Otherwise use
+        // `plain`, the result for the unmodified test data. This happens if `mesh` is that
+        // unmodified data, or if `mesh` is invalid without the field.
         let old = before.as_ref().unwrap_or(plain);
         for value in values {
             set(&mut mesh, pointer, value);
@@ -266,9 +275,10 @@ fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Opti
                     .iter()
                     .filter(|warning| !old.warnings.contains(warning))
             };
-            // A new warning counts as an effect, because the field is then not ignored in silence.
-            // An `ONLY_ENVOY` warning claims that Envoy obeys the field, so it does not excuse
-            // Envoy.
+            // A proxy passes the test if setting the field changes the proxy's configuration, or
+            // produces a new warning, because the user is then told that the field is ignored. A
+            // warning that starts with `ONLY_ENVOY` says that only the built-in proxy ignores the
+            // field. So it does not count for Envoy, whose configuration must really change.
             affects_own_proxy |= new.for_own_proxy != old.for_own_proxy || added().count() > 0;
             affects_envoy |= new.for_envoy != old.for_envoy
                 || added().any(|warning| !warning.starts_with(warnings::ONLY_ENVOY));
@@ -277,7 +287,8 @@ fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Opti
             }
         }
     }
-    // The verdict names the proxy that the field does not affect.
+    // Report which proxy silently ignores the field under test: Tribune's built-in proxy, Envoy, or
+    // both. Report "refused" if none of the tried values was valid for the field.
     Some(match (is_accepted, affects_own_proxy, affects_envoy) {
         (false, ..) => "refused",
         (_, false, false) => "both",

@@ -24,9 +24,9 @@ const RESTART_TIME_MAX: Duration = Duration::from_secs(30);
 pub struct Inputs {
     pub(crate) plan: Option<Box<Plan>>,
     pub(crate) certificates: Vec<Certificate>,
-    /// The mesh's trust domain, or `None` until the agent has sent it. It normally comes with the
-    /// first certificate. A proxy whose token has lost its permission gets no certificate, so
-    /// `Update::Revoked` carries the domain too.
+    /// The mesh's trust domain, or `None` while it is unknown. The agent normally supplies the
+    /// domain together with the proxy's first certificate. If the proxy's ACL token is not allowed
+    /// to get a certificate, the agent supplies the domain in `Update::Revoked` instead.
     trust_domain: Option<String>,
     /// The time from the signing of the newest certificate to its expiry. None until the first one.
     pub(crate) certificate_life: Option<Duration>,
@@ -44,8 +44,11 @@ pub(crate) struct Pool {
     /// The service name that the certificates of these instances contain.
     pub service: String,
     pub selection: Selection,
-    /// A deadline that is set when the service seems to have no usable instance. Its agents may
-    /// just be restarting, so the xDS client keeps its old endpoints until the deadline.
+    /// The time until which an empty list of instances is not believed.
+    ///
+    /// The catalog may show no usable instance only because the agents on the instances' nodes have
+    /// just restarted, and have not registered or checked their services yet. So a reconnecting xDS
+    /// client keeps the endpoints that it already has until this time.
     doubtful_until: Option<Duration>,
 }
 
@@ -73,9 +76,9 @@ impl Inputs {
                 self.trust_domain.get_or_insert(trust_domain);
                 return vec![REVOKED_WARNING.to_owned()];
             }
-            // The proxy is not registered, but there are no listeners to close. The agent sends
-            // `Unregistered` only while it has no configuration for the proxy, and then nothing is
-            // sent to Envoy.
+            // The agent reports that the proxy is not registered in its list of services. There is
+            // nothing to clean up. The agent sends this update only while it has no configuration
+            // for the proxy, and without a configuration, nothing is sent to Envoy.
             Update::Unregistered => {}
             Update::Instances(instances) => {
                 let pool = self.ensure_pool(&instances.source);
@@ -85,8 +88,9 @@ impl Inputs {
                 }
             }
             Update::Unavailable(source) => {
-                // Known instances stay in use. If there are none yet, the new empty pool makes
-                // `warnings` report that the source cannot be read.
+                // The agent has failed to read the instances of the upstream `source`. If instances
+                // are known from an earlier read, keep using them. Otherwise, create an empty entry
+                // for the upstream, so that `Inputs::warnings` reports that it cannot be read.
                 self.ensure_pool(&source);
             }
             Update::Problem(problem) => return vec![problem],
@@ -108,8 +112,9 @@ impl Inputs {
                 .any(|target| target.source == pool.source)
         });
 
-        // `warnings_for_envoy` leaves out the warnings that concern only the built-in proxy, so it
-        // suits gRPC clients too. `old_warnings` is the unfiltered list.
+        // Return only the warnings that the previous configuration did not have.
+        // `warnings_for_envoy` omits those that concern only Tribune's built-in proxy. Despite its
+        // name, it is also right for gRPC clients.
         let old_warnings = self.plan.take().unwrap_or_default().warnings;
         let plan = self.plan.insert(plan);
         plan.warnings_for_envoy()
@@ -155,8 +160,9 @@ impl Inputs {
         let mut has_expired = false;
         for pool in &mut self.pools {
             if pool.deadline().is_some_and(|deadline| deadline <= now) {
-                // Both kinds of grace period run only while the pool has no healthy instance, so
-                // this drops none.
+                // The time during which the client could keep its old endpoints for this upstream
+                // is over, so switch to an empty list of instances. No healthy instance is lost by
+                // that, because a deadline is set only while the upstream has none.
                 let no_instances = Vec::new();
                 pool.selection = pool.selection.update(no_instances, now);
                 pool.doubtful_until = None;
@@ -216,8 +222,12 @@ impl Pool {
         )
     }
 
-    /// Returns the end of the pool's grace period. At most one of the two is set: a doubtful pool
-    /// has no instance in use, whereas `away_until` is set only while old instances stay in use.
+    /// Returns the time until which the xDS client may keep old endpoints for this upstream,
+    /// although the catalog shows no healthy instance.
+    ///
+    /// There are two such deadlines, and at most one is set. `doubtful_until` applies if no usable
+    /// instance has been seen since the client connected. `away_until` applies if instances were
+    /// seen, and stay in use while their agents are unreachable.
     fn deadline(&self) -> Option<Duration> {
         self.doubtful_until.or(self.selection.away_until())
     }
@@ -237,8 +247,10 @@ impl Pool {
                 .follow(&rows, &departed_nodes.into_iter().collect_set(), now);
         let may_be_restarting = rows.is_empty() || rows.iter().any(Instance::is_unchecked);
         let has_no_usable_instance = selection.targets().next().is_none();
-        // Doubt can only continue, never begin. It starts with the pool, and ends for good with the
-        // first trustworthy list or at the deadline.
+        // Right after the xDS client has connected, a list without usable instances may only mean
+        // that agents are restarting. In that case, let the client keep its old endpoints for up to
+        // `RESTART_TIME_MAX`. This happens only at the start: once a list has been believed, or
+        // that time has passed, `is_doubtful` stays false and every later list is believed.
         if self.is_doubtful() && may_be_restarting && has_no_usable_instance {
             self.doubtful_until.get_or_insert(now + RESTART_TIME_MAX);
         } else {

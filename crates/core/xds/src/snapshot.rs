@@ -29,13 +29,16 @@ pub struct Snapshot {
     /// True while missing resources may still arrive. Nothing is removed from a client during that
     /// time, and a new client waits for its first listeners and clusters.
     pub is_loading: bool,
-    /// True if the agent has left resources out, for example because the proxy's token is revoked.
-    /// Unlike with `is_loading`, nothing more is awaited. The client gets what the snapshot has,
-    /// and keeps its other resources.
+    /// True if the agent has deliberately left some resources out of this snapshot, for example
+    /// because the proxy's ACL token was revoked. The client is sent the included resources at
+    /// once, without waiting for the missing ones. It also keeps any other resources that it
+    /// already has.
     pub(crate) is_partial: bool,
-    /// Name prefixes for which this snapshot has all listeners, even if it is otherwise incomplete
-    /// (`is_partial`). A client's listener may be removed if its name has one of these prefixes and
-    /// is not in the snapshot.
+    /// Allows some listeners to be removed even if this snapshot is incomplete (`is_partial`).
+    ///
+    /// Normally, a client keeps the listeners that an incomplete snapshot lacks. But if the name of
+    /// such a listener starts with one of these prefixes, the listener is known to be obsolete, and
+    /// the client is told to remove it.
     pub(crate) listener_prefixes: Vec<String>,
 }
 

@@ -138,8 +138,8 @@ impl Formatter for GoFormatter {
         write!(writer, "{value}")
     }
 
-    /// Writes bytes as a base64 string, or as `null` if there are none. This serves types that call
-    /// `serialize_bytes`. `Base64` gives the same output by itself, with any JSON serializer.
+    /// Writes bytes as a base64 string, or as `null` if there are none. `serde_json` calls this
+    /// method for every value that is serialised with `serialize_bytes`.
     fn write_byte_array<W: ?Sized + io::Write>(
         &mut self,
         writer: &mut W,

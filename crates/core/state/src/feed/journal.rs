@@ -44,17 +44,21 @@ pub(crate) struct FeedJournal {
     /// Every row change after this index is still stored here. `None` until the first log entry is
     /// applied.
     complete_after: Option<Index>,
-    /// The index at which all subscribers were last woken. They are woken whenever this buffer of
-    /// changes is cleared, or half of it is new. That keeps idle subscribers from falling behind
-    /// the oldest buffered change.
+    /// The index at which all subscribers to row changes were last woken and given the current
+    /// index. That happens when this buffer of changes is cleared, and each time half a buffer's
+    /// worth of changes has been added. Otherwise, an idle subscriber would stay at an index that
+    /// is older than anything in the buffer.
     pub turned: Index,
     /// The index at which KV tombstones were last reaped. Reaping changes no row, but can raise the
     /// `X-Consul-Index` of a prefix query, so subscribers may need to be told.
     pub reaped: Index,
-    /// The size in bytes of the changes that were recorded since all subscribers were last woken.
+    /// The size in bytes of the row changes that were recorded after the index `turned`. When it
+    /// exceeds half of this buffer's capacity, all clients that wait for changes are woken and
+    /// given the current index.
     bytes_since_turn: usize,
-    /// The keys that were recently deleted because their session ended. They are not part of the
-    /// feed, and are read by `HistoryQuery::SessionDeletions`.
+    /// The KV keys that were recently deleted because the session that held them ended. This list
+    /// serves only `HistoryQuery::SessionDeletions`, and is not sent to the clients that subscribe
+    /// to row changes.
     pub session_deletions: RecentDeletions,
 }
 
@@ -76,7 +80,10 @@ struct Page {
 impl Page {
     fn push(&mut self, mut slot: Slot, bytes: usize) {
         self.set_bit(slot.class);
-        // The second attempt always succeeds, because a new array has a free position at `len`.
+        // Append `slot` to the array `self.slots`. That fails if the array is not allocated yet, or
+        // if a clone of `self` shares the array and has taken the next position. In that case,
+        // switch to a private copy of the array and try again. The loop body runs at most once,
+        // because the next position is always free in the copy.
         while let Some(refused) = self.try_fill_next(slot) {
             self.copy_to_own_array();
             slot = refused;
@@ -85,9 +92,11 @@ impl Page {
         self.bytes += bytes;
     }
 
-    /// Tries to append `slot` at position `len` of the shared array. Returns `Some(slot)` on
-    /// failure: either the array is not allocated yet, or a clone of `self` has already filled that
-    /// position.
+    /// Tries to store `slot` at position `self.len` of the array `self.slots`. Returns `None` on
+    /// success, and gives `slot` back on failure.
+    ///
+    /// This fails if the array is not allocated yet. It also fails if the position is taken, which
+    /// can happen because clones of `self` share the array and may append to it too.
     fn try_fill_next(&self, slot: Slot) -> Option<Slot> {
         match self.slots.get(self.len) {
             Some(element) => element.set(slot).err(),
@@ -104,9 +113,11 @@ impl Page {
             .collect();
     }
 
-    /// Returns true if this block of changes may contain a change that matches `class`. Only a
-    /// search for one particular service can be ruled out. For any other `class`, the result is
-    /// always true.
+    /// Returns false if this block of row changes is sure to contain no change of the kind that
+    /// `class` describes, so that the caller can skip the block.
+    ///
+    /// The check is made only if `class` stands for the instances of one particular service. For
+    /// any other kind of row, the result is always true.
     fn may_have(&self, class: RowClass) -> bool {
         if !matches!(class, RowClass::Instance { .. }) {
             return true;
@@ -156,8 +167,9 @@ enum RowClass {
     Instance {
         service_hash: u16,
     },
-    /// Matches the instances of every service. This tags a subscription to all services, or a
-    /// change that moves an instance from one service to another.
+    /// Stands for the instances of all services. A subscription gets this class if it follows all
+    /// services. A row change gets this class if it moves an instance from one service to another,
+    /// so that the subscribers of both services see the change.
     AnyInstance,
     /// A configuration entry or a CA root.
     Mesh,
@@ -234,9 +246,10 @@ impl FeedJournal {
     /// Adds the row changes of a log entry to this buffer of recent changes. `catalogs` holds the
     /// catalog before and after the entry, if the entry may have changed it.
     ///
-    /// Returns true if the buffer was cleared, or if half of it is new since the last `true`. The
-    /// caller must then wake all subscribers, so that idle ones do not fall behind the oldest
-    /// buffered change.
+    /// Returns true if the caller must wake all subscribers and give them the current index. That
+    /// is needed when the buffer was cleared, and each time half a buffer's worth of changes has
+    /// been added. Otherwise, a subscriber whose rows never change would stay at an old index until
+    /// the buffer had dropped the changes after that index.
     pub fn record(
         &mut self,
         index: Index,
@@ -286,10 +299,13 @@ impl FeedJournal {
         must_wake_all
     }
 
-    /// Forgets all changes up to `index`, and makes the blocking queries of all subscribers return.
+    /// Empties this buffer of recent row changes, so that it covers only the changes after `index`.
+    /// This also makes the blocking queries of all clients that are waiting for row changes return.
     pub fn clear(&mut self, index: Index) {
-        // `session_deletions` is not part of the feed, so it stays. `reaped` can go: it matters
-        // only to subscribers at older positions, which the journal no longer serves.
+        // Reset every field except `session_deletions`, which is a separate list and does not
+        // depend on the buffered row changes. It is safe to forget `reaped`, the index at which
+        // tombstones were last removed. Only subscribers at an index below `index` would need it,
+        // and the emptied buffer cannot serve them anyway.
         let session_deletions = std::mem::take(&mut self.session_deletions);
         *self = FeedJournal {
             complete_after: Some(index),
@@ -303,8 +319,9 @@ impl FeedJournal {
         let before = change.before.as_ref().map(RowClass::of_row);
         let after = change.after.as_ref().map(RowClass::of_row);
         let class = match (before, after) {
-            // The old and the new row get different tags only if an instance has moved from one
-            // service to another. Tag that change as relevant to every service.
+            // The old and the new row differ in their `RowClass` only if a service instance has
+            // moved from one service to another. The subscribers of both services must see that
+            // change, so mark it as relevant to every service.
             (Some(before), Some(after)) if before != after => RowClass::AnyInstance,
             (Some(class), _) | (None, Some(class)) => class,
             (None, None) => return,
@@ -341,8 +358,10 @@ impl FeedJournal {
         let slot_classes: Vec<_> = topics.iter().map(RowClass::of_topic).collect();
         // Two `move` closures below need this list, so each gets its own copy.
         let page_classes = slot_classes.clone();
-        // A position can lie between two changes of one index. This test admits all changes of that
-        // index, and the last filter below removes those that the subscriber already has.
+        // One write can change several rows at the same index, and the subscriber at `position` may
+        // have received only some of those changes. `is_new` accepts all changes of a partly
+        // received index. The last filter in this function then removes the ones that the
+        // subscriber already has.
         let is_new = move |slot: &Slot| slot.change.index > position.whole_index();
 
         // First skip whole pages that are too old or have no wanted row. Then apply the same two
@@ -452,8 +471,10 @@ fn add_affected_instances(
         }
     }
     for node in nodes_with_changed_checks.union(nodes) {
-        // Add only the instances that the node still has. Each removed instance has an event of its
-        // own, and is found through that event.
+        // `node` or one of its node-level checks has changed, which affects every service instance
+        // on the node. Add the instances that exist after the change to `instances`. Deregistered
+        // instances are in that set already, because the caller has added one for each
+        // `Event::Service`.
         let [_, after] = catalogs;
         instances.extend(
             after

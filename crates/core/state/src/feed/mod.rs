@@ -221,8 +221,10 @@ impl Batch {
     /// subscriber has already received. `reader` is the subscriber's position in the stream of
     /// changes.
     pub fn rewinds(&self, reader: Position) -> bool {
-        // `TooOld` is sent both for lost writes and to a subscriber that is merely slow. Writes can
-        // have been lost only if the epoch has changed.
+        // If the server did not recognise the subscriber's position at all, always accept the
+        // snapshot. A snapshot with another cause may only mean that the subscriber was slow, so
+        // compare the `epoch` values. They change with every election, restore or recovery, and
+        // writes cannot be lost without one of those.
         match self.snapshot {
             Some((ResetCause::UnknownPosition, _)) => true,
             Some(_) => self.end.epoch != reader.epoch,
@@ -233,8 +235,9 @@ impl Batch {
     /// True if the subscriber asked for changes after an index that the server has not reached.
     /// Either the server lags or the cluster has lost writes, and only the leader can tell which.
     ///
-    /// The server signals this by returning the subscriber's own position in `end`, with a blocking
-    /// query index (`answer_index`) that is one higher.
+    /// `answer_index` is the blocking-query index that came with this reply. To signal this
+    /// situation, the server sets `self.end.index` to the index that the subscriber sent, and
+    /// `answer_index` to that index plus one.
     pub fn is_reader_ahead(&self, answer_index: Index) -> bool {
         self.snapshot.is_none() && answer_index > self.end.index
     }
@@ -243,16 +246,22 @@ impl Batch {
     /// second one. `from` is the position that the first subscriber asked to continue from.
     /// `reader` is the position that the second subscriber has reached.
     pub fn fit(&self, from: Position, reader: Position) -> BatchReuse {
-        // The server answered this very position, so even a snapshot or a new epoch is valid.
+        // If both subscribers are at the same position, the server would have given them the same
+        // reply. So the second subscriber can use this reply whatever it contains, even a full
+        // snapshot, as long as the reply moves it to a new position.
         if from == reader && from != self.end {
             return BatchReuse::Next;
         }
 
-        // The reader has every change up to this index, and perhaps some of the next one.
+        // The subscriber at the position `reader` has received all row changes up to and including
+        // this index.
         let received_through = reader.whole_index();
         let cluster = |position: Position| position.scope.map(|scope| scope.cluster);
-        // Indexes compare only within one cluster. A different epoch is left to the test below,
-        // which catches it once a batch ends beyond the reader.
+        // If this reply ends at an index that the subscriber at `reader` has already reached, it
+        // holds nothing new for that subscriber. Indexes of different clusters cannot be compared,
+        // so the cluster must be the same. The `epoch` field, which reveals an election or a
+        // restore, is ignored here. It is compared below, as soon as a reply with a higher index
+        // arrives.
         if self.end.index <= received_through && cluster(self.end) == cluster(reader) {
             return BatchReuse::Known;
         }
@@ -282,9 +291,10 @@ pub enum BatchReuse {
     /// The batch directly follows the last change that the subscriber has received, so the
     /// subscriber can apply it.
     Next,
-    /// The batch cannot be reused, so the subscriber must ask a server itself. Either the batch
-    /// does not directly follow the subscriber's last change, or it was read from another cluster
-    /// or with other permissions.
+    /// The subscriber cannot use the batch of changes that was fetched for another subscriber, and
+    /// must send its own request to a server. For example, the batch may not start right after the
+    /// last change that this subscriber has received. Or it may have been read from another
+    /// cluster, or with other ACL permissions.
     Gap,
 }
 

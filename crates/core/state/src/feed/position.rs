@@ -25,14 +25,16 @@ pub struct Position {
     /// A write may change several rows at one index. This is the sequence number of the last of
     /// those changes that the subscriber has received, or `None` if it has received them all.
     pub place: Option<u32>,
-    /// The cluster from which the subscriber got its data, and its ACL permissions at that time. It
-    /// is `None` if the subscriber knows only an index, such as the `X-Consul-Index` of an earlier
-    /// HTTP response.
+    /// The cluster from which the subscriber got its data, and the ACL permissions that the
+    /// subscriber had at that time. This field is `None` if the subscriber knows only an index,
+    /// such as the `X-Consul-Index` of an earlier HTTP response.
     pub scope: Option<Scope>,
-    /// A hash that changes with each election, restore or recovery of the cluster. The server uses
-    /// it to detect that writes which the subscriber has received were later lost. It is
-    /// meaningless if `scope` is `None`. It is not part of `Scope`, because an election alone does
-    /// not change which rows a subscriber gets.
+    /// A hash that changes with each election, restore or recovery of the cluster. A client that
+    /// subscribes to changes sends back the value from its last reply. From that value, the server
+    /// can tell whether the cluster has lost writes that the client has already received.
+    ///
+    /// The value is meaningless if the field `scope` is `None`. It is kept outside of `Scope`,
+    /// because an election alone does not change which rows a client gets.
     pub epoch: u16,
 }
 
@@ -69,8 +71,9 @@ impl Position {
     }
 }
 
-/// Identifies which cluster a subscriber reads from, and with which ACL permissions. Subscribers
-/// with equal values get the same rows, even if they use different tokens.
+/// Identifies the cluster from which a client receives row changes, and the client's ACL
+/// permissions. Two clients with the same `Scope` get the same rows for the same request, even if
+/// they use different tokens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Scope {
     /// The first 16 bits of the cluster's id.
@@ -79,9 +82,12 @@ pub struct Scope {
     pub permissions: u64,
 }
 
-/// The form in which a `Position` is sent, saved and shown. It is compatible with older versions of
-/// Tribune, which have no `Position::epoch`. That field is therefore packed into the cluster id.
-/// When it changes, an older version believes that it has reached a different cluster.
+/// The form in which a `Position` is sent, saved and shown.
+///
+/// Older versions of Tribune must be able to read this form, and they do not know the field
+/// `Position::epoch`. So that field is stored in 16 bits of the number that they take for the
+/// cluster id. When the epoch changes, as it does in an election, an older version therefore
+/// believes that it has reached a different cluster.
 #[derive(Serialize, DeserializePositional)]
 pub struct EncodedPosition {
     pub index: Index,

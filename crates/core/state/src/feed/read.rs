@@ -24,9 +24,11 @@ use crate::query::Body;
 use crate::view::View;
 use crate::watch::Topic;
 
-/// Answers a subscriber's request for row changes, and returns the reply with its index. Returns
-/// `None` if a snapshot is needed and a topic's query gives no rows, which the caller reports as
-/// too costly.
+/// Answers a subscriber's request for row changes, and returns the reply with its index.
+///
+/// Sometimes the subscriber needs all current rows instead of only the changes. Returns `None` if
+/// the query for those rows fails, as it does when the result would be too large. The caller then
+/// reports that the request is too costly.
 pub(crate) fn answer(
     view: &View,
     query: &FeedQuery,
@@ -63,8 +65,10 @@ pub(crate) fn answer(
     // The lowest index that ends the subscriber's blocking query.
     let waking_index = Index(position.index.0.saturating_add(1));
 
-    // A subscriber that is ahead of this server keeps its data, because the server may just lag.
-    // The subscriber is still woken, so that it can ask the leader whether writes were lost.
+    // The subscriber may ask for changes after an index that this server has not reached. This
+    // server may simply be lagging, so do not make the subscriber discard its data. Instead, end
+    // the subscriber's blocking query with an empty reply. The subscriber can then ask the leader
+    // whether the cluster has lost writes.
     let may_be_same_cluster = position
         .scope
         .is_some_and(|old_scope| old_scope.cluster == scope.cluster || cluster_id.is_nil());
@@ -94,7 +98,9 @@ pub(crate) fn answer(
         None => ResetCause::TooOld,
     };
     let (index, batch) = read.snapshot(cause, batch)?;
-    // A reset must wake the subscriber, even if the cluster's index has gone backwards.
+    // The subscriber must get this snapshot at once, but its blocking query returns only for an
+    // index above the one that it sent. So report at least `waking_index`, even if the cluster's
+    // own index has gone backwards.
     Some((index.max(waking_index), batch))
 }
 
@@ -102,8 +108,9 @@ pub(crate) fn answer(
 /// if they can. `scope` identifies this cluster and the subscriber's present permissions.
 fn reason_to_reset(view: &View, position: Position, scope: Scope) -> Option<ResetCause> {
     let Some(old_scope) = position.scope else {
-        // The subscriber sent only an index, without a cluster id or permissions to compare. So
-        // just check that the index is not in the future.
+        // The subscriber sent only an index. It did not say from which cluster or with which ACL
+        // permissions it got its data, so neither can be verified. Just check that this server has
+        // reached that index.
         return (position.index > view.index()).then_some(ResetCause::UnknownPosition);
     };
     if old_scope.cluster != scope.cluster {
@@ -117,14 +124,18 @@ fn reason_to_reset(view: &View, position: Position, scope: Scope) -> Option<Rese
     }
 }
 
-/// Returns the newest index from which a subscriber can safely continue later. That is the current
-/// index, unless the last log entry is a new leader's empty entry.
+/// Returns the index from which a subscriber should continue in its next request. This is normally
+/// the current index. But if the last log entry is the empty entry that a new Raft leader writes
+/// first, the index before that entry is returned.
 ///
-/// To detect lost writes, each index is sent with an id for the leader that wrote it. A new leader
-/// gets its id only in the entry after the empty one. So the empty entry would be sent with the
-/// wrong id, and would later look like a lost write.
+/// The reason is that the subscriber also gets an id for the current leadership term, and sends it
+/// back with the index. If the id does not fit the index, the server concludes that writes were
+/// lost. A new leader records its id only after its empty entry. So a subscriber at the empty entry
+/// would get the previous leader's id, and could later cause a false alarm.
 fn settled_index(view: &View) -> Index {
-    // An entry without a command has no timestamp, and so interrupts the clock of running time.
+    // Find out whether the last log entry was an empty one, such as a new leader's first entry.
+    // `age_clock` shows that as a side effect: it measures time by the timestamps of log entries,
+    // and counts as interrupted after an empty entry, which has no timestamp.
     let is_last_empty = view
         .system()
         .age_clock
@@ -140,8 +151,9 @@ fn settled_index(view: &View) -> Index {
 /// True if the cluster still has every write that a subscriber at `position` has received. Writes
 /// can be lost in a restore, or when servers restart from old disk images.
 ///
-/// `position.epoch` identifies the Raft leader at the time of the subscriber's last reply. That
-/// leader may have been elected after `position.index`, so later leaders are accepted too.
+/// Each election or restore starts a new section of the log, called an epoch. `position.epoch`
+/// identifies the epoch in which the subscriber got its last reply. If no writes were lost, this
+/// server's log has that epoch too, either at `position.index` or later.
 fn has_passed_through(view: &View, position: Position) -> bool {
     epoch_hashes(view, position.index).any(|epoch| epoch == position.epoch)
 }
@@ -156,8 +168,9 @@ fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     let (first_id_bits, ..) = cluster_id.as_fields();
     let [_, first_hash] = halves(first_id_bits);
     let (_, first_epoch) = cluster_id.as_u64_pair();
-    // Normally each election or restore gives the following log entries a new id. Until all servers
-    // support that, the whole log has the id `first_epoch`.
+    // Normally, the state records an id for each section of the log between two elections or
+    // restores. That recording begins only when all servers support it. Until then, treat the whole
+    // log as a single section with the id `first_epoch`.
     let implied_epoch = if view.copies().has_begun() {
         None
     } else {
@@ -166,7 +179,8 @@ fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     view.copies()
         .epochs_since(since)
         .chain(implied_epoch)
-        // For the first epoch, `epoch ^ first_epoch` is zero, so the result is `first_hash`.
+        // Reduce each 64-bit id to a 16-bit hash. The formula maps the id `first_epoch` to exactly
+        // `first_hash`, because that is the value which older versions of Tribune send.
         .map(move |epoch| first_hash ^ xor_of_words(epoch ^ first_epoch))
 }
 
@@ -258,7 +272,7 @@ impl FeedRead<'_> {
         let topics = &self.query.topics;
         let is_for_cache = self.query.is_for_view;
         let journal = self.view.journal();
-        // The last index of which the subscriber has every change. One write can make several.
+        // The subscriber has already received all row changes up to and including this index.
         let since = position.whole_index();
 
         // Reaping tombstones changes no row, but can raise the `X-Consul-Index` of a prefix. A
@@ -329,20 +343,24 @@ impl FeedRead<'_> {
         self.query.topics.iter().any(|topic| topic.has(row))
     }
 
-    /// True if the catalog's indexes show that `topic` has not changed after `since`. This cheap
-    /// check reads no rows, so it is always false for other data, such as keys.
+    /// True if the data of `topic` is known not to have changed after the index `since`.
+    ///
+    /// This check is cheap, because it only looks up the index at which the catalog last changed
+    /// that data. No such lookup exists for data outside the catalog, such as KV keys, so the
+    /// result for that data is always false.
     fn is_known_unchanged(&self, topic: &FeedTopic, since: Index) -> bool {
         self.view
             .indexes(&topic.query())
             .is_some_and(|indexes| indexes.answer <= since)
     }
 
-    /// Hides outdated values from a subscriber if the key is configured to keep no history. Returns
-    /// `change` without the key's previous value.
+    /// Removes old KV values from `change` before it is sent to a client. This applies only to keys
+    /// that are configured to keep no history, because their old values must not be readable.
     ///
-    /// Returns `None` if even the new value in `change` is outdated, because the key has since been
-    /// overwritten or deleted. The subscriber loses nothing, because the same reply contains that
-    /// later change.
+    /// Normally, this returns `change` without the key's previous value. But if the key has been
+    /// overwritten or deleted again since `change`, then the new value in `change` is an old value
+    /// too, and this returns `None`. The client misses nothing, because it receives the later
+    /// change in the same response.
     fn without_old_value(&self, mut change: Change) -> Option<Change> {
         let history = self.view.history();
         if let Some(Row::Key(row)) = &change.after
@@ -381,8 +399,10 @@ impl FeedRead<'_> {
     /// Returns the index that a blocking query for `topic` would report.
     fn index(&self, topic: &FeedTopic) -> TopicIndex {
         let query = topic.query();
-        // Looking up just the index is cheaper than running the query. But a client agent's cache
-        // must also learn whether ACLs hide any rows, and only running the query shows that.
+        // `View::indexes` finds a query's index cheaply, without running the query. But only
+        // running the query shows whether ACLs hide any rows. A client agent that answers queries
+        // from its cache needs that fact for its own responses. So run the query for such an agent,
+        // unless its token may read everything.
         match self.view.indexes(&query) {
             Some(indexes) if *self.permissions == Permissions::All || !self.query.is_for_view => {
                 TopicIndex {

@@ -14,11 +14,12 @@ use crate::view::View;
 pub struct Seal {
     /// The name of the service, in lower case.
     pub service: ServiceName,
-    /// The index that a query for the service's instances returned when the server computed
-    /// `digest`.
+    /// The blocking-query index of the list of instances of `service`, at the moment when the
+    /// server hashed that list into `digest`.
     pub index: Index,
-    /// The time at which the server knew its list of the service's instances to be current, in
-    /// milliseconds since 1970.
+    /// A time at which the instances of `service` were known to be exactly those hashed in
+    /// `digest`. It is in milliseconds since 1970, and is set by the server that created this
+    /// value.
     pub at_ms: u64,
     /// The SHA-256 hash of the encoded list of instances.
     digest: [u8; 32],
@@ -42,7 +43,8 @@ impl Seal {
         })
     }
 
-    /// Returns true if `self` was made for `service`, and for exactly the instances in `rows`.
+    /// Returns true if `self` names `service`, and if the hash stored in `self` matches the list of
+    /// service instances in `rows`.
     pub fn covers(&self, service: &ServiceName, rows: &[Row]) -> bool {
         self.service == service.folded() && self.digest == digest(&rows)
     }

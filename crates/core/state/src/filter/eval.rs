@@ -111,7 +111,9 @@ impl<'a> ValueTest<'a> {
     /// Returns the result of this comparison when nothing was found: either the selected value does
     /// not exist, or a whole list or map was searched without a hit.
     fn result_if_not_found(self) -> bool {
-        // Some element of the list had to pass the test, negated or not, and none did.
+        // A filter on the elements of a list is true only if at least one element satisfies it.
+        // That also applies to negated operators such as `!=`. No such element was found, so the
+        // result is false.
         if matches!(self.steps, [Step::Each, ..]) {
             return false;
         }
@@ -121,7 +123,8 @@ impl<'a> ValueTest<'a> {
             Condition::Check(Check::Matches(_)) => true,
             // No element was found, so `is empty` holds.
             Condition::Check(Check::Empty) => !self.negated,
-            // Any other test fails, so only its negation holds.
+            // Operators such as `==` and `in` are false when nothing was found. Their negated
+            // forms, such as `!=` and `not in`, are true.
             _ => self.negated,
         }
     }
@@ -268,7 +271,9 @@ impl<'a> Serializer for ValueTest<'a> {
     }
 
     fn serialize_none(self) -> Result<bool, EarlyAnswer> {
-        // An explicit `None` is absent. A field that serde skips goes to `skip_field` instead.
+        // The field that the filter selects is `None`, so treat it like a key that is missing from
+        // a map. A field that serde omits through `skip_serializing_if` never gets here. The method
+        // `skip_field` handles such a field, and treats it as an empty value.
         Ok(self.result_if_not_found())
     }
 
@@ -374,7 +379,9 @@ impl ser::SerializeSeq for Container<'_> {
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), EarlyAnswer> {
         match self.test.steps {
-            // One passing element is enough. Its result already includes any negation.
+            // A filter on the elements of a list is true as soon as one element satisfies it, so
+            // stop here with the result `true`. For a negated operator such as `!=`,
+            // `evaluate_nested` has already applied the negation.
             [Step::Each, rest @ ..] if self.test.evaluate_nested(rest, element) => {
                 Err(EarlyAnswer(true))
             }
@@ -395,7 +402,8 @@ impl ser::SerializeMap for Container<'_> {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), EarlyAnswer> {
         match self.test.steps {
             [Step::Key(wanted), ..] => self.is_wanted_key = self.is_string(wanted, key),
-            // A compiled path enters a map only by `Step::Key`. So here the path ends at the map.
+            // The filter does not select an entry of this map, so it tests the map itself, as in
+            // `"env" in Meta`. Such a test looks at the map's keys.
             _ => self.check_element(key)?,
         }
         Ok(())

@@ -72,12 +72,15 @@ impl<'a> Groups<'a> {
     /// # Errors
     /// Fails if the expression is too large when compiled, which does not depend on the string.
     pub fn get(&mut self, number: usize) -> Result<&'a str, FilterError> {
-        // Batch 0 holds groups 1 to `BATCH_GROUPS`, and so on. Each batch's list starts with the
-        // whole match, so group 0 is found in batch 0 too.
+        // The capture groups of the regular expression are extracted in batches. Batch 0 has groups
+        // 1 to `BATCH_GROUPS`, batch 1 has the next `BATCH_GROUPS` groups, and so on. Group 0, the
+        // whole match, is stored at the start of every batch, and is read from batch 0.
         let batch = number.saturating_sub(1) / BATCH_GROUPS;
         let groups_before_batch = batch * BATCH_GROUPS;
-        // This is false for a batch beyond the last group. It is also false if there is only one
-        // batch, which `new` has already stored.
+        // A regular expression with many capture groups is run on demand, once for each batch of
+        // groups. Check whether `batch` needs such a run. It does not if the requested batch lies
+        // beyond the last capture group. Nor does it if the expression has so few groups that
+        // `Groups::new` has already extracted them all, in which case `self.openings` is empty.
         let is_lazy_batch = groups_before_batch < self.openings.len();
         if is_lazy_batch && !self.batches.contains_key(&batch) {
             // Allow three times the size limit that `new` has checked. `source_for` makes most

@@ -108,13 +108,14 @@ impl Filter {
         self.matches_by_depth(|_depth| row, budget)
     }
 
-    /// Works like `matches`, but gets the row from the callback `row` before each comparison. The
-    /// callback receives the number of segments in the compared field's path: 1 for `value`, and 2
-    /// for `value.name`.
+    /// Works like `matches`, but lets the caller supply a different row for each comparison in the
+    /// filter. Before each comparison, the callback `row` is called with the number of segments in
+    /// the path of the compared field: 1 for `value`, and 2 for `value.name`.
     ///
-    /// ACL binding rules need this for a claim that is missing. The claim must be absent in the
-    /// test `name in value`, but `value.name` must read as empty. So for length 1 they supply the
-    /// real claims, and otherwise a copy in which each missing claim is an empty string.
+    /// ACL binding rules use this when a login lacks a claim, say `name`. The filter `name in
+    /// value` must then be false, so for one segment the callback returns the real claims. But
+    /// `value.name` must read as an empty string, so for longer paths the callback returns a copy
+    /// in which the missing claims are filled in with empty strings.
     pub fn matches_by_depth<'a, R: Serialize + 'a>(
         &self,
         row: impl Fn(usize) -> &'a R,

@@ -67,8 +67,8 @@ pub(super) fn parse(text: &str) -> Result<Expression, FilterError> {
 /// A backtracking parser with one method for each rule of the grammar. A method that returns `None`
 /// may have consumed input, so its caller rewinds the scanner before it tries an alternative.
 ///
-/// Rewinding does not undo `record_error`: an error in an abandoned alternative still rejects the
-/// filter. Its arguments are the position, the rule name that the message shows, and the text.
+/// Rewinding does not remove the errors that were reported with `Scanner::record_error`. So an
+/// error in an abandoned alternative still causes the filter to be rejected.
 struct Parser<'a> {
     scanner: Scanner<'a>,
     /// How deeply the current position is nested in parentheses and negations.

@@ -86,8 +86,9 @@ impl Pattern {
             .build()
             .parse(&source);
         let one_per_class = |_: &Class| 1;
-        // Parsing cannot fail, because the same source has just compiled. If it did, the highest
-        // cost would keep the pattern from running.
+        // Parsing should always succeed, because the same source has just been compiled. Should it
+        // fail anyway, assume a size of `u64::MAX`. Matching then counts as too expensive for any
+        // query, so the pattern never runs.
         let elements = parsed.map_or(u64::MAX, |parsed| count_elements(&parsed, one_per_class));
         Ok(Pattern { regex, elements })
     }
@@ -118,9 +119,9 @@ impl Pattern {
             .and_then(|source| regex_syntax::parse(&source).ok());
         let states = parsed.map_or(0, |parsed| count_elements(&parsed, states_of_class));
         let bytes = usize::try_from(states.saturating_mul(STATE_BYTES)).unwrap_or(usize::MAX);
-        // `new` limits both the compiled size and the matching cache to `FILTER_REGEX_BYTES_MAX`.
-        // So the real memory stays within a small multiple of that, however many states were
-        // counted.
+        // Cap the estimate, which can be far too high for a large expression. `Pattern::new` limits
+        // the compiled expression and its matching cache to `FILTER_REGEX_BYTES_MAX` each, so the
+        // real memory use stays within a small multiple of that constant.
         FIXED_BYTES + bytes.min(3 * FILTER_REGEX_BYTES_MAX)
     }
 
@@ -237,7 +238,8 @@ fn count_elements(parsed: &Hir, class_weight: fn(&Class) -> u64) -> u64 {
         HirKind::Repetition(repeated) => {
             // A repetition without an upper bound, such as `a{3,}`, counts with its lower bound.
             let bound = repeated.max.unwrap_or(repeated.min);
-            // The bound of `a*` is 0, but `a` is still compiled once.
+            // Count the repeated expression at least once. For `a*`, `bound` is 0 because `a` may
+            // occur zero times, but the compiled regex still contains one copy of `a`.
             let times = bound.max(1);
             elements(&repeated.sub).saturating_mul(times.into())
         }

@@ -37,15 +37,20 @@ impl DryRunRequest {
         }
     }
 
-    /// Returns the keys that an undo would change, or why the operation would be refused. A push is
-    /// only checked, because the request has no keys to write, so its list is always empty.
+    /// Simulates the requested KV operation on a copy of `tables`, and returns the keys that would
+    /// change, or the reason why the operation would be refused.
+    ///
+    /// For `DryRunRequest::Push`, the returned list is always empty. That request only asks whether
+    /// a bulk write under a prefix would be allowed, and does not include the keys to write.
     pub(super) fn run(
         &self,
         tables: &Tables,
         current_index: Index,
     ) -> Result<Vec<KeyDiff>, Refusal> {
-        // These requests test the rules for undos and pushes, which apply only from `LEVEL_SAFETY`
-        // on. A single KV command can be simulated at any level.
+        // The purpose of this simulation is to test an undo or a bulk write of keys against the
+        // rules that keep such operations from interfering with each other. Those rules apply only
+        // once the cluster has upgraded to the log format `LEVEL_SAFETY`, so refuse to simulate
+        // before then.
         if !tables.has_safety_rules() {
             return Err(Refusal::Level {
                 have: tables.system.level.0,

@@ -111,15 +111,18 @@ impl Group {
 
     /// Returns the time, the index and the key of the oldest KV change that `self` holds.
     ///
-    /// After `order_by_index` the time is always 0, so the comparison goes by index.
+    /// Changes are ordered by this tuple. Once `order_by_index` has been called, the time in the
+    /// tuple is always reported as 0, so that the change with the lowest index counts as the
+    /// oldest.
     pub fn oldest(&self) -> Option<Age<'_>> {
         let changed = self.changed.first().map(|(age, _)| age);
         let created = self.created.first().map(|(age, _)| age);
         changed.into_iter().chain(created).min()
     }
 
-    /// If the oldest change in `self` created a key that has not been written since, returns that
-    /// key's row. Returns `None` otherwise.
+    /// Looks at the oldest of the KV changes that are recorded under this key prefix. If that
+    /// change created a key that has not been written since, returns the key's row. Returns `None`
+    /// otherwise.
     pub fn oldest_created(&self) -> Option<Arc<KvRow>> {
         let (age, row) = self.created.first()?;
         if Some(age) == self.oldest() {
@@ -133,9 +136,10 @@ impl Group {
     pub fn put(&mut self, new: Arc<ChangeList>, old: Option<Arc<ChangeList>>) {
         self.bytes += new.bytes();
         match old {
-            // `self.changed` is keyed by the oldest change in each key's history. If `old` and
-            // `new` have the same oldest change, the insert below overwrites `old`, so only its
-            // size must be subtracted.
+            // Take the key's previous list of changes, `old`, out of the bookkeeping. The set
+            // `self.changed` identifies a list by its oldest change. If that change is the same in
+            // both lists, inserting `new` below replaces `old` in the set, and only the byte count
+            // needs correcting here.
             Some(old) if old.age() == new.age() => self.bytes -= old.bytes(),
             Some(old) => self.remove(old),
             None => {}
@@ -202,7 +206,8 @@ pub(super) fn first_change(row: &KvRow) -> Option<Change> {
         wall_ms: creation.wall_ms,
         by: creation.by.clone(),
         before: PreviousState::Absent,
-        // A change is quick if it follows an earlier one within a second.
+        // This flag marks a change that came within a second of the key's previous change. No
+        // previous change is known here.
         is_quick: false,
     })
 }

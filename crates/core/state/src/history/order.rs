@@ -47,8 +47,9 @@ impl<T: HasAge> OldestFirst<T> {
         *self = OldestFirst::ByIndex(by_index);
     }
 
-    /// Returns the key history with the oldest change, together with its sort key: the time, index
-    /// and key name of that change. If the set is sorted by index, the time is reported as 0.
+    /// Each element of this set holds the recorded changes of one KV key. Returns the element that
+    /// contains the oldest change of all, together with the time, the index and the key name of
+    /// that change. If the set is sorted by index, the time is reported as 0.
     pub fn first(&self) -> Option<(Age<'_>, &Arc<T>)> {
         match self {
             OldestFirst::ByDate(rows) => rows.first().map(|row| (row.age(), row)),

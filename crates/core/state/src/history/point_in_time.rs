@@ -68,8 +68,9 @@ pub(super) fn diff(
     let mut differences = Vec::new();
     for name in keys {
         let key = Key::from(*name);
-        // A key that is missing from a map has not changed since that index, so its current row
-        // applies.
+        // `changed_since_from` and `changed_since_to` hold the rows that keys had at the indexes
+        // `from` and `to`, but only for keys that have changed since. For any other key, use its
+        // current row.
         let present = || tables.kv.get(&key).cloned();
         let before = changed_since_from
             .get(name)
@@ -147,12 +148,14 @@ fn changed_after<'a>(
             continue;
         };
         let overwritten = &next.before;
-        // This is the index of the key's change before `next`, or 0 if that is unknown.
+        // `next.previous` is the index at which the same key was last changed before the change
+        // `next`. It is 0 if no earlier change is known.
         let previous_index = next.previous;
         let has_dropped_change = previous_index > index;
         let may_have_dropped_change = previous_index == Index(0) && index < floor;
         let row = match overwritten {
-            // The overwritten row already existed at `index`, so no change can lie in between.
+            // The row that the change `next` overwrote was written at or before `index`. So this is
+            // the row that the key had at `index`.
             PreviousState::Row(row) if row.modify_index <= index => Some(row.clone()),
             _ if has_dropped_change => {
                 return Err(HistoryError::ValueDropped {
@@ -161,8 +164,10 @@ fn changed_after<'a>(
                 });
             }
             _ if may_have_dropped_change => return Err(too_old()),
-            // The row was written after `index`, but no change is missing. So that write kept the
-            // value and the flags, as taking a lock can.
+            // The overwritten row was written after `index`, yet the history, which is complete
+            // here, shows no change for that write. So the write must have left the key's value and
+            // flags as they were, as acquiring a lock can. The row therefore still has the value
+            // that the key had at `index`.
             PreviousState::Row(row) => Some(row.clone()),
             PreviousState::Absent => None,
             PreviousState::Purged => {
@@ -174,7 +179,9 @@ fn changed_after<'a>(
         changed.insert(key_history.key, row);
     }
 
-    // A single key is settled by its own history, or by a row that is older than `index`.
+    // When the query is for a single key, there are two ways to know the key's value at `index`.
+    // Either the loop above has found recorded changes of the key, or the key's current row has not
+    // been modified after `index`.
     let is_single_key_known = has_found_history
         || kv
             .get(&target.key)
@@ -188,14 +195,18 @@ fn changed_after<'a>(
     Ok(changed)
 }
 
-/// Returns the index after which no key under `target` is missing from the KV history. If a key has
-/// changed after this index, at least its last change is still recorded.
+/// The KV history drops old changes, and eventually forgets a key altogether. This returns an index
+/// that bounds that loss for the keys in `target`: if one of them has changed after the returned
+/// index, at least its last change is still recorded.
 fn floor_of(history: &HistoryTables, target: &KeyOrPrefix) -> Index {
-    // Each group holds the rule of one prefix, with that rule's floor.
+    // A key prefix can have its own rule for how much history is kept. Each rule stores, in
+    // `floor`, the index up to which its keys may have been dropped from the history. Collect the
+    // rules for prefixes inside `target`, except those that keep no history at all.
     let rules = history.groups.iter().map(|group| &group.rule);
     let nested_rules = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);
 
-    // A gap keeps the floor of a rule that has been removed.
+    // Also consider the key prefixes whose limits on history have since been removed. For each of
+    // them, `history.gaps` remembers the index up to which the old limits may have dropped changes.
     let gap_floors = history
         .gaps
         .iter()

@@ -68,9 +68,9 @@ pub enum HistoryBody {
     /// The retention limits of each configured key prefix, with the number of bytes that its
     /// recorded changes occupy.
     Rules(Vec<(Rule, u64)>),
-    /// The reply to `HistoryQuery::Trial`, which simulates a write. The error says why the write
-    /// would be refused. If the write resets keys to earlier values, the list has the keys that
-    /// would change.
+    /// The reply to `HistoryQuery::Trial`, which simulates an undo or a bulk write of KV keys. For
+    /// an undo, `Ok` lists the keys that would change. For a bulk write, `Ok` holds an empty list.
+    /// `Err` says why the operation would be refused.
     Trial(Result<Vec<KeyDiff>, Refusal>),
     SessionDeletions(Vec<SessionDeletion>),
 }

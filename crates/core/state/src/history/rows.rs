@@ -159,8 +159,9 @@ pub struct Rule {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum HistoryRow {
     Rule(Rule),
-    /// A key prefix that once had its own retention limits, and the index up to which those limits
-    /// may have dropped changes.
+    /// Says that the history of the keys under this prefix may be incomplete up to this index. This
+    /// record is created when the prefix's own retention limits are removed, because those limits
+    /// may already have caused old changes to be discarded.
     Gap(Key, Index),
     Change(Key, Change),
     /// `Restored(from, to)` records that a backup taken at index `from` was restored at index `to`,

@@ -46,24 +46,30 @@ const NOTE_REASON_BYTES_MAX: usize = 32;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HistoryTables {
     /// The past changes of each KV key. To save memory, a key that was written only once usually
-    /// has no entry here. Its own row stores who created it and when (see the module `group`).
+    /// has no entry here. Instead, the key's `KvRow` in the KV table stores who created the key and
+    /// when (see the module `group`).
     keys: Tree<ByKey>,
     /// One element for each key prefix that has its own retention limits, holding the changes to
     /// which those limits apply. Sorted by prefix, so the empty prefix comes first.
     pub(super) groups: Arc<Vec<Group>>,
-    /// The key prefixes that once had their own retention limits, each with the index up to which
-    /// those limits may have dropped changes.
+    /// Each pair says that the history of the keys under a prefix may be incomplete up to an index.
+    /// A pair is added when a prefix's own retention limits are removed, because those limits may
+    /// already have caused old changes to be discarded.
     pub(super) gaps: Arc<Vec<(Key, Index)>>,
     /// One pair for each restore: the index at which the backup was taken, and the index at which
     /// it was restored. The state of the keys between these two indexes is unknown.
     pub(super) restores: Arc<Vec<(Index, Index)>>,
     /// The authorship of the last change. Consecutive changes by one author share this allocation.
     last_by: Option<Arc<Authorship>>,
-    /// Speeds up scans. If a current row is newer than this index, its creation note is certainly
-    /// live, so a scan need not look the row up in `groups`.
+    /// An index that speeds up scans of the history.
     ///
-    /// The index must rise whenever a current row's note stops being live. A replaced row does not
-    /// matter, because scans never see it.
+    /// A key that was written only once stores the time and author of that write in its own
+    /// `KvRow`. The data stays in the row even after the history has dropped or replaced it, so a
+    /// scan normally has to check in `groups` whether the data still counts. For rows that were
+    /// written after this index, the data always counts, and the scan skips that check.
+    ///
+    /// Whenever the history drops or replaces this data for a row that is still in the KV table,
+    /// this index must be raised to at least the row's modify index.
     notes_dropped_through: Index,
     /// True if old changes are dropped in the order of their log indexes, and false if in the order
     /// of their wall-clock times. It becomes true once all servers support that (`LEVEL_EXPIRY`).
@@ -130,7 +136,10 @@ impl HistoryTables {
             let Some(key) = before.as_ref().or(after.as_ref()).map(|row| row.key()) else {
                 continue;
             };
-            // The old row is gone even if the value is the same, so move its note to a list first.
+            // If the key had been written only once, the time and author of that write are stored
+            // in its old row, `before`. That row has just been replaced or deleted, so move the
+            // data into a separate list of changes. This is needed even if the key's value has
+            // stayed the same.
             if let Some(row) = before {
                 self.convert_to_list(row);
             }
@@ -231,7 +240,9 @@ impl HistoryTables {
         let Some((_, index, key)) = group.oldest() else {
             return;
         };
-        // `oldest_created` returns a row only if its note is the oldest change of the whole group.
+        // If the change to drop created a key that has not been written since, it is stored in the
+        // key's own row instead of in a list of changes. `oldest_created` returns the row in that
+        // case.
         if let Some(row) = group.oldest_created() {
             group.remove_created(&row);
             self.notes_dropped_through = self.notes_dropped_through.max(index);
@@ -241,9 +252,9 @@ impl HistoryTables {
             let mut list = ChangeList::clone(list);
             list.changes.remove(0);
             self.put(list);
-            // Only an older change of the key was dropped, and its newest change is still recorded.
-            // So skip the update of `floor` below, which is needed only when a key disappears from
-            // the history entirely.
+            // The key's newest change is still in the history, so return without raising
+            // `group.rule.floor`. That field is the index up to which whole keys may be missing
+            // from the history, and it rises only when a key's last recorded change is removed.
             return;
         } else if let Some(ByKey(list)) = self.keys.remove(key) {
             group.remove(list);
@@ -274,8 +285,10 @@ impl HistoryTables {
                 return;
             }
         }
-        // The current row can have a note that does not match `changes`, for example while a backup
-        // is loaded. The list replaces that note, so scans must stop trusting it.
+        // The key's row may itself store the time and author of the key's creation, and that data
+        // may disagree with `changes`, for example while a backup is loaded. `changes` takes
+        // precedence, but the data cannot be erased from the row. So raise `notes_dropped_through`,
+        // the index up to which readers of the history must verify such data before they use it.
         if let Some(row) = row.filter(|row| has_creation_note(row)) {
             self.notes_dropped_through = self.notes_dropped_through.max(row.modify_index);
             self.convert_to_list(row);
@@ -286,8 +299,8 @@ impl HistoryTables {
         });
     }
 
-    /// Tries to store the time and the author of `change` in `row` itself, and returns true on
-    /// success.
+    /// Tries to store the time and the author of `change` in `row`, the current row of the changed
+    /// key. That saves allocating a separate history record for the key. Returns true on success.
     ///
     /// This requires that `change` created the key, and that the key has not been written since.
     /// The reason that the client gave for the write must also fit in `NOTE_REASON_BYTES_MAX`
@@ -310,8 +323,8 @@ impl HistoryTables {
             wall_ms: change.wall_ms,
             by: change.by.clone(),
         };
-        // `row.creation` can be set only once, so this fails if it already holds a different time
-        // or author.
+        // `row.creation` can be set only once. If the field already holds a different time or
+        // author, leave it unchanged and return false.
         let stored = row.creation.0.get_or_init(|| creation.clone());
         *stored == creation
     }
@@ -328,9 +341,11 @@ impl HistoryTables {
         }
     }
 
-    /// Returns true if the history of this key is stored in `row` itself, as it is for a key that
-    /// was written only once. Returns false once that record has been dropped, or has been replaced
-    /// by a separate list of changes.
+    /// Returns true if the key's history should be read from `row` itself.
+    ///
+    /// A key that was written only once stores the time and author of that write in its row. The
+    /// data stays in the row even after the history has discarded it as too old, or has moved it to
+    /// a separate list of changes. In those two cases, this returns false.
     fn has_live_note(&self, row: &Arc<KvRow>) -> bool {
         has_creation_note(row)
             && self
@@ -417,17 +432,21 @@ impl HistoryTables {
             .map(|group| &group.rule.prefix)
     }
 
-    /// Turns the KV history off for every key for which it is off in `earlier`, the state from
-    /// before a restore. This keeps the settings in a backup from turning the history back on.
+    /// Call this after restoring a backup, with the KV history from before the restore in
+    /// `earlier`. If `earlier` was configured to record no history for some keys, this disables
+    /// recording for those keys in `self` too. Otherwise, the settings in the backup could enable
+    /// it again.
     pub fn keep_off(&mut self, index: Index, earlier: &Self) {
         let rule_prefixes: Vec<_> = self
             .groups
             .iter()
             .map(|group| group.rule.prefix.clone())
             .collect();
-        // Suppose that the history was off for `a/` before the restore, and the backup has limits
-        // for `a/b/`. Turning off `a/` alone would not affect `a/b/`, because the longer prefix
-        // wins. So turn off `a/b/` as well.
+        // A backup has just been restored, with its own per-prefix settings for the KV history.
+        // Suppose that recording was disabled for `a/` before the restore, and that the backup
+        // enables it for `a/b/`. Disabling it again for `a/` is not enough, because the setting of
+        // the longer prefix wins. So find prefixes like `a/b/`, and disable recording for them as
+        // well.
         let overriding = rule_prefixes
             .iter()
             .filter(|prefix| earlier.is_off(&prefix.0));
@@ -515,8 +534,10 @@ impl HistoryTables {
             None => {}
         }
 
-        // Insert the key histories in `moved_rows` and `moved_lists` again, trimmed to the new
-        // limits. If the history is turned off for this prefix, discard them instead.
+        // The retention limits for `prefix` have just changed, and the histories of the affected
+        // keys were taken out into `moved_rows` and `moved_lists` beforehand. Put those histories
+        // back, trimmed to the number of changes that a key may keep. If that number is 0, discard
+        // them instead.
         let changes_max = self.rule_of(&prefix.0).limits.changes as usize;
         if changes_max == 0 {
             for row in &moved_rows {
@@ -552,7 +573,10 @@ impl HistoryTables {
         lists
     }
 
-    /// Like `take_lists`, but removes and returns the rows whose history is a creation note.
+    /// Removes the keys that were written only once from the history, and returns their rows. Such
+    /// keys have no list of changes, because their rows store the time and author of the write. A
+    /// key is included only if it matches `target`, and its retention limits come from the prefix
+    /// `rule_prefix`.
     fn take_noted_rows(&mut self, target: &KeyOrPrefix, rule_prefix: &Key) -> Vec<Arc<KvRow>> {
         let mut rows: Vec<Arc<KvRow>> = Vec::new();
         if let Some(group) = group_of(&mut self.groups, &rule_prefix.0) {
@@ -564,11 +588,11 @@ impl HistoryTables {
         rows
     }
 
-    /// Remembers that changes under `prefix` may have been dropped up to the index `floor`. Call
-    /// this when removing the prefix's retention limits, because that index is stored with them and
-    /// would be lost.
+    /// Records in `self.gaps` that the history of the keys under `prefix` may be incomplete up to
+    /// the index `floor`. Call this when removing the prefix's retention limits, because that index
+    /// is stored with the limits and would be lost.
     ///
-    /// If there are too many of these records, the two oldest are merged into one that applies to
+    /// If `self.gaps` grows too long, its two oldest entries are merged into one that applies to
     /// all keys.
     fn add_gap(&mut self, prefix: Key, floor: Index) {
         let gaps = Arc::make_mut(&mut self.gaps);

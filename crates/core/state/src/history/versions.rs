@@ -24,17 +24,19 @@ use crate::store::Tables;
 pub const VERSIONS_MAX: usize = tribune_api::push::PUSH_KEYS_MAX;
 /// A list of versions is cut off before the total size of its values exceeds this limit.
 const VALUES_BYTES_MAX: usize = 16 << 20;
-/// The value of a version until the key's next change or its current row supplies the real one. It
-/// stays if the history has dropped that next change.
+/// A placeholder for the value that a key had in some past version. The history stores each old
+/// value with the change that overwrote it, so the real value is filled in later, from that change
+/// or from the key's current row. If the history has dropped that change, the placeholder remains,
+/// and the value is reported as unavailable.
 const VALUE_UNKNOWN: PreviousState = PreviousState::Purged;
 
 /// A search for at most `limit` versions whose index is between `after` and `before`, exclusive.
 pub(super) struct Search<'a> {
     pub tables: &'a Tables,
     pub target: &'a KeyOrPrefix,
-    /// The lower bound, or 0 for none.
+    /// Only key versions with an index greater than this are returned. Use 0 for no restriction.
     pub after: Index,
-    /// The upper bound. In a change, by contrast, `before` and `after` are the old and new row.
+    /// Only key versions with an index less than this are returned.
     pub before: Index,
     pub limit: usize,
     pub is_visible: Visible<'a>,
@@ -58,8 +60,9 @@ impl<'a> Search<'a> {
             .iter()
             .flat_map(|history| versions_of(tables, history))
             .collect();
-        // A single key without a history still has its present version. No `is_visible` is needed:
-        // `may_ask_history` has refused the query unless the caller may read this key.
+        // If the query is for a single key that exists but has no recorded changes, list the key's
+        // current value as its only version. No ACL check is needed here, because `may_ask_history`
+        // has already refused the query if the caller may not read this key.
         if !target.is_prefix
             && histories.is_empty()
             && let Some(row) = tables.kv.get(&target.key)
@@ -82,16 +85,19 @@ impl<'a> Search<'a> {
     /// Finds the recently changed keys in `journal`, the server's buffer of its latest changes.
     /// This avoids scanning the history of every key.
     ///
-    /// Returns `None` if the buffer does not reach back far enough, or if the search is one of
-    /// these:
-    /// - a search for a single key
-    /// - a search that excludes the newest versions
-    /// - a search under a non-empty prefix with no lower bound in `after`
+    /// Returns `None` if the buffer does not reach back far enough. Also returns `None`, without
+    /// looking at the buffer, in these cases:
+    /// - The search is for a single key.
+    /// - The search asks only for older changes, because `self.before` is not above the current
+    ///   index, `now`.
+    /// - The search is limited to a non-empty prefix, and goes back indefinitely because
+    ///   `self.after` is 0.
     fn recent_keys(&self, journal: &FeedJournal, now: Index) -> Option<Vec<KeyHistory<'a>>> {
         let covers_all_keys = self.target.key.is_empty();
         let has_lower_bound = self.after > Index(0);
-        // Without a lower bound, the journal usually suffices only if it holds `limit` matching
-        // keys. That is less likely under a prefix than among all keys.
+        // `journal` holds only the latest changes. A search with no minimum index can usually be
+        // answered from those only if they include `self.limit` matching keys. That is less likely
+        // if the search is limited to a prefix, so do not try in that case.
         let is_worthwhile = self.target.is_prefix && (covers_all_keys || has_lower_bound);
         let includes_newest = now < self.before;
         if !is_worthwhile || !includes_newest {
@@ -103,8 +109,10 @@ impl<'a> Search<'a> {
         let mut oldest_found = now;
         // The journal yields the newest change first.
         for change in journal.after(position, &[FeedTopic::Prefix(self.target.key.clone())]) {
-            // Each key found has a version at `oldest_found` or later, so older changes cannot make
-            // the list. A change at that same index still can, because ties are ordered by key.
+            // The search returns only the newest `self.limit` changes. Stop once that many keys
+            // have been found and `change` is older than the last change of each, because neither
+            // it nor any older change can be in the result. Keep going while the index equals
+            // `oldest_found`, because changes with the same index are ranked by key name.
             if found.len() >= self.limit && change.index < oldest_found {
                 return Some(found.into_values().collect());
             }
@@ -118,8 +126,9 @@ impl<'a> Search<'a> {
             let Some(history) = self.tables.history.get(key, self.tables.kv.find(key)) else {
                 continue;
             };
-            // Count each key once, at its newest version. The journal also has writes that made no
-            // version, because they kept the value.
+            // Count the key only if `change` is the newest change in the key's history. This skips
+            // older changes of the same key. It also skips writes that left the value as it was,
+            // which appear in `journal` but are not recorded in the history.
             let is_last_change = history
                 .changes
                 .last()
@@ -182,8 +191,11 @@ fn limit_values(versions: &mut Vec<Version>, wants_values: bool) {
     });
 }
 
-/// Returns the index of the key's newest version below `before`. If no recorded change is that old,
-/// this tries the version that the oldest recorded change overwrote.
+/// Returns the index of the key's newest version that is older than the index `before`.
+///
+/// Each recorded change wrote one version. One more version may be known, namely the one that
+/// existed before the oldest recorded change. It is considered if none of the recorded changes is
+/// old enough.
 fn newest_version_before(history: &KeyHistory<'_>, before: Index) -> Option<Index> {
     if let Some(change) = history.changes.iter().rfind(|change| change.index < before) {
         return Some(change.index);
@@ -214,8 +226,9 @@ fn versions_of(tables: &Tables, history: &KeyHistory<'_>) -> Vec<Version> {
     for change in history.changes.iter() {
         match (versions.last_mut(), replaced(change)) {
             (Some(last), Some((index, value))) if last.index == index => last.value = value,
-            // `change` overwrote a version whose own record is missing from the history. List that
-            // version anyway, without a time or an author.
+            // `change` overwrote an earlier value of the key, but the history has no record of the
+            // write that stored that value. List the earlier value anyway, without a time or an
+            // author.
             (_, Some((index, value))) => {
                 versions.push(Version {
                     key: key.clone(),

@@ -81,9 +81,10 @@ fn try_apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Result<usize,
                 )));
             }
             history.set_rule(writer.index, prefix, *limits);
-            // The new limits may forbid keeping old values of some keys. The stored error message
-            // of a failed KV rollout may quote one of those values, so erase the affected messages.
-            // `purge` always covers the keys whose history is off. Its argument only adds more.
+            // The new limits may turn the history off for some keys, whose old values must then not
+            // be kept anywhere. But when a node fails to apply a KV change, its stored error
+            // message may quote such values. Called with `None`, `purge` erases the messages that
+            // might quote a key whose history is off.
             let further_keys = None;
             errors::purge(writer.tables, further_keys);
             Ok(0)
@@ -104,12 +105,15 @@ pub(super) fn undo(
     let tables = &*writer.tables;
     rules::require_no_rollout(tables, target)?;
     if let Some(cas) = cas {
-        // An undo never writes a key whose history is off, so changes to such keys do not matter.
+        // Refuse to reset the keys if one of them has changed after the index `cas`. Ignore keys
+        // for which no history is kept, because this function never overwrites them.
         require_unchanged(target, tables, cas, |key| !tables.history.is_off(key))?;
     }
 
     let every_key = |_: &[u8]| true;
-    // Without an `index`, go back to just before the newest change, and keep that change in `last`.
+    // Choose the index whose values the keys are reset to. If the caller gave none, use the index
+    // just before the newest change to the keys, and remember that change in `last` for a later
+    // check.
     let (index, last) = match index {
         Some(index) => (index, None),
         None => {
@@ -139,8 +143,10 @@ pub(super) fn undo(
         };
         differences.retain(|difference| !is_held(difference) && !was_held(difference));
     } else if tables.has_lock_rule() && differences.iter().any(is_held) {
-        // Refuse to reset a key that is held as a lock. Older versions of Tribune allowed that for
-        // a single key, so `has_lock_rule` enables this check only once all servers support it.
+        // The caller wants to reset one key to an earlier value, but a session holds that key as a
+        // lock, so refuse. Older versions of Tribune allow this operation, and all servers must
+        // apply a log entry in the same way. So `has_lock_rule` enables the check only once all
+        // servers support it.
         let key = target.key.to_string();
         return Err(Refusal::Conflict(format!(
             "{key:?} is a held lock, which no undo changes"

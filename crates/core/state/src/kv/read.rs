@@ -41,10 +41,10 @@ pub enum KvBody {
 impl KvQuery {
     /// Returns the key or prefix whose changes wake this query when it blocks.
     ///
-    /// If no key has the listed prefix, the query reports the index of the whole KV table, and
-    /// watches a shorter prefix (see `shared_with_neighbours`). For example, an empty list of
-    /// `app/db/` may wake when `app/web` changes. Consul behaves the same way, and some clients
-    /// that read several prefixes in turn depend on it.
+    /// A query that lists a prefix with no keys under it is a special case. It reports the index of
+    /// the whole KV table, and watches a shorter prefix (see `shared_with_neighbours`). For
+    /// example, if there are no keys under `app/db/`, a query for that prefix may wake when
+    /// `app/web` changes. This matches Consul's behaviour, on which some clients depend.
     pub(crate) fn topics(&self, tables: &KvTables) -> Vec<Topic> {
         match self {
             KvQuery::Get(key) => vec![Topic::KvKey(key.clone())],
@@ -112,8 +112,9 @@ pub fn list_index(tables: &KvTables, prefix: &Key) -> Index {
 /// Returns the index of the newest change under a prefix, including deletions. `newest` is the
 /// highest modify index among the prefix's keys.
 ///
-/// The index of the whole table is returned in two cases: if the prefix is the empty string, and if
-/// it has no keys and no tombstones except those left by a recursive delete of a shorter prefix.
+/// The index of the whole KV table is returned instead if the prefix is the empty string, or if
+/// there are neither keys nor tombstones under it. For this test, a tombstone does not count if it
+/// comes from a recursive delete of a shorter prefix.
 ///
 /// Source: Consul's behaviour, as recorded in transcripts/random/kv1, random/kv2.
 fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index {
@@ -121,14 +122,18 @@ fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index
         return tables.index;
     }
     let prefix_bytes = prefix.as_bytes().len();
-    // True once a key or a tombstone is found that gives the prefix an index of its own.
+    // This becomes true if there is a key or a relevant tombstone under the prefix. If it stays
+    // false, the function returns the index of the whole KV table instead of an index for the
+    // prefix.
     let mut has_own_index = newest.is_some();
     // Old tombstones are removed eventually, and `tables.floor` is at least the index of every
     // removed one. Starting there keeps the index of the prefix from decreasing.
     let mut index = newest.unwrap_or_default().max(tables.floor);
     for tombstone in tables.tombstones_under(prefix) {
-        // After a recursive delete of `a/`, Consul reports the table's index for the empty `a/b/`.
-        // `tree_bytes` is the length of the prefix that was deleted.
+        // Suppose that `a/` was deleted recursively, and a client then lists `a/b/`. Consul acts as
+        // if there were no tombstones under `a/b/`, and reports the index of the whole KV table. To
+        // do the same, detect tombstones that come from deleting a prefix shorter than the listed
+        // one. `tree_bytes` is the length of the deleted prefix.
         let is_from_wider_delete = tombstone
             .tree_bytes
             .is_some_and(|deleted_prefix_bytes| (deleted_prefix_bytes as usize) < prefix_bytes);

@@ -262,8 +262,12 @@ compare_by_key!(KvItem, |item| item.0.full_key());
 pub(crate) struct Tombstone {
     /// The index at which the key was deleted.
     pub index: Index,
-    /// The length of the prefix if a recursive delete removed the key, and otherwise `None`. A list
-    /// of a longer prefix uses it to choose its index as Consul does (see `prefix_index`).
+    /// If the key was removed by a recursive delete, this is the length in bytes of the deleted
+    /// prefix. Otherwise it is `None`.
+    ///
+    /// The length is needed to report the same `X-Consul-Index` as Consul. After a recursive delete
+    /// of `a/`, a query that lists the longer prefix `a/b/` must report the index of the whole KV
+    /// table, not that of this tombstone (see `prefix_index`).
     pub tree_bytes: Option<u32>,
 }
 
@@ -361,9 +365,16 @@ impl KvTables {
     /// Returns the prefix that a blocking query should watch when no key starts with `prefix`. Such
     /// a query also wakes for changes to nearby keys, as in Consul (see `KvQuery::topics`).
     ///
-    /// Take the keys `app/dns` and `app/web`, and the prefix `app/db/`. The best match, `app/dns`,
-    /// shares `app/d`. Among the keys outside `app/d`, the best match shares `app/`, which is the
-    /// result. If no key shares even one byte, the result is empty and covers all keys.
+    /// The result is found by shortening `prefix` twice. Take the keys `app/dns` and `app/web`, and
+    /// the prefix `app/db/`:
+    ///
+    /// 1. Shorten the prefix until some key starts with it. This gives `app/d`, which matches
+    ///    `app/dns`.
+    /// 2. Shorten it further until it matches an additional key, but keep at least one byte. This
+    ///    gives the result `app/`, which also matches `app/web`.
+    ///
+    /// If no key even starts with the first byte of `prefix`, the result is the empty prefix, which
+    /// covers all keys.
     pub(crate) fn shared_with_neighbours(&self, prefix: &Key) -> Key {
         let shared_len = self.longest_match_outside(prefix.as_bytes(), prefix.as_bytes());
         if shared_len == 0 {
@@ -447,8 +458,11 @@ impl KvTables {
         }
     }
 
-    /// Inserts a row, and returns the row that it replaced. Unlike `remove`, this leaves `index` to
-    /// the caller, because snapshots and backups also load their old rows through it.
+    /// Inserts a row, and returns the row that it replaced.
+    ///
+    /// This does not update `self.index`, the index of the table's newest change, because the
+    /// method is also used to load old rows from snapshots and backups. A caller that makes a new
+    /// write must set that field itself.
     pub(crate) fn put(&mut self, row: Arc<KvRow>) -> Option<Arc<KvRow>> {
         let old = self.rows.insert(KvItem(row.clone())).map(|old| old.0);
         self.backup_bytes.add(&row);

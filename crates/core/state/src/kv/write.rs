@@ -250,7 +250,8 @@ fn put(writer: &mut Writer<'_>, key: &Key, mut row: KvRow) {
     row.creation.0.take();
     let row = Arc::new(row);
     let old = writer.tables.kv.put(row.clone());
-    // The history and the feed need the key's row before and after the write.
+    // Remember the key's row from before and after the write. The pair is used later to record the
+    // key's history, and to notify the clients that subscribe to changes.
     writer.keys.push((old, Some(row)));
     writer.tables.kv.index = writer.index;
     writer.events.push(Event::Kv {

@@ -132,8 +132,8 @@ impl<'a> Listing<'a> {
                 .values()
                 .filter_map(|check| Some((&**tables.service(node, &check.service_id)?, *check)))
                 .filter(|(row, _)| permissions.shows_instance(row));
-            // `sidecars` maps each served instance to the worst failing check of its sidecars.
-            // Worse health sorts lower, so `keep_lowest_by` drops the other checks.
+            // For each service instance whose sidecar proxies have failing checks, find the worst
+            // of those checks. Worse health sorts lower, so `keep_lowest_by` keeps the worst one.
             let sidecars =
                 Sidecars::new(failing_instances).keep_lowest_by(|check| health(Some(check)));
             if sidecars.is_empty() {
@@ -149,7 +149,8 @@ impl<'a> Listing<'a> {
     }
 
     /// Returns true if the service `name` can be left out of the list of services. That is the case
-    /// if all its instances are sidecar proxies, and the services behind them are in the list.
+    /// if all its instances are sidecar proxies, and each service that they proxy has its own entry
+    /// in the list.
     fn is_shown_with_destinations(&self, name: &ServiceName) -> bool {
         let mut last_destination = None;
         for row in self.tables.instances(name) {
@@ -444,7 +445,8 @@ impl<'a> Listing<'a> {
 
         let mut page = self.page(found, |row, _| self.describe_check(row, OUTPUT_BYTES_MAX))?;
         if skips_passing {
-            // The passing checks were not visited, so `page` has not counted them.
+            // To save time, only the failing checks were passed to `self.page`, so it has counted
+            // no passing checks. Compute their number from the sizes of the tables instead.
             page.counts.passing = self.tables.checks.len() - self.tables.failing.len();
         }
         Some(page)
@@ -466,9 +468,11 @@ impl<'a> Listing<'a> {
         Some(nodes.collect_set())
     }
 
-    /// Returns true if healthy nodes or instances can be counted without visiting each one. This
-    /// requires that the query lists only unhealthy ones, and that neither ACLs nor a search hide
-    /// any.
+    /// Returns true if the query can skip the healthy nodes or instances, and get their number by
+    /// subtracting the unhealthy ones from the total.
+    ///
+    /// Every response includes that number, even if the query asks to list only unhealthy rows. The
+    /// shortcut works only for such a query, and only if neither ACLs nor a search hide any rows.
     fn only_counts_passing(&self) -> bool {
         use StatusSelection::{Failing, Only};
         let lists_only_failing = matches!(
@@ -556,8 +560,10 @@ impl<'a> Listing<'a> {
     /// But if the filter accepts only certain service names, and the token may read everything,
     /// only the instances of those services are returned.
     ///
-    /// Other tokens must visit all instances. Otherwise the flag that says "filtered by ACLs" would
-    /// reveal whether a hidden instance matches the filter.
+    /// That shortcut is unsafe for a restricted token. The response is flagged as "filtered by
+    /// ACLs" whenever the scan meets an instance that the token may not read. If only the named
+    /// services were scanned, the flag would tell the caller that a hidden service with such a name
+    /// exists.
     fn candidates(&self) -> Section<'a, &'a Arc<ServiceRow>> {
         let tables = self.tables;
         let possible_names = match &self.query.filter {

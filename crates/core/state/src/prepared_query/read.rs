@@ -33,9 +33,10 @@ pub enum PreparedError {
     Invalid(String),
 }
 
-/// Returns the definitions of the prepared queries that `read` asks for. A list omits the
-/// definitions that the caller may not read, using `filter`. Asking for one of them by id or name
-/// fails with `Denied`.
+/// Returns the definitions of the prepared queries that `read` asks for.
+///
+/// When listing all queries, `filter` silently omits those that the caller may not read. When the
+/// caller asks for a single query by id or name, and may not read it, this fails with `Denied`.
 pub(crate) fn answer(
     tables: &PreparedTables,
     read: &PreparedRead,

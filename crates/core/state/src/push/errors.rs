@@ -23,8 +23,9 @@ const HIDDEN: &str =
 /// it might quote a KV value that must not be kept.
 const PURGED: &str = "the error may contain values that are purged or have no history";
 
-/// Why a rollout has ended. The log and the snapshots store only an error message, so this value is
-/// parsed from that message.
+/// Why a rollout (a KV change that is delivered to the nodes in steps) has ended. The Raft log and
+/// the snapshots store only an error message for each rollout, so this value is parsed from that
+/// message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EndReason<'a> {
     /// The KV change has been rolled out to all nodes without an error.
@@ -35,7 +36,8 @@ enum EndReason<'a> {
     Conflict,
     /// The node with this name failed while a KV change was being rolled out to it.
     NodeFailed(&'a str),
-    /// The rollout has failed, but the cause could not be parsed from its error message.
+    /// The step-by-step delivery of a KV change to the nodes has failed, but the error message that
+    /// was stored for the failure does not have any of the known forms.
     Unknown,
 }
 
@@ -64,7 +66,9 @@ impl<'a> EndReason<'a> {
     }
 }
 
-/// Returns true if a rollout has ended early, for any reason other than a manual stop or a restore.
+/// Returns true if `rollout`, a KV change that is delivered to the nodes in steps, was aborted
+/// because something went wrong. It does not count as a failure if an operator stopped the rollout,
+/// either directly or by restoring a backup.
 pub fn has_failed(rollout: &Rollout) -> bool {
     match EndReason::of(rollout) {
         Some(EndReason::Conflict | EndReason::NodeFailed(_) | EndReason::Unknown) => true,
@@ -72,9 +76,12 @@ pub fn has_failed(rollout: &Rollout) -> bool {
     }
 }
 
-/// Returns a copy of a rollout for showing to a caller. Node names that the caller's token may not
-/// read are removed. A node's error message is hidden unless the token may read the node and its
-/// keys.
+/// Applies ACLs to `rollout`, the record of a KV change that is delivered to the nodes in steps.
+/// Returns a copy without the names of the nodes that the caller may not read.
+///
+/// If the rollout failed on a node, that node's error message may quote KV values. The message is
+/// therefore hidden, unless the caller may read both that node and all keys that the message might
+/// quote.
 pub(super) fn filtered(rollout: &Rollout, filter: &RowFilter<'_>) -> Rollout {
     let mut visible = rollout.clone();
     if !filter.shows_all(Resource::Node) {
@@ -94,14 +101,17 @@ pub(super) fn filtered(rollout: &Rollout, filter: &RowFilter<'_>) -> Rollout {
     visible
 }
 
-/// Erases stored error messages that might reveal old KV values. When a node fails during a
-/// rollout, its error message may quote the values that it uses.
+/// Erases stored error messages that might reveal old KV values.
 ///
-/// A message is erased if it might quote a key in `target`, or a key whose history is turned off.
-/// If `target` is `None`, only the second rule applies.
+/// A rollout delivers a KV change to the nodes in steps. If it fails on a node, the node's error
+/// message is stored, and that message may quote KV values. This function erases each message that
+/// might quote a key whose history is turned off. If `target` is given, it also erases each message
+/// that might quote that key, or a key under that prefix.
 pub(crate) fn purge(tables: &mut Tables, target: Option<&KeyOrPrefix>) {
-    // Older versions of Tribune did not erase error messages. Log entries from that time must give
-    // the same result when they are replayed, so erase nothing for them.
+    // Older versions of Tribune never erased the error messages that nodes report for failed KV
+    // changes. Log entries that those versions wrote must give the same result when they are
+    // replayed. So do nothing until the cluster has upgraded to the log format that introduced the
+    // erasing.
     if !tables.has_safety_rules() {
         return;
     }
@@ -130,14 +140,18 @@ fn purged_error(node: &str) -> String {
     format!("{node}: {PURGED}")
 }
 
-/// Returns true if the KV history is turned off for some key in `scope`. Only two kinds of keys are
-/// considered: those in the KV store, and those that `rollout` writes or deletes.
+/// Returns true if `scope` contains a KV key that is configured to keep no history of old values.
+///
+/// The setting alone is not enough. Such a key must actually exist in the KV store, or be one of
+/// the keys that the KV change `rollout` writes or deletes.
 fn applies_keys_without_history(tables: &Tables, rollout: &Rollout, scope: &KeyOrPrefix) -> bool {
     tables.history.prefixes_off().any(|prefix_off| {
         // Find the keys that are under both `prefix_off` and `scope`. For `a/` and `a/b/`, these
         // are the keys under `a/b/`. The longer prefix sorts last, so `max` picks it.
         let overlap = prefix_off.max(&scope.key);
-        // A longer prefix may have its own rule that turns the history on again, so check `is_off`.
+        // The keys under `prefix_off` are configured to keep no history of old values. But a
+        // setting for a longer prefix can override that, so use `is_off` to check the setting that
+        // really applies to `overlap`.
         if !scope.overlaps(prefix_off) || !tables.history.is_off(&overlap.0) {
             return false;
         }
@@ -154,9 +168,12 @@ fn failed_node(rollout: &Rollout) -> Option<&str> {
     Some(node)
 }
 
-/// Returns the key prefix whose values might appear in the error message of `rollout`. The message
-/// may come from a failed node, and can quote any value that the node reads. If the prefix is
-/// unknown, the result covers all keys.
+/// Returns the key prefix whose values might appear in the error message of `rollout`, a KV change
+/// that is delivered to the nodes in steps.
+///
+/// When a node fails to apply the change, the message comes from that node, and can quote any KV
+/// value that the node reads. If no prefix was recorded for `rollout`, this returns the empty
+/// prefix, which covers all keys.
 fn scope(rollout: &Rollout) -> KeyOrPrefix {
     KeyOrPrefix::prefix(rollout.scope.clone().unwrap_or_default())
 }

@@ -32,8 +32,9 @@ pub fn commands(
         parts.reserve(encoded_bytes(&edit));
         parts.edits.push(edit);
     }
-    // The final command also carries `plan`, the optional schedule for delivering the change to the
-    // nodes. Count its size too, so that the command does not become too large.
+    // The `Finish` command below carries the remaining edits and also `plan`, the optional schedule
+    // for delivering the new KV values to the nodes in steps. Reserve room for `plan`, so that the
+    // command does not become too large.
     parts.reserve(encoded_bytes(&plan));
 
     let mut commands = parts.commands;
@@ -51,7 +52,8 @@ pub fn commands(
 struct Parts {
     id: u64,
     prefix: Key,
-    /// The `Part` commands that have been built so far. Each becomes one log entry.
+    /// The Raft commands that have been built so far. Each is a `PushCommand::Part`, which carries
+    /// some of the key writes for the servers to buffer until the last command arrives.
     commands: Vec<PushCommand>,
     /// The total number of key writes and deletions in `commands`.
     staged_count: u64,

@@ -89,9 +89,9 @@ pub struct Follower {
     pub is_down: bool,
     /// True if one of the node's checks is critical. Only `PushQuery::Followers` sets this field.
     pub is_critical: bool,
-    /// The key prefixes that the node copies to local files or programs. Only those that overlap
-    /// the prefix in the caller's query are included. Each maps to the index of the newest change
-    /// to a key that is under both prefixes.
+    /// The KV prefixes whose values this node writes to local files or passes to programs. The map
+    /// includes only the prefixes that overlap the prefix which the caller asked about. The value
+    /// of each entry is the index of the newest change to a key in that overlap.
     pub prefixes: SortedMap<Key, Index>,
     /// The ids of the running rollouts (KV changes that reach the nodes in steps). The node may
     /// already be using their new values.
@@ -126,20 +126,29 @@ impl Follower {
 /// up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetVersion {
-    /// The node's files and programs must have received all KV changes up to this index.
+    /// A node counts as up to date once it has applied all KV changes up to this index to its local
+    /// copies of the keys.
     Index(Index),
-    /// The node's files and programs must have received the values of one rollout (a KV change that
-    /// reaches the nodes in steps). The field is the rollout's id.
+    /// A node counts as up to date once its local copies of the KV keys have the new values from
+    /// one particular rollout. A rollout is a KV change that is delivered to the nodes in steps,
+    /// and the field is its id.
     Rollout(Index),
-    /// The node's files and programs must have the KV values from exactly this index. The caller is
-    /// waiting for the write at this index, but later writes have overwritten some of its values. A
-    /// node with newer data therefore does not have those values.
+    /// A node counts as up to date only if its local copies of the KV keys were read at exactly
+    /// this index.
+    ///
+    /// This is used when a client waits for the write at this index to reach the nodes, but later
+    /// writes have already overwritten some of the written keys. A node that has read the keys at a
+    /// higher index may never have seen the values that the client is waiting for.
     Replaced(Index),
 }
 
 impl TargetVersion {
-    /// Returns the condition under which a node counts as having received a KV write. The write
-    /// changed `keys` keys at `index`, and `intact` of them have not been changed again since.
+    /// Chooses the version of the KV store that a node must have applied, for a client that waits
+    /// until its write has reached the nodes.
+    ///
+    /// The write changed `keys` keys at `index`, and `intact` of those keys have not been changed
+    /// again since. If all are unchanged, any version from `index` on will do. Otherwise, the node
+    /// must have exactly the version at `index`.
     pub fn written(Written { index, keys }: Written, intact: u64) -> TargetVersion {
         if intact < keys {
             TargetVersion::Replaced(Index(index))
@@ -148,21 +157,25 @@ impl TargetVersion {
         }
     }
 
-    /// Returns true if a node is up to date, with `self` as the goal. The node copies the KV values
-    /// under one prefix to files or a program, and `version` says which values it has.
+    /// Returns true if a node's local copy of a KV prefix meets the requirement that `self`
+    /// describes. `version` says which values that copy has.
     ///
-    /// `newest` is the index of the newest change under that prefix. `running` has the ids of the
+    /// `newest` is the index of the newest change under the prefix. `running` has the ids of the
     /// unfinished rollouts (KV changes that reach the nodes in steps).
     fn is_reached_by(self, version: &KeysVersion, newest: Index, running: &[Index]) -> bool {
         match self {
             TargetVersion::Index(index) => {
                 let has_all_changes = version.index >= index.min(newest).0;
-                // A node that still lists an ended rollout is out of date: the values may have been
-                // taken back. The values of a running rollout are fine.
+                // A rollout lets some nodes try new KV values before they are written to the KV
+                // store. `version.pushes` lists the rollouts whose trial values this node uses. If
+                // one of those rollouts has ended, it may have been cancelled, so the node counts
+                // as out of date until it reads the keys again.
                 let is_running = |id: &u64| running.contains(&Index(*id));
                 has_all_changes && version.pushes.iter().all(is_running)
             }
-            // The node needs exactly the values at `index`, with no rollout's values on top.
+            // The node must have exactly the values that the KV store had at `index`. So it must
+            // not be using any trial values that are not in the KV store yet. `version.pushes`
+            // lists the sources of such values.
             TargetVersion::Replaced(index) => version.index == index.0 && version.pushes.is_empty(),
             TargetVersion::Rollout(id) => version.pushes.contains(&id.0),
         }
@@ -206,12 +219,16 @@ pub fn progress(
         }
     }
 
-    // The errors so far come from the syncs. These cases concern the node as a whole.
+    // The loop above has examined each file or program that receives KV values on this node. Next,
+    // check for problems that concern the node as a whole. Their messages take the place of any
+    // error found above.
     if follower.is_down && result.state != NodeState::Current {
         result.state = NodeState::Down;
         result.error = "the node is down".to_owned();
     } else if matches!(goal, TargetVersion::Replaced(_)) && result.state == NodeState::Behind {
-        // Waiting cannot help even a slow node, because its next read gets the later values.
+        // The client is waiting for this node to apply KV values that a later write has already
+        // overwritten. The node will never get them, because its next read returns the newer
+        // values. So report a failure instead of letting the client wait.
         result.state = NodeState::Failed;
         result.error = "a later write has replaced the values".to_owned();
     } else if result.error.is_empty() && result.state == NodeState::Silent {
@@ -232,11 +249,19 @@ fn sync_state(sync: &SyncStatus, reaches_goal: &dyn Fn(&KeysVersion) -> bool) ->
             NodeState::Behind
         };
     };
-    // The index 0 means that the failure is not specific to one set of KV values. For example, the
-    // node may lack permission to read the keys.
+    // `failed` identifies the version of the KV keys that the node could not apply. An index of 0
+    // means that the node would fail with any version, for example because it lacks permission to
+    // read the keys.
     let fails_every_version = failed.index == 0;
-    // A success clears `failed`, so a sync that has applied the goal has failed since. Otherwise, a
-    // failure of an older version leaves the sync merely behind, because the goal may still work.
+    // The node has reported an error for this file or program. Report `Failed` in three cases:
+    //
+    // - The wanted KV values were applied, but the error came afterwards. It cannot be an earlier
+    //   error, because each success clears `sync.failed`.
+    // - The error would occur with any values.
+    // - The error occurred while applying the wanted values.
+    //
+    // Otherwise, the error concerns other values. The wanted ones may still work, so report only
+    // `Behind`.
     if has_applied_goal || fails_every_version || reaches_goal(failed) {
         NodeState::Failed
     } else {

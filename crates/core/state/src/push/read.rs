@@ -39,9 +39,12 @@ pub enum PushQuery {
     /// Counts the keys under the given prefix whose last write or deletion has the given index.
     /// Keys for which a newer change is still being rolled out to the nodes are not counted.
     Intact(Key, Index),
-    /// Returns the id of the cluster and the index of its last restore or recovery. A node checks
-    /// these when keys under the given prefix disappear. If either has changed, the keys may have
-    /// been lost in a rebuild or restore, rather than deleted on purpose.
+    /// Returns the id of the cluster, and the index at which the cluster was last restored from a
+    /// backup or recovered after losing its quorum.
+    ///
+    /// A node that copies the keys under the given prefix sends this query when keys disappear. If
+    /// the id or the index differs from what the node saw before, the keys may have been lost by
+    /// accident rather than deleted on purpose.
     Origin(Key),
     /// Returns the keys under the given prefix that are in use as locks or semaphores. Bulk writes,
     /// undos and partial restores skip these keys.
@@ -58,11 +61,13 @@ pub enum PushBody {
     Held(Vec<Arc<KvRow>>),
 }
 
-/// Tells a node which cluster it has read the keys of a prefix from.
+/// Identifies the cluster that answered a query, and that cluster's last restore or recovery. A
+/// node that copies the keys under a KV prefix uses this to find out where its keys came from.
 ///
-/// The node sends one query for the keys and another for this value. The cluster might be rebuilt
-/// or restored in between. To detect that, this value includes the lowest key under the prefix,
-/// which the node compares with the keys that it has read.
+/// The node fetches the keys and this value in two separate queries, and the cluster might be
+/// rebuilt or restored in between. So this value also includes the name and `CreateIndex` of the
+/// first key under the prefix. If they do not match the first key that the node has fetched, the
+/// node does not trust this value.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct OriginProof {
     origin: KeysOrigin,
@@ -87,11 +92,13 @@ impl OriginProof {
         }
     }
 
-    /// Returns the identity of the cluster that `rows` were read from, or the default value if it
-    /// is uncertain.
+    /// Returns the id of the cluster that the KV rows in `rows` were read from, with the index of
+    /// that cluster's last restore or recovery.
     ///
-    /// `rows` and `self` come from separate queries for the same prefix. If they disagree about the
-    /// first key or its `CreateIndex`, the cluster may have been rebuilt or restored in between.
+    /// `self` holds those two values, but it was fetched by a different query than `rows`, and the
+    /// cluster may have been rebuilt or restored in between. To detect that, `self` also holds the
+    /// name and `CreateIndex` of the first key under the same prefix. If they do not match the
+    /// first of `rows`, this returns the default value, which means "unknown".
     pub fn of(&self, rows: &[Arc<KvRow>]) -> KeysOrigin {
         if rows.first().map(key_and_create_index) == self.first {
             self.origin.clone()
@@ -112,20 +119,22 @@ pub struct NodeSteps {
     /// The id and the edits of each rollout (a KV change that reaches the nodes in steps) that has
     /// reached this node, but is not yet written to the KV store.
     pending: Vec<(Index, Vec<Edit>)>,
-    /// The lowest index at which this node may read the keys. During a staged rollout, the node can
-    /// get new values before they are written to the KV store, and this is the index of the latest
-    /// of those writes. An older read would take the node back to the old values.
+    /// The node must not use a read of the keys whose index is lower than this.
+    ///
+    /// A rollout gives new values to some nodes first, and writes them to the KV store later. This
+    /// is the highest index at which a rollout that included this node wrote its values to the KV
+    /// store. A read from before that index would take the node back to the old values.
     pub keys_index_min: Index,
 }
 
 impl NodeSteps {
     /// Returns the keys as this node should see them. A staged rollout gives some nodes new values
-    /// before they reach the KV store. Those values (`self.pending`) are applied on top of the
-    /// stored `rows`.
+    /// before they reach the KV store. This function applies those values (`self.pending`) on top
+    /// of `rows`, the rows of the KV store.
     ///
-    /// `rows` were read at `index` by a separate query, which may be older or newer than `self`.
-    /// Returns `None` if `index` is below `keys_index_min`, because the rows then lack a change
-    /// that the node has already received.
+    /// The caller has read `rows` with a separate query, which reported `index`. Returns `None` if
+    /// `index` is below `self.keys_index_min`. The rows are then too old to use, because they lack
+    /// a change that the node has already received.
     pub fn apply(
         &self,
         index: Index,
@@ -137,10 +146,14 @@ impl NodeSteps {
         let mut keys: SortedMap<&[u8], _> = rows.iter().map(|row| (row.key(), row)).collect();
         let mut applied_ids = Vec::new();
         for (id, edits) in &self.pending {
-            // Each edit expects its key to have a certain modify index. If one does not match,
-            // apply none of `edits` to `keys`. A mismatch means that `rows` are out of date, or
-            // that the key was written after the edits were prepared. In the second case, the edits
-            // are either in the KV store already or will be rejected.
+            // `edits` are KV writes that this node gets ahead of the KV store. Each edit can name
+            // the modify index that its key had when the edit was prepared. If any key in `keys`
+            // has a different index, skip all of `edits`.
+            //
+            // A mismatch can mean that the caller's read of the keys is out of date. It can also
+            // mean that `edits` have meanwhile been written to the KV store, so that `keys` has
+            // them already. Or someone else has changed a key, in which case the servers will
+            // reject `edits`.
             let fits = edits
                 .iter()
                 .all(|edit| edit.fits(keys.get(edit.row.key()).copied()));
@@ -170,9 +183,13 @@ pub(crate) fn answer(
     query: &PushQuery,
     filter: &RowFilter<'_>,
 ) -> (Index, PushBody) {
-    // Report at least this index, so that a blocking query's index does not go backwards when old
-    // rollouts are evicted. `Intact`, `Origin` and `Followers` report only this index. It does not
-    // follow their data, so blocking on them would miss changes.
+    // `floor` is the lowest index that the queries below report. It keeps the index of a blocking
+    // query from going backwards when the records of old rollouts (step-by-step KV changes) are
+    // removed.
+    //
+    // The queries `Intact`, `Origin` and `Followers` always report exactly `floor`, even after
+    // their results have changed. So they must not be used as blocking queries, which would miss
+    // changes.
     let floor = tables.pushes.floor;
     match query {
         PushQuery::Rollouts(prefix) => {
@@ -251,14 +268,19 @@ fn node_steps(
         };
 
         if let Some(written_at) = rollout.written() {
-            // The values are in the KV store, so the node must read the keys at least that fresh.
+            // The new values that this node received early were written to the KV store at
+            // `written_at`. The node must read the keys at that index or later, or it would go back
+            // to the old values.
             index = index.max(written_at);
             steps.keys_index_min = steps.keys_index_min.max(written_at);
         } else if let Some(end) = &rollout.end {
-            // The rollout was stopped before it wrote anything, so the node loses the edits.
+            // This node received new KV values on trial, but the change was cancelled before it was
+            // written to the KV store. Leave the values out of the answer, and raise the answer's
+            // index so that the node notices and returns to the stored values.
             index = index.max(end.index);
         } else {
-            // The rollout has reached this node, but not yet the KV store.
+            // This node has been selected to try new KV values that are not written to the KV store
+            // yet. Include those values in the answer.
             index = index.max(selected_at);
             let edits = rollout
                 .edits_under(&prefix.0)
@@ -288,15 +310,18 @@ fn visible_followers(tables: &Tables, prefix: &Key, filter: &RowFilter<'_>) -> V
     followers
 }
 
-/// True if the caller may read every key under `prefix`. Otherwise it also marks the answer as
-/// filtered by ACLs, which may safely happen more than once.
+/// True if the caller may read every key under `prefix`.
+///
+/// If the caller may not, `filter` remembers that, and the query's response is later flagged as
+/// filtered by ACLs. Setting that flag more than once does no harm.
 fn shows_prefix(filter: &RowFilter<'_>, prefix: &Key) -> bool {
     filter.shows_all_of(&KeyOrPrefix::prefix(prefix.clone()))
 }
 
-/// Counts how many keys under `prefix` still have the change that was made at the index `written`.
-/// Keys that the caller may not read are left out. So are keys that are about to be overwritten by
-/// a newer rollout (a KV change that reaches the nodes in steps).
+/// Counts the keys under `prefix` that were last written or deleted at the index `written`.
+///
+/// A key is not counted if the caller may not read it. Nor is it counted if it is about to be
+/// overwritten by a newer rollout (a KV change that reaches the nodes in steps).
 fn count_intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>) -> u64 {
     let target = KeyOrPrefix::prefix(prefix.clone());
     let mut keys: SortedSet<&[u8]> = last_changes(&target, tables)

@@ -79,8 +79,12 @@ pub struct Rollout {
     pub by: Authorship,
     /// The number of keys that the rollout writes or deletes.
     pub keys: u64,
-    /// The index at which each step began, for the steps that have begun so far. The final step,
-    /// which writes the keys, is not in `plan`, so this list can be one longer than `plan.steps`.
+    /// This KV change is delivered to the nodes in steps, and this list has the index at which each
+    /// step so far began.
+    ///
+    /// `plan.steps` lists only the steps that give the new values to selected nodes. One more step
+    /// follows them, and writes the values to the KV store. So this list can be one longer than
+    /// `plan.steps`.
     pub begun: Vec<Index>,
     /// `None` while the rollout is running.
     pub end: Option<End>,
@@ -96,19 +100,21 @@ pub struct Rollout {
     /// - After the rollout has ended, only their key names are kept.
     #[serde(skip)]
     pub edits: Arc<Vec<Edit>>,
-    /// The nodes that have received this rollout's new KV values, by lower-case name. Each maps to
-    /// the services that it was running at that moment. If one of those services disappears, the
-    /// new values may have broken it. The map is emptied when the rollout ends.
+    /// The nodes that have received the new values of this KV change so far, by lower-case name.
+    /// Each maps to the services that the node was running at that moment. If one of those services
+    /// disappears later, the new values may have broken it.
     ///
-    /// Before the final step, these are the nodes of `selected`. The final step adds all other live
-    /// nodes that sync a changed key.
+    /// At first, the map has only the nodes that were selected to try the values early. When the
+    /// values are written to the KV store, all other live nodes that keep a local copy of a changed
+    /// key are added. The map is emptied when the change has completed or was stopped.
     #[serde(skip)]
     pub witnesses: Arc<SortedMap<NodeName, Instances>>,
-    /// The key prefix whose values might appear in a failing node's error message, or `None` if it
-    /// is unknown. Only a caller who may read all keys under this prefix may see the message.
+    /// The key prefix that a caller must be allowed to read in order to see the error message of
+    /// this KV change. `None` if the prefix is unknown.
     ///
-    /// Nodes copy whole prefixes to their files, so this is the shortest copied prefix that
-    /// contains the changed keys.
+    /// If a node fails to apply the change, the node's error message is stored. It can quote any
+    /// value that the node has read, and a node may read a wider prefix than the one being changed.
+    /// So this is `self.prefix`, or the shortest prefix of it that some node reads.
     #[serde(skip)]
     pub scope: Option<Key>,
 }
@@ -117,15 +123,17 @@ pub struct Rollout {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct End {
     pub index: Index,
-    /// Why the rollout was stopped, or an empty string if it succeeded.
+    /// Why the delivery of the KV change to the nodes was stopped early, or an empty string if it
+    /// completed successfully.
     pub error: String,
     /// True if the rollout was stopped, and the keys have their old values.
     pub is_undone: bool,
 }
 
 impl Rollout {
-    /// Returns the index at which this rollout wrote its new values to the KV store. Returns `None`
-    /// until then, while only selected nodes are trying the values.
+    /// Returns the index at which the new values of this KV change were written to the KV store, or
+    /// `None` if that has not happened. The values are first given to a few nodes as a trial, and
+    /// are written to the store only if the trial succeeds.
     pub fn written(&self) -> Option<Index> {
         self.begun.get(self.plan.steps.len()).copied()
     }
@@ -159,28 +167,35 @@ impl Rollout {
         self.edits_under(prefix).next().is_some()
     }
 
-    /// Returns true if `self.edits` writes or deletes a key of `target`. Unlike `concerns`, this
-    /// also accepts a single key. One edit decides, because a key sorts before all others that
-    /// begin with it.
+    /// Returns true if `self.edits` writes or deletes a key of `target`, which is either a single
+    /// key or a prefix.
+    ///
+    /// Only the first edit whose key starts with `target.key` needs to be checked. The edits are
+    /// sorted by key, so an edit of exactly that key would come before the edits of all longer
+    /// keys.
     pub(super) fn changes(&self, target: &KeyOrPrefix) -> bool {
         self.edits_under(&target.key.0)
             .next()
             .is_some_and(|edit| target.has(edit.row.key()))
     }
 
-    /// Returns an error message if someone else has changed one of the keys in `self.edits`. Before
-    /// the final step, that means since the rollout began. After it, the edits are those for an
-    /// undo, so it means since the rollout wrote the keys.
+    /// Returns an error message if an unrelated write has changed one of the keys that `self`
+    /// changes.
+    ///
+    /// `self` first tries its new values on some nodes, and writes them to the KV store later.
+    /// Until that write, this function looks for changes made since the trial began. After that
+    /// write, it looks for changes made since the write.
     pub fn conflict(&self, kv: &KvTables) -> Option<String> {
         conflict(&self.edits, |key| kv.get(key))
     }
 
-    /// Returns the nodes whose confirmation this rollout is waiting for. A rollout tries new KV
-    /// values on more nodes in each step, and writes them to the KV store in the final step.
+    /// Returns the nodes that must report having applied the new KV values before this rollout can
+    /// continue.
     ///
-    /// Before the final step, the result has only the nodes that are trying the values. In the
-    /// final step, it also has all other nodes that copy the changed keys to files or programs,
-    /// except those that were already down when the rollout began.
+    /// A rollout gives the new values to more nodes in each step, and writes them to the KV store
+    /// in its final step. Before the final step, the result has only the nodes that were given the
+    /// values so far. In the final step, it also has all other nodes that keep a local copy of a
+    /// changed key, except those that were already down when the rollout began.
     pub fn followers(&self, catalog: &CatalogTables, pushes: &PushTables) -> Vec<Follower> {
         let mut followers = Vec::new();
         let is_written = self.written().is_some();
@@ -209,12 +224,14 @@ impl Rollout {
         followers
     }
 
-    /// Returns a `Follower` that lists the key prefixes for which `node` must confirm the new KV
-    /// values. A prefix is listed if the node copies it to files or a program, and this rollout
-    /// changes a key under it. If no prefix qualifies, the prefix `fallback` is listed, if given.
+    /// Returns a `Follower` with the key prefixes for which `node` must report that it has applied
+    /// the new values of this KV change. These are the prefixes that the node copies to local files
+    /// or programs, and that contain a changed key.
     ///
-    /// Nodes that have been given the values get a fallback. Such a node must confirm them even if
-    /// it has stopped syncing, and with no prefix it would count as up to date.
+    /// If there is no such prefix, `fallback` is listed instead, if given. Callers pass a
+    /// `fallback` for a node that was already given the new values. That node may have stopped
+    /// copying the keys since, and with an empty list of prefixes it would wrongly count as up to
+    /// date.
     fn follower(
         &self,
         catalog: &CatalogTables,
@@ -287,8 +304,10 @@ pub(super) fn conflict<'a>(
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Staged {
     pub prefix: Key,
-    /// When the latest part of this large KV write arrived. Despite the field's name, the time
-    /// comes from [`crate::system::System::running_ms`].
+    /// The time at which the servers buffered the most recent of the log entries that make up this
+    /// bulk write. Despite the field's name, this is not necessarily wall-clock time. It comes from
+    /// [`crate::system::System::running_ms`], a clock that normally advances only while the cluster
+    /// is running.
     pub wall_ms: u64,
     /// The encoded size of `edits`, the key writes and deletions that have been buffered so far.
     pub bytes: u64,
@@ -315,9 +334,10 @@ pub struct PushTables {
 /// One record of `PushTables` in a snapshot. New variants go at the end, because the order is part
 /// of the encoding.
 ///
-/// Many records belong to a larger item, and have its id as their first field. A `u64` id refers to
-/// a large KV write that has only partly arrived, and an `Index` id to a `Rollout`. The index in
-/// `Floor` is not an id, but the value of `PushTables::floor`.
+/// A `Staged` (a bulk KV write that has only partly arrived) and a `Rollout` can be large, so each
+/// is split into several records. The first field of such a record is the id of the value that it
+/// belongs to: a `u64` for a `Staged`, and an `Index` for a `Rollout`. The `Index` in `Floor` is
+/// not an id, but the value of `PushTables::floor`.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) enum PushRecord {
     Floor(Index),

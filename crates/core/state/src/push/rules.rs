@@ -27,8 +27,11 @@ pub(crate) fn require_no_rollout(tables: &Tables, target: &KeyOrPrefix) -> Resul
     refuse_running(tables, |rollout| target.overlaps(&rollout.prefix))
 }
 
-/// Refuses to erase the old values of `target` while a rollout has overwritten them and is still
-/// running. The rollout keeps a copy of the old values, and writes them back if it fails.
+/// Refuses to erase the old values of the key or prefix `target` while a rollout may still need
+/// them.
+///
+/// A rollout is a KV change that is delivered to the nodes in steps. After it has overwritten the
+/// keys, it keeps their old values until it ends, so that it can write them back if a node fails.
 pub(crate) fn allow_purge(tables: &Tables, target: &KeyOrPrefix) -> Result<(), Refusal> {
     refuse_running(tables, |rollout| {
         let has_overwritten_keys = rollout.written().is_some();
@@ -36,8 +39,9 @@ pub(crate) fn allow_purge(tables: &Tables, target: &KeyOrPrefix) -> Result<(), R
     })
 }
 
-/// Refuses an operation that would interfere with a running rollout. `is_in_the_way` decides
-/// whether a given rollout conflicts with the operation.
+/// Refuses an operation that would interfere with a running rollout, which is a KV change that is
+/// being delivered to the nodes in steps. `is_in_the_way` decides whether a given rollout conflicts
+/// with the operation.
 fn refuse_running(
     tables: &Tables,
     is_in_the_way: impl Fn(&Rollout) -> bool,
@@ -57,11 +61,14 @@ fn refuse_running(
     )))
 }
 
-/// Checks a `kv undo` without `-index`, which reverts the newest change, `last`.
+/// Decides whether to allow a `kv undo` without `-index`, which reverts the newest KV change,
+/// `last`.
 ///
-/// A rollout reverts itself when it fails. In a script such as `kv push || kv undo`, the undo would
-/// then revert an earlier, good change, or bring the failed values back. This function refuses
-/// both.
+/// The danger is a script such as `kv push || kv undo`. When a push that reaches the nodes in steps
+/// fails, Tribune rolls it back automatically, so the script's undo would hit the wrong change. If
+/// the push had not written its keys yet, the undo would revert an earlier, good change. If it had,
+/// the undo would revert the rollback, and so bring the bad values back. This function refuses the
+/// undo in both cases.
 pub(crate) fn allow_undo_of_last(
     tables: &Tables,
     target: &KeyOrPrefix,
@@ -76,20 +83,23 @@ pub(crate) fn allow_undo_of_last(
             return Err(undo_refusal(rollout.id, obstacle, last));
         }
     }
-    // `last`, the change to undo, may itself be the rollback of a failed rollout. The loop above
-    // detects that only for recent rollouts. For older ones, check the reason text that is stored
-    // with `last`.
+    // `last`, the change to undo, may be the automatic rollback of a KV change that failed on some
+    // node. Undoing the rollback would bring the bad values back. The loop above catches this only
+    // while the record of the failed change is still stored. So also check the reason text in
+    // `last`, which marks a rollback permanently.
     if let ChangeReason::RolloutUndo(id) = ChangeReason::decode(&last.by.reason) {
         return Err(undo_refusal(id, ALREADY_UNDONE, last));
     }
     Ok(())
 }
 
-/// Returns a reason to refuse undoing the KV change `last`, or `None` if `rollout` gives none.
+/// Checks whether undoing the KV change `last` must be refused because of `rollout`, a KV change
+/// that was delivered to the nodes in steps. Returns the reason for refusing, or `None` if there is
+/// no objection.
 ///
-/// If the rollout has failed, the undo is refused in two cases:
+/// The undo is refused only if the rollout has failed, and one of these holds:
 ///
-/// - The rollout has already reverted itself, and the keys have not changed since.
+/// - The rollout was already reverted automatically, and the keys have not changed since.
 /// - The undo would bring back the values that made the rollout fail.
 fn undo_obstacle(
     rollout: &Rollout,
@@ -98,22 +108,26 @@ fn undo_obstacle(
     differences: &[KeyDiff],
 ) -> Option<&'static str> {
     let end = rollout.end.as_ref()?;
-    // Only a rollout that has completed ends without an error message.
+    // `end.error` is empty if the KV change was delivered to all nodes successfully. If the
+    // delivery was stopped for any reason, even by an operator, `end.error` has a message.
     let has_failed = !end.error.is_empty();
     if !has_failed || !rollout.changes(target) {
         return None;
     }
 
-    // True if `rollout` is the last thing that happened to the keys. Their newest change (`last`)
-    // then either is the write that reverted `rollout`, or dates from before `rollout.id`, the
-    // index at which the rollout began.
+    // Check that nobody has changed the keys since the failed KV change `rollout`. `last` is the
+    // newest change to the keys. If `rollout` failed before writing anything, `last` must be older
+    // than its start at the index `rollout.id`. If `rollout` wrote the keys and then restored their
+    // old values, `last` must be that restoring write, at `end.index`.
     let is_unchanged_since = last.index < rollout.id || last.index == end.index;
     if end.is_undone && is_unchanged_since {
         return Some(ALREADY_UNDONE);
     }
 
     let written_at = rollout.written()?;
-    // `difference.before` is the row that the undo would write back.
+    // The caller wants to reset keys to earlier values, and `difference.before` is the row that
+    // each key would get back. Check whether one of those rows was written by `rollout`, the KV
+    // change that failed.
     let restores_failed_values = differences
         .iter()
         .filter_map(|difference| difference.before.as_ref())
@@ -144,18 +158,19 @@ pub(super) fn undo_reason(rollout_id: Index) -> String {
 /// that is stored with each change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChangeReason {
-    /// The change reverted the rollout with this id.
+    /// The KV write restored the old values after a rollout (a KV change that is delivered to the
+    /// nodes in steps) was stopped. The field is the rollout's id.
     RolloutUndo(Index),
     Other,
 }
 
 impl ChangeReason {
-    /// Parses a reason text that [`undo_reason`] has produced.
+    /// Parses the reason text that is stored with a KV write, to find out whether the write rolled
+    /// back a failed change. Tribune gives such writes the text from [`undo_reason`].
     ///
     /// A client can attach the same text to an ordinary write, which is then mistaken for a
-    /// rollback. This is harmless: a plain `kv undo` refuses to revert that write, but `kv undo
-    /// -index` still works. Checking the author would not help, because a real rollback can also
-    /// have an operator as its author.
+    /// rollback. The only consequence is that the client must pass `-index` to `kv undo` in order
+    /// to revert that write.
     fn decode(reason: &str) -> ChangeReason {
         let Some(id) = reason.strip_prefix(UNDO_REASON_PREFIX) else {
             return ChangeReason::Other;

@@ -24,8 +24,9 @@ pub(super) fn add(tables: &Tables, rollout: &mut Rollout) {
     let mut nodes: Vec<NodeName> = rollout.selected().cloned().collect();
     let is_final_step = rollout.written().is_some();
     if is_final_step {
-        // The final step gives the new values to everyone, so add all live nodes that use a changed
-        // key. `pushes.follows` lists the key prefixes that each node copies to files or programs.
+        // The new KV values have been written to the KV store, so they reach every node that uses
+        // the changed keys. Add all such nodes to `nodes`, unless they are down. `pushes.follows`
+        // lists the key prefixes that each node copies to local files or programs.
         let uses_changed_keys = |node: &NodeName| {
             pushes
                 .follows(node)

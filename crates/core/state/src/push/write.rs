@@ -147,12 +147,14 @@ pub(crate) fn apply(
     }
 }
 
-/// Applies a command, and returns the count of keys for `Outcome::Written`:
+/// Applies one command of a bulk KV write, and returns the number of keys to report as written:
 ///
-/// - `Finish` and `FinishIf` count the keys that they write, or that their rollout will write.
-/// - `Stop` counts the keys that it restores.
-/// - All other commands count none. That includes the `Pass` that writes a rollout's keys, which
-///   `Finish` has already counted.
+/// - `Finish` and `FinishIf` complete the bulk write, and return the number of keys that it writes.
+///   That holds even if the keys are to be stored only later, after the new values were tried on
+///   some nodes.
+/// - `Stop` cancels a write that is being delivered to the nodes in steps. It returns the number of
+///   keys that get their old values back.
+/// - All other commands return 0.
 fn try_apply(
     writer: &mut Writer<'_>,
     command: &PushCommand,
@@ -206,9 +208,11 @@ fn try_apply(
             let is_named = |rollout: &Rollout| {
                 rollout.prefix == *prefix && id.is_none_or(|id| id == rollout.id)
             };
-            // `why` may quote a secret KV value, so it goes only into the rollout's error message.
-            // Both branches replace `by.reason`, which goes into the KV history. ACLs protect that
-            // less strictly.
+            // `why` says why the KV change is being stopped, and may quote a secret KV value. It
+            // may be stored as the change's error message, which ACLs guard strictly. But it must
+            // not end up in the KV history, whose reason texts more callers can read. The history
+            // takes its text from `by.reason`, so overwrite that field whether or not there is a
+            // change to stop.
             if let Some(rollout) = find_running(writer.tables, is_named) {
                 by.reason = rules::undo_reason(rollout.id);
                 Ok(stop(writer, rollout, why))
@@ -249,7 +253,8 @@ pub(crate) fn drop_abandoned(tables: &mut Tables) {
     let now_ms = tables.system.running_ms();
     let incomplete_pushes = tables.pushes.staged.clone();
     for (id, push) in incomplete_pushes.iter() {
-        // Despite its name, `wall_ms` is also a value of `running_ms`.
+        // Despite its name, `push.wall_ms` was read from the same clock as `now_ms`, so the two can
+        // be compared.
         if now_ms.abs_diff(push.wall_ms) > PAUSE_MS_MAX {
             tables.pushes.staged.remove(id);
         }
@@ -457,8 +462,10 @@ fn begin(
     // checks that are critical already, so that they do not stop it.
     let already_critical =
         critical_checks(catalog).filter(|(node, _)| pushes.follows.contains_key(*node));
-    // Entries from before `LEVEL_SAFETY` must replay with their original result. They record no
-    // scope (the prefix whose values an error may quote).
+    // If a node fails to apply the new values, its error message may quote KV values. `scope` is
+    // the key prefix that a caller must be allowed to read in order to see that message. Older
+    // versions of Tribune did not record it, and their log entries must give the same result when
+    // replayed. So leave it unset until the cluster has upgraded to the log format `LEVEL_SAFETY`.
     let scope = if writer.tables.has_safety_rules() {
         Some(prefix.clone())
     } else {
@@ -483,8 +490,9 @@ fn begin(
         witnesses: Arc::default(),
         scope,
     };
-    // `advance` could only replace the authorship with the rollout's, which is the same here. So a
-    // throwaway copy will do.
+    // `advance` takes the author and reason of the write by `&mut`, because it may overwrite them
+    // with `rollout.by`. Here `rollout.by` equals `by`, so nothing is lost by passing a temporary
+    // clone.
     advance(writer, rollout, &mut by.clone());
     Ok(keys)
 }
@@ -502,15 +510,20 @@ fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -
     }
 
     rollout.begun.push(writer.index);
-    // `written` becomes `Some` when the step that has just begun is the one after the plan's last.
+    // The steps in `rollout.plan` only let selected nodes try the new values. They are followed by
+    // one extra step, which writes the values to the KV store. Check whether that extra step is the
+    // one that has just begun.
     let is_writing_step = rollout.written().is_some();
     if is_writing_step {
         by.clone_from(&rollout.by);
         let undo_edits = write_edits(writer, &rollout.edits);
         rollout.edits = Arc::new(undo_edits);
     }
-    // Record the nodes and services that must not disappear. Entries from before `LEVEL_SAFETY` did
-    // not, and must replay with their original result.
+    // Record which nodes have received the new KV values so far, and which services they run. If
+    // one of those nodes or services later disappears from the catalog, the new values may have
+    // broken it. Older versions of Tribune did not record this, and their log entries must give the
+    // same result when replayed. So skip it until the cluster has upgraded to the log format
+    // `LEVEL_SAFETY`.
     if writer.tables.has_safety_rules() {
         witnesses::add(writer.tables, &mut rollout);
     }
@@ -528,8 +541,11 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
     }
 
     if let Some(conflict) = rollout.conflict(&writer.tables.kv) {
-        // Avoid naming the same conflict twice. Entries from before `LEVEL_SAFETY` keep the longer
-        // text, because it is a part of the replicated state.
+        // The old values cannot be restored, because another write has changed one of the keys. If
+        // that conflict is also the `cause` of stopping, mention it only once in the error message.
+        // Older versions of Tribune mentioned it twice. The message is part of the replicated
+        // state, so keep their wording until the cluster has upgraded to the log format
+        // `LEVEL_SAFETY`.
         let error = if conflict == cause && writer.tables.has_safety_rules() {
             format!("{cause}, so it is not undone")
         } else {
@@ -539,8 +555,8 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
         return 0;
     }
 
-    // The new values are already in the KV store. At this stage, `rollout.edits` holds the old
-    // values, so writing the edits reverts the change.
+    // Restore the old values of the keys. When `rollout` wrote its new values to the KV store, it
+    // replaced `rollout.edits` with the edits that undo that write, so applying those is enough.
     let restored_keys = write_edits(writer, &rollout.edits).len();
     end(writer, rollout, Ending::Undone(cause.to_owned()));
     restored_keys
@@ -576,8 +592,9 @@ fn end(writer: &mut Writer<'_>, mut rollout: Rollout, ending: Ending) {
     rollout.critical = Arc::default();
     rollout.witnesses = Arc::default();
     put(writer, rollout);
-    // The error message that was just stored may quote KV values. Erase it if the history is turned
-    // off for one of those keys, because their old values must not be kept anywhere.
+    // `put` has just stored `rollout` with its error message, which may quote KV values. A key can
+    // be configured to keep no history, and then its old values must not be stored anywhere. Erase
+    // the message if it might quote such a key.
     errors::purge(writer.tables, None);
     evict_oldest_ended(writer.tables);
 }
@@ -600,11 +617,12 @@ fn evict_oldest_ended(tables: &mut Tables) {
     }
 }
 
-/// Stores a staged rollout, and widens its `scope` if necessary.
+/// Stores `rollout`, the state of a KV change that is delivered to the nodes in steps.
 ///
-/// The scope is the key prefix whose values might appear in the rollout's error message. A failing
-/// node can quote any key that it watches. So if the scope is `app/db/` and a node watches `app/`,
-/// the scope becomes `app/`.
+/// This also updates `rollout.scope`, the key prefix that a caller must be allowed to read in order
+/// to see the rollout's error message. That message can come from a node, and can quote any key
+/// that the node watches. So if the scope is `app/db/` and some node watches `app/`, the scope is
+/// widened to `app/`.
 fn put(writer: &mut Writer<'_>, mut rollout: Rollout) {
     if let Some(scope) = &mut rollout.scope {
         let watched_prefixes = writer
@@ -613,7 +631,9 @@ fn put(writer: &mut Writer<'_>, mut rollout: Rollout) {
             .follows
             .values()
             .flat_map(|prefixes| prefixes.iter());
-        // All candidates are prefixes of `scope`, so the one that sorts first is the shortest.
+        // Among the prefixes that nodes watch, find the shortest one with which the prefix `scope`
+        // starts. All matches are prefixes of the same string, so the shortest sorts first and
+        // `min` finds it.
         let shortest = watched_prefixes
             .filter(|prefix| scope.0.starts_with(&prefix.0))
             .min();

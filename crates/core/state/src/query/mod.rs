@@ -144,12 +144,11 @@ impl Query {
     }
 }
 
-/// The two indexes of a query's result: `answer` is reported with the result, and `change` decides
-/// when a blocking query wakes up. They differ if `answer` also advances when unrelated rows
-/// change.
+/// The two indexes that matter for a blocking query. `answer` is the index that is reported to the
+/// client, as in `Answer::index`. `change` decides when the query wakes up.
 ///
-/// `answer` equals `Answer::index`. `change` is not a part of an `Answer`, and is unrelated to
-/// `Answer::index_without_wait`.
+/// For some queries, the reported index also rises when unrelated rows change. `change` is then
+/// lower than `answer`, so that the query does not wake up needlessly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndexes {
     /// The index that is reported to the client with the query's result. The result cannot change

@@ -51,12 +51,16 @@ pub struct TypedQuery<T, Q> {
 /// A node with its services, or `None` if the node is not registered.
 pub type NodeServices = Option<(Arc<NodeRow>, Vec<Arc<ServiceRow>>)>;
 
-/// Defines one constructor for each line of the form `name(arguments) = query => Variant: Type;`,
-/// where `Variant` is the variant of the answer that contains the result.
+/// Defines functions that each build a query and know how to extract its result from the response.
 ///
-/// The header has the form `QueryType: pattern => binding;`. The pattern is matched against the
-/// answer's `Body`, and `Variant` is then looked for in the binding. So `Body::Kv(body) => body`
-/// looks inside `Body::Kv`, and `body => body` looks at the `Body` itself.
+/// Each function is declared as `name(arguments) = query => Variant: Type;`. `Variant` is the enum
+/// variant that holds the result, and `Type` is the type of the result.
+///
+/// A first line comes before those declarations. It names the query type, and says where in the
+/// response `Body` to look for each `Variant`:
+///
+/// - `Query: body => body;` means that the variants belong to `Body` itself.
+/// - `Query: Body::Kv(body) => body;` means that they belong to the enum inside `Body::Kv`.
 macro_rules! queries {
     ($query_type:ty: $body_pattern:pat => $inner_body:ident; $(
         $name:ident($($argument:ident: $argument_type:ty),*)
@@ -124,13 +128,16 @@ queries! { Query: Body::History(body) => body;
     kv_versions_after(target: KeyOrPrefix, after: Index, limit: usize, has_values: bool)
         = HistoryQuery::VersionsAfter { target, after, limit, has_values }.into()
         => HistoryBody::Versions: Vec<Version>;
-    // Whether an undo or a write of many keys would be allowed, and what the undo would change.
+    // Simulates either a bulk write of KV keys, or a reset of keys to earlier values. The result
+    // says whether the operation would be allowed. For a reset, it also lists the keys that would
+    // change.
     kv_trial(trial: DryRunRequest) = HistoryQuery::Trial(trial).into()
         => HistoryBody::Trial: Result<Vec<KeyDiff>, Refusal>;
     session_deletions(after: Index, cause: EndCause)
         = HistoryQuery::SessionDeletions { after, cause }.into()
         => HistoryBody::SessionDeletions: Vec<SessionDeletion>;
-    // The limits of each configured prefix, with the bytes that its history occupies.
+    // Lists the key prefixes that have limits on how many old KV values are kept. Each comes with
+    // its limits, and with the number of bytes that its recorded changes occupy.
     history_rules() = HistoryQuery::Rules.into() => HistoryBody::Rules: Vec<(Rule, u64)>;
 }
 
@@ -140,7 +147,8 @@ queries! { Query: Body::Push(body) => body;
         => PushBody::Rollouts: Vec<Arc<Rollout>>;
     node_steps(prefix: Key, node: NodeName) = PushQuery::Steps(prefix, node).into()
         => PushBody::Steps: NodeSteps;
-    // The number of keys under `prefix` that still have the change made at `index`.
+    // Counts the keys under `prefix` that were written or deleted at `index`, and have not been
+    // changed again since.
     intact_keys(prefix: Key, index: Index) = PushQuery::Intact(prefix, index).into()
         => PushBody::Intact: u64;
     keys_origin(prefix: Key) = PushQuery::Origin(prefix).into() => PushBody::Origin: OriginProof;

@@ -16,9 +16,12 @@ pub struct SessionRisk {
     /// node's name or id, deletes the node or one of its services or checks, or sets one of its
     /// checks to critical.
     pub sessions: Vec<SessionId>,
-    /// True if the write contains a node id that is not in the catalog yet. `sessions` may then be
-    /// incomplete. An earlier, unapplied write might give that id to another node, and this write
-    /// would then rename that node and end its sessions.
+    /// True if the write contains a node id that is not in the catalog yet. In that case, the write
+    /// may end more sessions than the field `sessions` lists.
+    ///
+    /// The reason is that other writes may be waiting ahead of this one in the Raft log. One of
+    /// them could assign the id to some node. This write would then rename that node, and renaming
+    /// a node ends its sessions.
     pub has_unknown_node_id: bool,
 }
 
@@ -95,9 +98,12 @@ impl AffectedNodes<'_> {
         }
     }
 
-    /// Adds to `self.nodes` the nodes whose sessions may end when `row` is written to the catalog,
-    /// because the write renames or replaces them. A node that only gets a new id is added too,
-    /// because a later operation in the same write could use that id to rename it.
+    /// Adds to `self.nodes` the nodes whose sessions may end when `row` is written to the catalog.
+    /// Sessions end when their node is renamed or replaced.
+    ///
+    /// A node is also added if `row` merely gives it a new id. That alone ends no session, but a
+    /// later operation of the same transaction could register the new id under another name, and
+    /// thereby rename the node.
     fn add_node_row(&mut self, row: &NodeRow) {
         if row.id.is_empty() {
             return;
@@ -105,8 +111,8 @@ impl AffectedNodes<'_> {
         match self.view.catalog().node_by_id(&row.id) {
             // The node keeps both its id and its name.
             Some(owner) if owner.node == row.node => return,
-            // The id is registered under a different name. The write renames that node, which ends
-            // its sessions.
+            // The catalog already has a node with the id `row.id`, but its name is not `row.node`.
+            // Writing `row` will rename that node, which ends its sessions.
             Some(owner) => self.add_node(&owner.node),
             None => self.has_unknown_node_id = true,
         }

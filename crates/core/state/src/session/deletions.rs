@@ -18,8 +18,9 @@ use crate::table::Queue;
 /// from the newest log entry are kept regardless. The limit can be small, because the audit log
 /// fetches the records within milliseconds.
 const BYTES_MAX: usize = 1 << 20;
-/// The estimated memory that each log entry, session, node name or key adds to the record of recent
-/// deletions. The length of a key is counted in addition.
+/// The server remembers which keys were recently deleted because their sessions ended, and must
+/// estimate how much memory that takes. The estimate counts this many bytes for each remembered log
+/// entry, session, node name and key, plus the lengths of the keys.
 const ITEM_BYTES: usize = 64;
 
 /// A session that has ended, with the keys that were deleted as a result.
@@ -137,12 +138,13 @@ impl RecentDeletions {
     }
 }
 
-/// Finds the sessions whose keys were deleted when they ended, and returns each with its keys. This
-/// relies on the event for the end of a session directly following the events for its keys.
+/// Finds the sessions in `events` whose keys were deleted when they ended, and returns each with
+/// its keys.
 ///
-/// `released` lists the keys that the session held, whether they were deleted or only unlocked.
-/// Each of them has an event. So if there are any, the event before the session's is for its last
-/// key, never an unrelated one, and tells which of the two happened.
+/// When a session ends, the keys that it holds are either all deleted or all unlocked. The
+/// session's event lists those keys in `released`, but does not say whether they were deleted.
+/// However, an `Event::Kv` for each key is emitted directly before the session's event. So if
+/// `released` is not empty, the `removed` flag of the preceding event gives the answer.
 pub(crate) fn deleted_with_sessions(events: &[Event]) -> impl Iterator<Item = (SessionId, &[Key])> {
     events.windows(2).filter_map(|pair| match pair {
         [

@@ -220,15 +220,17 @@ impl Store {
             mesh_changes,
         );
 
-        // `JournalTurned` wakes idle subscribers before the changes at their position drop out of
-        // the journal (the buffer of recent changes). Each server reaches that point at a different
-        // entry. So the event must be added after the entry's events have been hashed, or the
-        // servers' state hashes would differ.
+        // The event `JournalTurned` wakes all clients that subscribe to row changes, so that idle
+        // ones do not fall behind the server's buffer of recent changes. When it is due depends on
+        // the contents of this server's buffer, which differ between servers. Servers compare a
+        // hash of each entry's events to detect diverging states, so this event must be added only
+        // here, after that hash has been computed.
         if must_wake_subscribers {
             applied.events.push(Event::JournalTurned);
         }
-        // The journal holds old values too, so erase it with them. Its subscribers have then lost
-        // their position, and the same event wakes them.
+        // This command may have erased old KV values. `self.journal`, the buffer of recent row
+        // changes, could still reveal them, so clear it too. Clients that subscribe to changes
+        // cannot continue from the cleared buffer, so emit `JournalTurned` to wake them.
         if matches!(&entry.command, Command::History(command) if command.forgets_values()) {
             self.journal.clear(applied.index);
             applied.events.push(Event::JournalTurned);
@@ -260,7 +262,9 @@ impl Store {
         } else {
             Answers::Counted
         };
-        // This entry's changes are not recorded, so the journal would have a gap. Drop it instead.
+        // Replaying an entry does not add its row changes to `self.journal`, the buffer from which
+        // subscribers read recent changes. Empty that buffer, or subscribers could read across this
+        // entry and silently miss its changes.
         self.journal = FeedJournal::default();
         let (applied, _) = self.run(entry, answers);
         applied.events
@@ -293,7 +297,9 @@ impl Store {
         copies::track(&mut writer, &entry.command, &outcome);
         record_history(&mut writer, &entry.command, authorship);
         let Writer { events, keys, .. } = writer;
-        // Lock delays are a part of the replicated state only from `LEVEL_SAFETY` on.
+        // Record the lock delays that this entry has started. Older versions of Tribune do not keep
+        // lock delays in the replicated state. So do this only once all servers have been upgraded,
+        // and the cluster has switched to the log format `LEVEL_SAFETY`.
         if self.tables.has_safety_rules() {
             self.tables
                 .sessions
@@ -321,11 +327,12 @@ impl Store {
         self.mix_into_chain(&checksum);
     }
 
-    /// Moves past an entry without a command, such as the first entry of a new leader.
+    /// Moves past a log entry without a command, such as the first entry of a new leader.
     ///
-    /// The time between the previous command and the next one will not count towards the expiry of
-    /// stored data. Their timestamps may come from different machines, so the difference is
-    /// unreliable.
+    /// The state measures the age of its data by adding up the differences between the timestamps
+    /// of consecutive commands. This function makes it ignore the difference between the previous
+    /// command and the next one. Those two commands may have been stamped by different leaders,
+    /// whose clocks may disagree.
     pub fn skip(&mut self, at: LogIndex) {
         assert!(at > self.at, "entries are applied in order, each once");
         self.begin_journal();
@@ -340,11 +347,14 @@ impl Store {
             .begin(Index(self.at.0 + self.tables.system.index_base));
     }
 
-    /// Continues as a new cluster after the loss of most servers. Returns `None` if the indexes
-    /// would grow too large. The store may have changed by then, and must be discarded.
+    /// Prepares this state to be the start of a new cluster, after the old cluster has permanently
+    /// lost most of its servers.
     ///
     /// The log position jumps ahead by `RECOVERY_GAP`, because the lost servers may have had
     /// entries that this state lacks, and clients may have seen their indexes.
+    ///
+    /// Returns `None` if the indexes would grow too large. In that case `self` may already have
+    /// been modified, and must be discarded.
     pub fn recover(&mut self, id: uuid::Uuid) -> Option<()> {
         let system = &mut self.tables.system;
         let at = self.at.0.checked_add(RECOVERY_GAP)?;
@@ -447,15 +457,18 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
     );
     let measures_running_time = ages.is_some();
     if measures_running_time {
-        // Old KV versions must expire in index order here, because their age is measured by the
-        // cluster's running time. The history may still be sorted by date, if this entry has just
-        // upgraded the cluster or restored a backup.
+        // This cluster derives the age of an old KV value from the index at which it was changed,
+        // not from a wall-clock date. So the KV history must be sorted by index, to drop the oldest
+        // values first. It normally is already, except when this log entry has just upgraded the
+        // cluster or restored a backup.
         tables.history.order_by_index();
     }
     if tables.history.has_begun() {
         let index_and_time = (*index, tables.system.stamp_ms);
-        // Deletions are attributed to the end of a session only for these commands, and only from
-        // `LEVEL_LOCKS` on (`has_lock_rule`), so that older entries replay with the same history.
+        // The KV history can show that a key was deleted because its session ended. It does so only
+        // for the three kinds of commands below. Older versions of Tribune did not record this, and
+        // all servers must store the same history. So `has_lock_rule` enables it only once the
+        // cluster has upgraded.
         let may_end_session = matches!(
             command,
             Command::Session(_) | Command::Catalog(_) | Command::Txn(_)
@@ -489,8 +502,10 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
                 .history
                 .record(&tables.kv, index_and_time, ages, authorship, keys);
         }
-        // This is not about the history, but runs whenever the history does: it drops the parts of
-        // large writes whose sender has gone silent.
+        // A large bulk write of keys arrives in several log entries, which are buffered until the
+        // last one is there. Discard the buffered entries of any write whose sender has gone
+        // silent. This is unrelated to the KV history, except that both features exist from the
+        // same log format on.
         push::drop_abandoned(tables);
     } else if tables.system.level >= level::LEVEL_HISTORY {
         begin_history(tables, *index);

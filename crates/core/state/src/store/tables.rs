@@ -88,20 +88,22 @@ impl Tables {
             self.system.stamp_ms = wall_ms;
         } else if behind_ms > CLOCK_SKEW_MS_MAX && self.has_safety_rules() {
             self.system.stamp_ms = wall_ms;
-            // Without an `age_clock`, lock delays end at a wall-clock time. Move those times back
-            // too, or the jump would lengthen the delays. With one, they end at a running time,
-            // which never jumps back.
+            // The cluster's wall-clock time has just jumped back by `behind_ms`. If lock delays end
+            // at a wall-clock time, that would make them last longer, so move their end times back
+            // by the same amount. This is unnecessary if the cluster has an `age_clock`. Lock
+            // delays are then measured by that clock, which never goes backwards.
             if self.system.age_clock.is_none() {
                 self.sessions.lock_delays.move_back(behind_ms);
             }
         }
     }
 
-    /// Loads the clock that measures the cluster's running time from a snapshot.
+    /// Installs `clock`, which measures how long the cluster has been running. Call this while
+    /// loading a snapshot.
     ///
-    /// With this clock, the KV history must be sorted by index instead of by date. The order is
-    /// switched here, while the history is still empty, so that its records need no second sort
-    /// after loading.
+    /// A cluster with this clock derives the age of old KV values from their indexes, so its KV
+    /// history must be sorted by index instead of by date. This function switches the order while
+    /// the history is still empty, which avoids sorting the records again after they are loaded.
     pub(crate) fn load_age_clock(&mut self, clock: AgeClock) {
         self.system.age_clock = Some(clock);
         self.history.order_by_index();
@@ -152,8 +154,9 @@ impl Writer<'_> {
         self.events.append(&mut trial.events);
         self.keys.append(&mut trial.keys);
         self.global_rows.append(&mut trial.global_rows);
-        // `touched_nodes` is not merged. It only saves work, so a later change merely raises the
-        // same indexes again.
+        // There is no need to copy `trial.touched_nodes` to `self`. That set only avoids raising
+        // the blocking-query indexes of a node's services twice in one log entry, and raising them
+        // twice does no harm.
         *self.tables = tables;
         Ok(result)
     }

@@ -66,8 +66,10 @@ pub(super) fn leave(
 ) -> bool {
     let previous = left_servers.get(&raft_id).cloned();
     let is_member = servers.get(&raft_id).is_some();
-    // A pruned server that is still a member is listed below, so that the leader removes it from
-    // Raft. `remove_server` then drops it from the list.
+    // The reason `Pruned` means that the server should be forgotten entirely. If it is already out
+    // of `servers`, just delete it from `left_servers`. Otherwise, it must first be added to
+    // `left_servers` below, because that makes the leader remove it from Raft. `remove_server`
+    // deletes that entry afterwards.
     if reason == LeaveReason::Pruned && !is_member {
         let was_listed = left_servers.remove(&raft_id).is_some();
         return was_listed;

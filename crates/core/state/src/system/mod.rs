@@ -96,9 +96,10 @@ pub(crate) fn info(tables: &Tables) -> SystemInfo {
     }
 }
 
-/// Applies a command. The outcome depends on the command:
+/// Applies a command that maintains the cluster itself. The outcome depends on the command:
 ///
-/// - `ReapOldest` and `Barrier` return `Done`, and wake no query of the cluster's own data.
+/// - `ReapOldest` and `Barrier` return `Outcome::Done`. They emit no `Event::System`, so blocking
+///   queries for the cluster's servers and settings do not wake up.
 /// - `FeatureGates` returns a flag that says whether its check-and-set condition held.
 /// - All others return a flag that says whether anything has changed.
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome {
@@ -142,7 +143,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         }
         SystemCommand::FeatureGates(set) => {
             match feature_gates::set(&mut writer.tables.settings.feature_gates, set, writer.index) {
-                // The gates have changed.
+                // The cluster's feature flags were updated to the requested values.
                 Some(true) => true,
                 // The feature flags already have the requested values, which counts as success.
                 Some(false) => return Outcome::Flag(true),
@@ -170,9 +171,11 @@ fn raise_level(writer: &mut Writer<'_>, level: Level) {
     }
 }
 
-/// Removes a server from the cluster's members, and returns true if it was one. The server normally
-/// stays in `left_servers`, the list of servers that have left. The reason `Pruned` asks for the
-/// server to be forgotten, so it was listed there only until this removal.
+/// Removes a server from the cluster's members, and returns true if it was one.
+///
+/// A departing server also has an entry in `left_servers`, which normally remains so that the
+/// server is shown as having left. If the entry has the reason `Pruned`, the server should be
+/// forgotten entirely, so this function deletes the entry too.
 fn remove_server(members: &mut Members, raft_id: u64) -> bool {
     let is_pruned = members
         .left_servers

@@ -47,8 +47,11 @@ pub struct ModeRow {
 }
 
 /// Switches the cluster to the mode `wanted`, which decides whether it accepts writes. Returns true
-/// if the mode changed. As an exception, a request for `Standby` has no effect in the stricter mode
-/// `Withdrawn`.
+/// if the mode changed.
+///
+/// There is one exception. In the mode `Withdrawn`, a cluster refuses writes and also hides its
+/// servers from Consul's agents. A request for `Standby`, which only refuses writes, leaves such a
+/// cluster in `Withdrawn`.
 pub(super) fn set(row: &mut Option<ModeRow>, wanted: Mode, index: Index) -> bool {
     let current = row.map(|row| row.mode);
     let mode = wanted.after(current);

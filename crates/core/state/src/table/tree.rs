@@ -212,8 +212,10 @@ impl<T> Node<T> {
         }))
     }
 
-    /// Returns the sorted items that a search in this node compares with, and that the size limits
-    /// count: the items of a leaf or, for a branch, the first item below each child.
+    /// Returns this tree node's sorted list of items. For a leaf, these are the items that it
+    /// stores. For a branch, they are the first item of each child's subtree.
+    ///
+    /// Lookups search this list, and `NODE_ITEMS_MIN` and `NODE_ITEMS_MAX` limit its length.
     fn items(&self) -> &[T] {
         match self {
             Node::Leaf(items) => items,
@@ -283,8 +285,10 @@ impl<T: Clone> Branch<T> {
         let at = child_at(found);
         let child = self.children.get_mut(at)?;
         let old = change(child);
-        // The child's first item can change only if the key equals it (`Ok`), or precedes all items
-        // of the branch (`Err(0)`). Any other key sorts after the child's first item.
+        // `self.firsts` holds a copy of each child node's first item, and `change` may have made
+        // one copy stale. `found` is the result of searching `self.firsts` for the item that was
+        // inserted or removed. A first item can have changed only if that search found an exact
+        // match (`Ok`), or if the item sorts before all of them (`Err(0)`).
         let may_have_new_first = matches!(found, Ok(_) | Err(0));
         if child.items().len() > NODE_ITEMS_MAX {
             self.regroup(at..at + 1);

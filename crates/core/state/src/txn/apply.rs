@@ -15,8 +15,11 @@ use crate::kv::{self, KvCommand, KvRow, KvTables};
 use crate::outcome::Outcome;
 use crate::store::{Tables, Writer};
 
-/// Runs a transaction. If any of its operations fails, nothing changes. `answers` says whether the
-/// result rows are kept for a client, or only counted, as when the log is replayed.
+/// Runs a transaction. If any of its operations fails, nothing changes.
+///
+/// `answers` says whether to collect the rows that the operations return. They are not needed if no
+/// client is waiting, as when the log is replayed. The outcome then has only the number of those
+/// rows.
 pub(crate) fn apply(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
     let committed = writer.all_or_nothing(|writer| {
         let outcome = run(writer, ops, answers);
@@ -63,7 +66,9 @@ fn run(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
             outcome.errors.push((position, error.to_string()));
         }
         if results.is_too_long() {
-            // The operation that crossed the limit has failed, so the transaction is not committed.
+            // The transaction's response has exceeded its maximum size. The current operation has
+            // already failed for that reason, so nothing will be committed, and the remaining
+            // operations can be skipped.
             break;
         }
         let has_written = writer.events.len() > events_before;

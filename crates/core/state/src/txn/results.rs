@@ -77,11 +77,13 @@ impl Results {
 
     /// Adds all keys under `prefix` to the transaction's results.
     ///
-    /// If nobody waits for the answer (`Answers::Counted`), only the number and total size of the
-    /// keys are added. Both are cached, so that reading the same prefix again needs no second scan.
+    /// If no client is waiting for the response (`Answers::Counted`), the rows are not collected.
+    /// Their number and total size are still added up, because a transaction whose response is too
+    /// large must fail on every server alike. Both figures are cached, so that reading the same
+    /// prefix again needs no second scan.
     ///
     /// # Errors
-    /// Fails if the answer becomes too long, like [`Results::push`].
+    /// Fails if the response becomes too long, like [`Results::push`].
     pub fn push_tree(&mut self, kv: &KvTables, prefix: &Key) -> Result<(), OpError> {
         if self.answers == Answers::Kept {
             for row in kv.under(prefix) {

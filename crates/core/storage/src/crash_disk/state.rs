@@ -72,8 +72,12 @@ pub struct DiskFaults {
     pub planned: Option<Fault>,
 }
 
-/// A planned fault. `calls` counts down with each write or sync. `SyncFailure` and `FullDisk` can
-/// hit the call that reaches zero, whereas `PowerLoss` lets it pass and hits the next one.
+/// A disk fault that a test schedules in advance.
+///
+/// In the variants that have a field `calls`, each write or sync decrements that field, and the
+/// fault begins when it reaches zero. For example, with `calls: 3`, `SyncFailure` and `FullDisk`
+/// take effect from the third call on. `PowerLoss` begins one call later, so three calls succeed
+/// and the fourth fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// The power fails, and every later write or sync fails.
@@ -414,8 +418,9 @@ impl DiskState {
     /// Simulates that a failed write may have written some of its bytes. The file never grows.
     fn maybe_write_part(&mut self, name: &str, at: u64, bytes: &[u8]) {
         let written_len = self.rng.index_below(bytes.len() + 1);
-        // A planned fault has an exact effect, such as a read-only disk that writes nothing. So no
-        // random part is added while one is set.
+        // Decide at random whether the failed write leaves some of its bytes in the file. It never
+        // does while the test has scheduled a specific fault in `faults.planned`, because such a
+        // fault must have an exact effect. For example, a read-only disk must write nothing.
         let leaves_part = self.faults.planned.is_none() && self.rng.chance(HALF_PER_MILLE);
         if leaves_part
             && let Ok(file) = self.file_mut(name)

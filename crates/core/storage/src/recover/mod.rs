@@ -89,8 +89,9 @@ pub(crate) fn run(
         disk.remove(&segment_file::name(number))?;
         disk.sync_dir()?;
     }
-    // Sync even if no segment was deleted. That makes the removal of temporary files durable, and
-    // any names that the previous process had not synced.
+    // Sync the directory even if no log file was deleted above. This makes the removal of temporary
+    // files durable. Also, the previous process may have created or renamed a file, and then
+    // crashed before it could sync the directory.
     disk.sync_dir()?;
     repair(disk, &state, &scan, &mut recovered.report)?;
     Ok((state, recovered))
@@ -270,8 +271,10 @@ impl Scan {
         let mut offset = FRAMES_OFFSET;
         while let Some((header, entries)) = read_frame(&segment, file, bytes, offset)? {
             if is_past_end_of_log {
-                // An empty segment has ended the log, so this frame is not read. `synced_past`
-                // below reports damage if the frame proves that durable ones are missing.
+                // An earlier log file had no records, so the log ended there, and this record must
+                // not be used. If the record's header shows that data after that end had been
+                // synced, then data was lost. The call to `synced_past` below detects that, and
+                // recovery then fails.
                 break;
             }
             self.check_order(&header.meta, segment.number, file, offset)?;
@@ -346,17 +349,21 @@ impl Scan {
     fn damaged_batch(&self, synced: Position, file: &str, offset: u64) -> OpenError {
         let reason = "a later batch proves that this one was durable";
         if self.last_frame.is_none() {
-            // No frame is valid so far, so the damage is where reading has stopped.
+            // No valid record has been read at all. So report the damage at `offset` in `file`, the
+            // place where the caller failed to read one.
             corrupt(file, offset, reason)
         } else if synced.segment == self.end.segment {
-            // The lost frame directly follows the last valid one, in the same segment.
+            // The synced data ends in the same log file as the last valid record. So the damaged
+            // record is the one right after that valid record, at `self.end`.
             corrupt(
                 &segment_file::name(self.end.segment),
                 self.end.offset,
                 reason,
             )
         } else {
-            // The synced data reached into a later segment, which has no valid first frame.
+            // According to `synced`, records were written to a later log file than the one with the
+            // last valid record. None of them could be read, so report the damage at the first
+            // record of that later file.
             corrupt(&segment_file::name(synced.segment), FRAMES_OFFSET, reason)
         }
     }
@@ -383,9 +390,11 @@ impl Scan {
         if meta.number == last.number + 1 && meta.synced == self.end {
             return Ok(());
         }
-        // The record does not follow its predecessor, so the log is corrupt. If records are missing
-        // from the file that holds the predecessor, the error points to where they should begin.
-        // Otherwise it points to the current record.
+        // There is a gap between the previous record and this one, or they are out of order, so the
+        // log is corrupt. Choose the location to report. `meta.synced` says where the log ended
+        // when this record was written. If that is further on in the previous record's file,
+        // records were lost there, so report the end of the previous record. Otherwise, report this
+        // record.
         let is_gap_after_last_frame =
             meta.synced.segment == self.end.segment && meta.synced > self.end;
         let (file, offset) = if is_gap_after_last_frame {
@@ -440,8 +449,11 @@ impl Scan {
         Ok(())
     }
 
-    /// Combines the snapshot and the log. Returns the state of the log and the entries after the
-    /// snapshot. This moves `entries` and `segments` out of the scan; `repair` needs neither.
+    /// Combines the snapshot with the log records that were read from disk. Returns the state of
+    /// the log, and the entries that come after the snapshot.
+    ///
+    /// This leaves `self.entries` and `self.segments` empty. The function `repair`, which uses
+    /// `self` afterwards, needs neither field.
     fn combine(
         &mut self,
         snapshot: Option<&SnapshotMeta>,
@@ -450,8 +462,10 @@ impl Scan {
         let last_meta = self.last_frame.map(|(meta, _)| meta).unwrap_or_default();
         let snapshot_index = snapshot.map_or(0, |snapshot| snapshot.index);
         let snapshot_term = snapshot.map_or(0, |snapshot| snapshot.term);
-        // The log may lack the entries up to the last frame's `floor_index`, and has none up to
-        // `base_index`. The snapshot must contain all of those.
+        // Find the index up to which entries may be missing from the log, because the snapshot must
+        // cover them. The first entry that was read comes right after `self.base_index`. In
+        // addition, the newest log record says in `floor_index` up to which index compaction may
+        // have deleted entries. Use the higher of the two.
         let log_start_index = self.base_index.unwrap_or(0).max(last_meta.floor_index);
         if snapshot_index < log_start_index {
             let damaged = report.damaged_snapshots.clone();
@@ -590,9 +604,10 @@ fn read_frame(
 /// crash interrupted. `end` is where the valid records end, and the search starts at the offset
 /// `from`.
 ///
-/// Each record's header says how far the log had been synced when the record was written. If a
-/// header names a position past `end`, that position is returned. The data after the header does
-/// not need to be intact.
+/// Each record's header says up to which position the log had been synced when the record was
+/// written. If a later header gives a position beyond `end`, the invalid record had been synced
+/// completely, so it must have been damaged afterwards. This function then returns that position.
+/// Only the header needs to be intact, not the data after it.
 fn synced_past(segment: &Segment, bytes: &[u8], from: u64, end: Position) -> Option<Position> {
     let stop = to_usize(non_zero_end(bytes, from));
     for offset in (to_usize(from)..stop).step_by(FRAME_ALIGN_BYTES) {

@@ -24,9 +24,10 @@ pub struct Wal<D: Disk> {
     pub(crate) disk: D,
     options: WalOptions,
     state: LogState,
-    /// The file that reserves disk space. It `is_due` until its creation is first tried. Space is
-    /// low from when a full disk forces its release, or prevents its creation, until it is
-    /// restored.
+    /// Manages a dummy file that reserves disk space. When the disk is full, the log deletes that
+    /// file, so that it can still write a few more entries. Disk space is reported as low from then
+    /// on, until the file has been created again. It is also reported as low if the disk has no
+    /// room to create the file in the first place.
     ballast: Ballast,
     /// The reason for the fatal error, if one has occurred.
     fatal: Option<String>,
@@ -362,8 +363,9 @@ impl<D: Disk> Wal<D> {
             return result;
         }
 
-        // Keep the reserved emergency space if freeing it would not make enough room for this
-        // frame.
+        // The disk is full. The log can gain space by deleting its `ballast`, a dummy file that it
+        // keeps for this purpose. Do not delete the file if the record to write is so large that it
+        // still would not fit.
         if segments::segment_bytes(frame_bytes) > self.options.ballast_bytes {
             return result;
         }
@@ -443,10 +445,13 @@ impl<D: Disk> Wal<D> {
         let state = &mut self.state;
         let first_index = new.entries.first().map(|entry| entry.index);
         let last_entry_index = new.entries.last().map(|entry| entry.index);
-        // `supersede` notes that the stored entries from an index on are obsolete, so that they do
-        // not keep their segments from being deleted.
+        // The new record may replace entries that are already in the log. In that case, call
+        // `supersede` with the index of the first replaced entry. Otherwise, the replaced entries
+        // would still count as needed, and compaction could not delete the log files that contain
+        // them.
         if new.is_reset() {
-            // The log restarts after a snapshot, which ends at `floor_index`.
+            // This record discards the whole log in favour of a snapshot that ends at
+            // `new.floor_index`. So mark all stored entries as obsolete, from index 1 on.
             let first_index_of_log = 1;
             state.segments.supersede(first_index_of_log);
             state.floor_index = new.floor_index;

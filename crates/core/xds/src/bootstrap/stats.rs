@@ -12,14 +12,16 @@ use super::envoy_file::{
 };
 use super::{BootstrapError, ProxyOptions, embedded, link, listen_address};
 
-/// A template for the regular expressions that extract labels from the name of a cluster's metric.
-/// `<LABEL:` opens the group with the value of a label, and `>` closes it.
+/// A template for the regular expressions that extract labels from the name of an Envoy cluster's
+/// metric. `<LABEL:` opens the group with the value of a label, and `>` closes it.
 ///
-/// For example, the metric `cluster.v1.db.default.dc1.internal.abc.consul.upstream_rq` has:
+/// For example, the metric `cluster.v1.db.default.dc1.internal.abc.consul.upstream_rq` gets these
+/// labels:
 ///
-/// - `service_subset` v1, `service` db, `namespace` default and `datacenter` dc1;
-/// - `routing_type` internal and `trust_domain` abc;
-/// - `target`, from v1 to dc1, and `full_target`, from v1 to abc.
+/// - `service_subset` is `v1`, `service` is `db`, and `namespace` is `default`.
+/// - `datacenter` is `dc1`, `routing_type` is `internal`, and `trust_domain` is `abc`.
+/// - `target` is `v1.db.default.dc1`.
+/// - `full_target` is `v1.db.default.dc1.internal.abc`.
 const CLUSTER_TEMPLATE: &str = concat!(
     r"^cluster\.(<full_target:(?:<custom_hash:[^.]+>~)?<target:(?:<service_subset:[^.~]+>\.)?",
     r"<service:[^.~]+>\.<namespace:default>\.<datacenter:[^.]+>>",

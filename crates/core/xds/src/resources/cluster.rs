@@ -120,8 +120,9 @@ pub(super) fn for_grpc(name: &str, target: &Target, endpoints: &Endpoints) -> Cl
     cluster.circuit_breakers = Some(CircuitBreakers {
         thresholds: vec![unlimited],
     });
-    // gRPC resolves a host name only in a `LogicalDns` cluster, which holds exactly one. So
-    // instances with IP addresses are preferred. Envoy, in contrast, accepts any mix of the two.
+    // gRPC resolves host names only in a cluster of type `LogicalDns`, and such a cluster can have
+    // just one endpoint. So use that type only if no instance has an IP address, and then include
+    // only the first instance.
     let has_only_host_names = !endpoints.is_empty() && !endpoints.hosts().any(is_ip);
     if has_only_host_names {
         embed_instances(

@@ -56,8 +56,9 @@ pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapsho
     snapshot.add(name, cluster.into());
 
     endpoints.drop_host_names();
-    // The list may be empty only because it has not loaded yet, or because agents are restarting.
-    // Mark it as a placeholder then, so that a reconnecting client keeps its old endpoints.
+    // `endpoints` may be empty only because the service's instances have not been loaded yet, or
+    // because their agents are restarting. In that case, set `is_placeholder` on the resource. It
+    // is then not sent to a client that has reconnected and still has endpoints from before.
     let is_placeholder = endpoints.is_empty() && pools.iter().copied().any(Pool::is_doubtful);
     let mut assignment = endpoints.assignment(name);
     if client.is_grpc && primary.balancing.uses_hash() {

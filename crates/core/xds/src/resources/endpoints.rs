@@ -37,7 +37,8 @@ struct Rank {
     /// its agent may only be restarting.
     is_agent_away: bool,
     /// 0 for an instance of the requested service, 1 for an instance of its first failover
-    /// destination, and so on. It is always 0 for a proxy, whose clusters have one pool each.
+    /// destination, and so on. For a sidecar or gateway this is always 0, because such a proxy gets
+    /// a separate Envoy cluster for each failover destination.
     failover: usize,
     is_drained: bool,
     has_no_weight: bool,
@@ -67,9 +68,13 @@ impl Endpoints {
     pub fn of_proxy(pool: Option<&Pool>) -> Endpoints {
         let no_zone = "";
         let mut endpoints = Endpoints::of_direct(pool.as_slice(), no_zone);
-        // A proxy has a separate cluster for each failover target, and ranks count only within a
-        // cluster. So only the degraded status can send its traffic to another target. The order
-        // stays valid, because `is_agent_away` is the same for all instances of a pool.
+        // Some instances are still sent to Envoy although their agents are unreachable. Envoy
+        // should prefer a healthy failover destination to them. A low priority cannot achieve that,
+        // because each destination is a separate Envoy cluster, and priorities count only within
+        // one cluster. So mark these instances as degraded.
+        //
+        // The list needs no new sorting, because `is_agent_away` is the same for all instances in
+        // it.
         for (rank, _) in &mut endpoints.ranked {
             rank.is_degraded = rank.is_agent_away;
         }

@@ -16,16 +16,20 @@ const DEFAULT_CERTIFICATE_LIFE: Duration = Duration::from_secs(72 * 3600);
 /// normally renewed before their last tenth begins, so a connection does not outlive the
 /// certificate that it was opened with.
 const STREAM_DIVISOR: u32 = 10;
-/// An HTTP connection accepts new requests for a twentieth of a certificate's lifetime. For
-/// comparison, a single request may last for a tenth (`STREAM_DIVISOR`).
+/// Envoy checks the certificates of a mesh connection only in the TLS handshake, so it must not
+/// reuse a connection for too long. An HTTP connection accepts new requests only for the lifetime
+/// of the proxy's certificate divided by this number, which is a twentieth of that lifetime.
 const REUSE_DIVISOR: u32 = 2 * STREAM_DIVISOR;
 /// Shorter certificate lifetimes are rounded up to this value. Connection timeouts are fractions of
 /// the lifetime, and Envoy rejects timeouts that are close to zero.
 const CERTIFICATE_LIFE_MIN: Duration = Duration::from_secs(1);
 
-/// The maximum durations of a proxy's connections and requests. Envoy checks a certificate only in
-/// the TLS handshake. So each duration is a fraction of the certificate's lifetime, which keeps a
-/// connection from outliving its certificate.
+/// The maximum durations of a proxy's connections and requests.
+///
+/// Envoy checks a certificate only in the TLS handshake, so a connection could stay in use after
+/// its certificate has expired. To prevent that, each duration is limited to a small fraction of
+/// the lifetime of certificates. This works because certificates are renewed well before they
+/// expire, so a new connection starts with a certificate that has enough time left.
 #[derive(Clone, Copy)]
 pub(super) struct Lifetimes {
     certificate_life: Duration,

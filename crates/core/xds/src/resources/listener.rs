@@ -75,9 +75,12 @@ impl Listeners<'_> {
         add_split: AddSplit<'_>,
     ) -> Resource {
         let mut listener = self.without_filters(name, planned);
-        // The clusters of the TCP sites. The listener is not sent until Envoy has them.
+        // Collects the Envoy clusters to which this listener forwards plain TCP connections. The
+        // listener is not sent to Envoy until Envoy has those clusters.
         let mut clusters = Vec::new();
-        // Only an ingress listener gets this chain, and such a listener has just one site.
+        // An extra filter chain for connections from trusted proxies, whose `X-Forwarded-For`
+        // headers are believed. Only an ingress gateway's listener gets one. Such a listener has a
+        // single element in `planned.sites`, so the loop below sets this variable at most once.
         let mut trusted_chain = None;
         for site in &planned.sites {
             let is_inbound = planned.role == Role::Inbound;
@@ -299,8 +302,10 @@ impl Listeners<'_> {
         if role != Role::Upstream {
             route::remove_claimed_identities(&mut table);
         }
-        // An ingress gateway takes requests from outside the mesh. Unless it merges slashes, a
-        // request for `//admin` would slip past the route for `/admin`.
+        // An ingress gateway takes requests from outside the mesh. If Envoy does not merge repeated
+        // slashes, a request for `//admin` does not match the route for `/admin`, although the
+        // application may treat both paths alike. In that case, add routes that refuse such
+        // requests.
         if role.is_ingress() && !self.merges_slashes() {
             route::refuse_hidden_routes(&mut table);
         }
@@ -464,9 +469,12 @@ fn filter(name: &str, typed_config: Any) -> Filter {
     })
 }
 
-/// Returns true if the listener belongs to a terminating gateway. Its role is `Inbound`, like a
-/// sidecar's, so it is recognised by having an SNI name for every service behind it. A listener
-/// without services counts too, as for a gateway to which none is linked yet.
+/// Returns true if the listener belongs to a terminating gateway.
+///
+/// The listener's role does not show this, because it is `Inbound` for sidecars too. But a
+/// terminating gateway tells its services apart by SNI, so each of them has a `server_name`. The
+/// result is also true for a listener with no services at all, as on a gateway to which no service
+/// is linked yet.
 fn is_terminating(listener: &Listener) -> bool {
     listener
         .sites
@@ -474,20 +482,25 @@ fn is_terminating(listener: &Listener) -> bool {
         .all(|site| !site.server_name.is_empty())
 }
 
-/// Returns the name prefixes of the Envoy listeners that `plan` describes completely.
+/// Returns the name prefixes of the Envoy listeners that may be removed if `plan` does not contain
+/// them.
 ///
-/// When the agent can compute only a part of a proxy's configuration, Envoy keeps the listeners
-/// that are missing from it. Listeners with these prefixes are the exception, and are removed. The
-/// prefix of inbound listeners is always included, because one that stayed open on an old port
-/// would never receive new intentions that deny a caller.
+/// Sometimes the agent can compute only a part of a proxy's configuration (`plan`). Envoy then
+/// normally keeps all its old listeners, because a listener that is missing from `plan` may still
+/// be wanted. That is not so for listeners whose names start with one of the returned prefixes.
+///
+/// The prefix of inbound listeners is always included. Otherwise, an inbound listener could stay
+/// open on an old port, and would never receive new intentions that deny a caller.
 pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     let labels = plan.listeners.iter().map(label).chain([INBOUND.to_owned()]);
     let mut prefixes: Vec<_> = labels.map(|label| label + ":").collect();
     if plan.is_draining {
-        // The proxy was deregistered, so more listeners must be removed. A proxy with a service
-        // identity loses the listeners for its exposed HTTP paths, but keeps those for its
-        // upstreams. That covers every sidecar and ingress gateway, and a terminating gateway with
-        // a linked service. Any other proxy loses all listeners, as the empty prefix matches all.
+        // The proxy was deregistered, so add a prefix for the listeners that it must close.
+        //
+        // If the proxy has a service identity, it closes the listeners for its exposed HTTP paths,
+        // but keeps those for its upstreams. Sidecars and ingress gateways always have an identity,
+        // and a terminating gateway has one if a service is linked to it. A proxy without an
+        // identity closes all listeners, so add the empty string, with which every name starts.
         prefixes.push(if plan.identities.is_empty() {
             String::new()
         } else {

@@ -21,8 +21,10 @@ pub fn of_proxy(inputs: &Inputs) -> Snapshot {
         return Snapshot::loading();
     };
     let mut snapshot = Snapshot::default();
-    // A partial plan has only the inbound listeners, so Envoy must keep its other resources. A
-    // listener that the plan lacks is removed only if its name has one of `listener_prefixes`.
+    // The agent may have computed only a part of the proxy's configuration, such as the inbound
+    // listeners. Envoy must then keep the other resources that it already has. The exception is old
+    // listeners whose names start with one of `listener_prefixes`, which Envoy is told to remove if
+    // `plan` lacks them.
     if plan.is_partial {
         snapshot.is_partial = true;
         snapshot.listener_prefixes = listener::replaced_by(plan);
@@ -126,8 +128,9 @@ impl Clusters<'_> {
         } else {
             Endpoints::of_proxy(pool)
         };
-        // Mutual TLS needs a certificate of the proxy's own, named by its first identity. In all
-        // other cases, TLS is used only if the target has a CA file.
+        // Use mutual TLS if the target is in the mesh and the proxy has a certificate to present.
+        // The proxy gets a certificate for each service in `plan.identities`, and uses the first.
+        // Otherwise, use ordinary TLS if a CA file is configured for the target, and no TLS if not.
         let transport_socket = match (target.source.kind, self.plan.identities.first()) {
             (SourceKind::Mesh | SourceKind::PreparedQuery, Some(caller)) => {
                 let service = pool.map_or(&target.source.name, |pool| &pool.service);
@@ -135,11 +138,14 @@ impl Clusters<'_> {
             }
             _ => tls::to_outside(target),
         };
-        // The list of instances may not have loaded yet, or may be empty only because agents are
-        // restarting. Mark the resources as placeholders then, so that a reconnecting Envoy keeps
-        // its old ones.
+        // The target's list of instances may not have loaded yet, or may be empty only because
+        // agents are restarting. In that case, set `is_placeholder` on the cluster and its
+        // endpoints. They are then not sent to an Envoy that has reconnected and still has working
+        // versions from before.
         let is_placeholder = !is_local && pool.is_none_or(Pool::is_doubtful);
-        // The limit keeps a connection from outliving its certificate, so a plain one needs none.
+        // Limit how long Envoy reuses a TLS connection for new requests, so that the connection
+        // does not outlive the certificate with which it was opened. Connections without TLS need
+        // no limit.
         let reuse_time = transport_socket
             .is_some()
             .then(|| self.lifetimes.for_new_requests());
@@ -155,7 +161,9 @@ impl Clusters<'_> {
                 ..plain
             };
             tls::verify_host_names(&mut cluster, target);
-            // These clusters carry the proxy's inbound calls, which its listener already limits.
+            // A cluster outside the mesh receives the calls that have come in to this proxy. The
+            // inbound listener already enforces `MaxInboundConnections` for those calls, so disable
+            // Envoy's default circuit breakers on the cluster.
             if is_outside_mesh {
                 cluster.circuit_breakers = Some(cluster::without_limits());
             }

@@ -122,7 +122,9 @@ fn allowed_requests(rule: &Rule, is_http: bool) -> Option<Principal> {
         .map(Run::of)
         .collect();
     if rule.allows {
-        // The requests that match no permission are allowed.
+        // `rule` is an intention, and its `permissions` allow or deny particular HTTP requests. Its
+        // default for all other requests is to allow them, so add a last entry that allows
+        // everything.
         runs.push(Run::Allow(None));
     }
     let alternatives = allowed(&runs, guards);
@@ -132,15 +134,20 @@ fn allowed_requests(rule: &Rule, is_http: bool) -> Option<Principal> {
     Some(any(alternatives))
 }
 
-/// Returns the matchers that keep a caller from evading `permissions` with an unusual spelling of
-/// the path. They apply to every request, whereas `request_matcher` hardens a single permission.
-/// `conditions` holds the condition of each permission.
+/// Returns extra Envoy matchers that every HTTP request must satisfy to be allowed by an intention.
+/// They reject unusual spellings of the path, such as `/public/..;/admin`, with which a caller
+/// could get around the intention's `permissions`.
+///
+/// `conditions` has one element for each of `permissions`, and says which requests that permission
+/// applies to.
 fn path_guards(
     permissions: &[entry::Permission],
     conditions: &[RequestCondition],
 ) -> Vec<Principal> {
     let mut guards = Vec::new();
-    // Every request has a path, so `Present` is the test of a permission that names none.
+    // Check whether any of the intention's permissions restricts the request path. A permission
+    // that says nothing about the path has the test `TextTest::Present`, which every request
+    // passes.
     let tests_path = conditions
         .iter()
         .any(|condition| condition.path.test != TextTest::Present);
@@ -190,9 +197,11 @@ impl Run {
 /// For example, the runs "deny A, allow B, deny C, allow D" give the two matchers "not A and B" and
 /// "not A and not C and D".
 fn allowed(runs: &[Run], mut required: Vec<Principal>) -> Vec<Principal> {
-    // The matcher for each allowing run must repeat all earlier denying runs, so the output grows
-    // quadratically. To avoid that, split a long list in halves. A request is allowed if the first
-    // half allows it, or if the first half does not deny it and the second half allows it.
+    // `runs` is an ordered list of allow and deny rules, in which the first match wins. Envoy's
+    // matchers are unordered, so each allow rule must repeat all deny rules before it, and the
+    // output grows quadratically. To avoid that, split a long list in halves. A request is allowed
+    // if the first half allows it, or if the first half does not deny it and the second half allows
+    // it.
     if runs.len() > FLAT_RUNS_MAX {
         let (first, second) = runs.split_at(runs.len() / 2);
         let mut second_half: Vec<Principal> = first
@@ -216,7 +225,8 @@ fn allowed(runs: &[Run], mut required: Vec<Principal>) -> Vec<Principal> {
         match run {
             Run::Deny(matches) => required.push(not(matches.clone())),
             Run::Allow(matches) => {
-                // `matches.as_slice()` is empty for a run that allows all requests.
+                // Allow the requests that satisfy everything in `required`, and also `matches`. If
+                // `matches` is `None`, this rule applies to all requests, and its slice is empty.
                 alternatives.push(all([&required, matches.as_slice()].concat()))
             }
         }
@@ -255,8 +265,11 @@ fn request_matcher(condition: &RequestCondition, denies: bool) -> Principal {
     all(conditions)
 }
 
-/// True if `test` is a regular expression that does not end in `.*` or `.+`. Closing anchors,
-/// parentheses and `?` are ignored, so `/api(/.*)?$` also accepts any end.
+/// Returns true if `test` is a regular expression that restricts how a path may end, such as
+/// `/[^/]+[.]css`.
+///
+/// An expression counts as unrestricted if it ends in `.*` or `.+`, after any trailing `$`, `)` and
+/// `?` are removed. So the result is false for `/api(/.*)?$`.
 fn constrains_suffix(test: &TextTest) -> bool {
     let TextTest::Regex(pattern) = test else {
         return false;

@@ -207,8 +207,9 @@ fn action(route: &plan::Route, targets: &[&Target], clusters: Vec<ClusterWeight>
         .iter()
         .map(|target| &target.balancing.hash_policies)
         .find(|policies| !policies.is_empty());
-    // A fixed address is always that of the application behind a sidecar. It is the only instance,
-    // so its route gets no retries.
+    // Check whether the route leads to the local application behind a sidecar, which is the only
+    // kind of target with `SourceKind::Address`. Such a route gets no retries, because there is no
+    // other instance to try.
     let is_local_application = targets
         .iter()
         .all(|target| target.source.kind == SourceKind::Address);
@@ -248,7 +249,9 @@ fn retry_policy(route: &plan::Route) -> RetryPolicy {
     });
     RetryPolicy {
         retry_on: conditions.join(","),
-        // `SAFE_RETRIES` need one retry even if the route asks for none.
+        // Allow at least one retry, even if the route is configured with none. Failures in which no
+        // instance has seen the request, such as a failed connection attempt, should always be
+        // retried.
         num_retries: count(route.retries.clamp(1, RETRIES_MAX)),
         retry_host_predicate: vec![previous_hosts],
         host_selection_retry_max_attempts: HOST_DRAWS_MAX,
@@ -280,7 +283,9 @@ fn hash_policy(policy: &entry::HashPolicy) -> HashPolicy {
                 path: cookie.path
             }));
         }
-        // Validation accepts a policy without a known field only if it sets `SourceIP`.
+        // This load-balancing hash policy names no header, query parameter or cookie to hash.
+        // Validation allows that only if the policy sets `SourceIP`, so hash the client's IP
+        // address.
         None => built.connection_properties = Some(HashSource { source_ip: true }),
     }
     built

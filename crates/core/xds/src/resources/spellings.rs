@@ -86,8 +86,10 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
         .map_or(escape(&path.exact) + &escape(&path.prefix), |pattern| {
             pattern.regex.clone()
         });
-    // The two hex digits after a `%` match in either case. Atoms arrive from left to right, so this
-    // counts how many of those digits are still to come.
+    // In a percent escape such as `%2F`, the two hex digits should match in both upper and lower
+    // case. The closure below is called for each character or character class of the pattern, from
+    // left to right. This variable counts how many hex digits are still expected after the last
+    // `%`.
     let mut digits_left = 0_u8;
     let pattern = rewritten(&original, &mut |atom| {
         let is_hex_digit = digits_left > 0;
@@ -102,7 +104,9 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
             _ => with_escapes(atom),
         }
     });
-    // Anything may follow a prefix. Only parameters may follow an exact path or a pattern.
+    // Choose what may come after the matched part of the request path. If the original matcher
+    // tests for a prefix, anything may follow. If it is an exact path or a regular expression, only
+    // path parameters such as `;v=1` may follow.
     let ending = if path.prefix.is_empty() {
         PARAMETERS
     } else {
@@ -114,7 +118,9 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
 /// Widens a header matcher so that it matches any one value of a repeated header. Envoy joins those
 /// values with commas before it matches them.
 pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
-    // Widening the pattern of an inverted matcher would make it deny fewer requests.
+    // This function makes the header test of a deny rule match more values, so that callers cannot
+    // evade the rule. An inverted test denies the requests that do not match, so the same change
+    // would let more requests through. Leave an inverted test as it is.
     if header.invert_match {
         return header;
     }
@@ -125,8 +131,8 @@ pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
         // Keep every atom as it is. This only removes the anchors.
         Some(pattern) => rewritten(&pattern.regex, &mut str::to_owned),
         None if !matcher.exact.is_empty() => escape(&matcher.exact),
-        // Envoy joins the values of a repeated header with commas. A `contains` matcher already
-        // searches all of them, so it needs no change.
+        // A test for a substring already finds a match in any value of a repeated header, because
+        // Envoy joins all the values into one string. So return this matcher as it is.
         None if !matcher.contains.is_empty() => return header,
         None => format!(
             "{}{ANYTHING}{}",
@@ -134,14 +140,15 @@ pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
             escape(&matcher.suffix)
         ),
     };
-    // A denied method is denied in any case, as in Tribune's own proxy: `delete` must not evade a
-    // rule for `DELETE`.
+    // Match HTTP methods case-insensitively, as Tribune's built-in proxy does. Otherwise, a caller
+    // could send `delete` to evade a rule that denies `DELETE`.
     let flags = if matcher.ignore_case || header.name == ":method" {
         "i"
     } else {
         ""
     };
-    // The value may have other values before and after it, separated by commas.
+    // If a header occurs several times, Envoy joins its values with commas. Build a pattern that
+    // matches if any one of those values matches `value`.
     let pattern = format!("(?:{ANYTHING},)?(?{flags}:{value})(?:,{ANYTHING})?");
     HeaderMatcher {
         string_match: Some(regex(pattern)),
@@ -172,11 +179,11 @@ fn with_escapes(atom: &str) -> String {
     }
 }
 
-/// Rewrites a regular expression by passing each character and class through `replace`. Anchors are
-/// removed, because the result becomes part of a longer expression.
+/// Rewrites a regular expression by passing each character and character class through `replace`.
+/// Anchors are removed, because the result becomes part of a longer expression.
 ///
-/// A pattern that cannot be parsed is returned unchanged, so it covers no further spellings. An
-/// intention with an invalid pattern never gets here, because it allows no request at all.
+/// If `pattern` cannot be parsed, it is returned unchanged. That should not happen, because the
+/// patterns come from intentions, and the callers skip an intention that has an invalid pattern.
 fn rewritten(pattern: &str, replace: &mut dyn FnMut(&str) -> String) -> String {
     let Ok(tree) = ast::parse::Parser::new().parse(pattern) else {
         return pattern.to_owned();

@@ -62,8 +62,10 @@ pub(super) fn add_file_secrets(target: &Target, snapshot: &mut Snapshot) {
     let respelled_secrets = file_secrets(target, &with_dot_segment);
     for (secret, respelled_secret) in secrets.zip(respelled_secrets) {
         let mut resource = Resource::from(secret.packed());
-        // `Subscription::next_spelling` picks the form to send. Both have the same version, so a
-        // client that holds either form counts as up to date.
+        // Attach a second copy of the secret, whose file paths are spelled differently. It is sent
+        // when the secret has to be sent again, to force Envoy to read the files once more. Give
+        // the copy the same version as the original, so that Envoy counts as up to date with either
+        // one.
         let respelled = Resource {
             version: resource.version.clone(),
             ..Resource::from(respelled_secret.packed())
@@ -177,7 +179,8 @@ pub(super) fn to_mesh(
     let mut context = context_with_leaf(caller, target.needs_tls13);
     let expected_server = identity(trust_domain, datacenter, Some(service));
     context.combined_validation_context = Some(mesh_validation(expected_server));
-    // The server name of a target in the mesh ends in a dot.
+    // Build the SNI name by appending the trust domain. No separator is needed, because
+    // `target.server_name` already ends in a dot for a service in the mesh.
     let server_name = format!("{}{trust_domain}", target.server_name).to_lowercase();
     let sni = if is_valid_sni(&server_name) {
         server_name.as_str()

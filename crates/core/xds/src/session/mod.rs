@@ -60,9 +60,12 @@ pub enum Reaction {
 /// The new or changed resources of one type that can be sent now.
 struct DueResources {
     resources: Resources,
-    /// False if some resources were held back, because the client does not yet have the Envoy
-    /// clusters that they refer to. This matters only for listeners and clusters, where it delays
-    /// removals and an empty first response.
+    /// False if some resources cannot be sent yet, because the client does not have the Envoy
+    /// clusters that they refer to.
+    ///
+    /// While this is false, the client is not told to remove any listeners or clusters. Nor does
+    /// its first request for listeners or clusters get an empty response. The flag has no effect
+    /// for other resource types.
     is_all_sendable: bool,
 }
 
@@ -300,7 +303,9 @@ impl Session {
             Clusters => {
                 may_remove_clusters && self.unused_clusters.get(name).is_some_and(|at| *at <= now)
             }
-            // No listener is removed while another one is held back.
+            // A new listener is not sent until Envoy has the clusters that it uses. While any
+            // listener is waiting for that, `is_all_sendable` is false, and no old listener is
+            // removed, because the waiting one may be its replacement.
             Listeners if snapshot.is_partial => {
                 is_all_sendable && is_deleted_listener(name, snapshot)
             }
@@ -378,8 +383,10 @@ impl Session {
         let mut due = Resources::new();
         let mut is_all_sendable = true;
         for (name, resource) in subscription.lacking(snapshot.of(kind)) {
-            // A preview repeats the routes that this stream has sent, with dummy routes added for
-            // the new clusters. It is impossible if no routes were sent on this stream.
+            // Some gRPC clients fail calls if they get routes before they have loaded the routes'
+            // clusters. Such a client is first sent a preview: its current routes, plus dummy
+            // routes that make it load the new clusters. That requires knowing its current routes,
+            // so check whether any were sent on this stream.
             let is_new = subscription
                 .held
                 .get(name)
@@ -387,7 +394,9 @@ impl Session {
             let may_skip_preview = is_new || !self.needs_preview;
             let is_sent_ahead = is_grpc_route && may_skip_preview;
             if cannot_wait || is_sent_ahead || self.has_clusters_of(resource, snapshot) {
-                // `next_spelling` changes only a TLS secret that is sent a second time.
+                // Normally `next_spelling` returns `resource` itself. For a TLS secret that is
+                // being sent again, it returns a copy whose file paths are written differently,
+                // which forces Envoy to read the files again.
                 due.insert(name.clone(), subscription.next_spelling(name, resource));
             } else if is_grpc_route {
                 // The new routes use clusters that the gRPC client has not loaded, so calls would
@@ -460,7 +469,9 @@ impl Session {
     /// Returns true if the client has everything that it needs to send traffic to a cluster.
     fn is_ready(&self, cluster: &str, snapshot: &Snapshot) -> bool {
         let Some(clusters) = self.subscriptions.get(&Clusters) else {
-            // The client has not asked for any cluster, so there is none to wait for.
+            // The client has not subscribed to clusters at all, so it will never acknowledge this
+            // one. Treat the cluster as ready, or the resources that refer to it would never be
+            // sent.
             return true;
         };
         let has_answered = |kind| {
@@ -469,8 +480,10 @@ impl Session {
         };
         let is_rejected = clusters.has_rejected(cluster);
         let Some(resource) = snapshot.of(Clusters).get(cluster) else {
-            // Once loading is over, a missing cluster will not arrive. It is then enough that the
-            // client has asked for the cluster.
+            // The configuration for this client has no cluster with this name. If the agent is
+            // still loading that configuration, the cluster may yet appear, so it is not ready.
+            // Otherwise it never will appear, and it counts as ready as soon as the client has
+            // subscribed to it.
             return !snapshot.is_loading && clusters.wants(cluster);
         };
 
@@ -484,8 +497,10 @@ impl Session {
             .of(Endpoints)
             .get(cluster)
             .map(|resource| &resource.version);
-        // A placeholder with the current version has the same content as the real endpoints, so
-        // nothing more will be sent.
+        // The client must have acknowledged or rejected this cluster's endpoints. If it was only
+        // sent a temporary, empty list (`placeholder`), it must also get the real list. The
+        // exception is a real list with the same version, and thus the same content, because that
+        // list will never be sent.
         let has_endpoints = has_answered(Endpoints)
             && placeholder.is_none_or(|placeholder| current_version == Some(&placeholder.version));
         let awaits_endpoints = resource.needs_endpoints && !has_endpoints && !is_rejected;

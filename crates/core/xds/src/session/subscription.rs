@@ -25,7 +25,8 @@ pub(super) struct Subscription {
     pub names: BTreeSet<String>,
     /// The resources that the client has or was sent, by name.
     pub held: SortedMap<String, Held>,
-    /// The nonce of the last response. `Session::receive` clears it when the client reacts.
+    /// The nonce of the last response, while the client has neither accepted (ACK) nor rejected
+    /// (NACK) that response. Otherwise `None`.
     pub unanswered: Option<String>,
     /// The error message from the client's last rejection (NACK). It is cleared once no resource of
     /// this type is rejected or waiting for an ACK.
@@ -33,9 +34,12 @@ pub(super) struct Subscription {
     pub has_responded: bool,
     /// The names of the resources that the last response removes.
     removing: Vec<String>,
-    /// The name of a resource that the client has just rejected, and the replacement that
-    /// `Session::fallback` takes and sends next. For example, a route table is replaced by one
-    /// whose intentions use no regular expressions.
+    /// A simpler replacement for a resource that the client has just rejected, together with the
+    /// resource's name. The replacement is sent next.
+    ///
+    /// For example, Envoy may reject a route table because an intention in it has a regular
+    /// expression that Envoy cannot handle. The replacement is then the same table without those
+    /// expressions.
     pub fallback: Option<(String, Arc<Resource>)>,
 }
 
@@ -44,8 +48,9 @@ pub(super) struct Held {
     /// The version that was sent to the client, or an empty string if the resource must be sent
     /// again.
     pub version: String,
-    /// The resource that was sent. It is `None` if only the client has the content: from an earlier
-    /// stream, or because the client has rejected the resource's removal.
+    /// The resource that was sent to the client, or `None` if this server does not know the content
+    /// that the client has. That happens if the client got the resource before it reconnected. It
+    /// also happens if the client has rejected a response that told it to remove the resource.
     pub resource: Option<Arc<Resource>>,
     pub status: Delivery,
 }
@@ -129,11 +134,13 @@ impl Subscription {
                 continue;
             }
             held.status = Delivery::Accepted;
-            // An ACK does not prove that Envoy has loaded a secret. If Envoy has rejected the same
-            // bytes before, perhaps on an earlier stream, it acknowledges them without reading the
-            // secret's files. To force a real check, send the secret again with its file paths
-            // spelled differently (`respelled`). That form has no `respelled` of its own, so its
-            // ACK is final.
+            // An ACK does not prove that Envoy has loaded a TLS secret from its files. If Envoy has
+            // rejected the same bytes before, perhaps on an earlier stream, it acknowledges them
+            // without reading the files.
+            //
+            // To force a real check, send such a secret again, as the copy in `respelled`, whose
+            // file paths are written differently. This happens only once, because `respelled` is
+            // `None` in the copy.
             let is_unproven = held
                 .resource
                 .as_ref()
@@ -154,8 +161,10 @@ impl Subscription {
             .collect();
         let sent_count = sent.len();
         if sent_count == 0 {
-            // No resource is at fault, as in a response with only removals. Those stay forgotten:
-            // holding them again would repeat the same rejected response.
+            // The rejected response contained no resources, so there is nothing to mark as
+            // rejected. It may have told the client to remove some, but do not put those back into
+            // `self.held`. Otherwise the same removals would be sent, and rejected, again and
+            // again.
             return;
         }
         self.rejection = Some(reason.to_owned());
@@ -227,8 +236,9 @@ impl Subscription {
                 // loaded yet.
                 Some(Held { resource: None, .. }) if resource.is_placeholder => false,
                 Some(held) => held.version != resource.version,
-                // Only this arm needs the test, because `change_names` drops unwanted names from
-                // `held`.
+                // The client does not have this resource, so send it if the client has subscribed
+                // to its name. The arms above need no such check, because `self.held` contains only
+                // resources that the client is subscribed to.
                 None => self.wants(name),
             })
     }

@@ -34,14 +34,19 @@ pub(super) enum ValuePath<'p> {
 /// A field as Go's error messages refer to it.
 #[derive(Default)]
 struct GoField {
-    /// The name of the innermost struct that contains the field. It is empty within the types that
-    /// Consul decodes through an anonymous Go struct (`ALIASED`), because Go's messages have no
-    /// struct name there.
+    /// The name of the innermost struct that contains the field, for use in an error message.
+    ///
+    /// The message must match the one that Consul gets from Go's JSON decoder. Consul decodes the
+    /// types in `ALIASED` through an anonymous struct, so this name is empty for any field that is
+    /// nested in one of those types.
     struct_name: &'static str,
     /// The names of the fields that lead to the value, joined with dots.
     path: String,
-    /// True if `path` is not the full path to the value. Go leaves out list indexes and map keys.
-    /// For some types, it also drops the outer field names and starts the path with the word
+    /// True if `path` is too short to locate the value exactly, so that the error message should
+    /// also give the full path.
+    ///
+    /// `path` imitates Consul's error messages, which come from Go's JSON decoder. They omit list
+    /// indexes and map keys. For some types, they also replace the outer field names with the word
     /// `Alias`.
     omits_steps: bool,
 }
@@ -84,10 +89,12 @@ impl ValuePath<'_> {
         DecodeError::WrongType { found, at }
     }
 
-    /// Converts this path to the form that Go uses, which consists of field names only.
+    /// Converts this path to the form in which Consul's JSON errors name a field. That form has
+    /// only field names, so `Checks[1].Name` becomes `Checks.Name`.
     ///
-    /// For example, `Checks[1].Name` becomes `Checks.Name`. At a struct in `ALIASED`, the path
-    /// restarts: its field `Port` becomes `Alias.Port`, and there is no struct name from then on.
+    /// The structs listed in `ALIASED` are a special case. If the path leads through one of them,
+    /// the field names before that struct are replaced by the word `Alias`, as in `Alias.Port`. The
+    /// `struct_name` of the result is then empty.
     fn go_field(&self) -> GoField {
         let mut field = GoField::default();
         let mut is_inside_alias = false;

@@ -120,8 +120,9 @@ pub struct NodeKeysWithOrigin {
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeysVersion {
     pub index: u64,
-    /// The ids of the staged rollouts whose new values the node sees on top of the stored keys. A
-    /// staged rollout is a push that reaches the nodes in steps. Other pushes are never listed.
+    /// The ids of the staged rollouts whose new values the node uses in place of the values in the
+    /// KV store. A staged rollout is a write of many keys that some nodes receive early, before it
+    /// is written to the KV store.
     pub pushes: Vec<u64>,
 }
 
@@ -138,11 +139,13 @@ pub struct SyncStatus {
     /// The SHA-256 hash of the content that was last written to the files, or passed to the
     /// program.
     pub hash: String,
-    /// What could not be delivered to the files or the program. `error` gives the reason.
+    /// Says which KV values this task could not write to its files or pass to its program. The
+    /// field `error` gives the reason.
     ///
-    /// - `None`: nothing has failed, or the error is temporary.
-    /// - A version with index 0: every version would fail, for example because reading is denied.
-    /// - Any other version: the KV values of that version have failed.
+    /// - `None` means that nothing has failed, or that the error is temporary.
+    /// - A `KeysVersion` with index 0 means that the task would fail with any values, for example
+    ///   because it may not read the keys.
+    /// - Any other `KeysVersion` identifies the state of the keys with which the task has failed.
     pub failed: Option<KeysVersion>,
     pub error: String,
 }

@@ -30,9 +30,9 @@ pub struct RestoreReport {
     /// The keys that the restore of a prefix leaves alone, because sessions hold locks on them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub held: Vec<String>,
-    /// True if the user should be warned that the cluster is still in standby mode after the
-    /// restore, and so refuses writes. A request with the `standby` parameter expects that mode,
-    /// and always gets false.
+    /// True if the user should be warned that the cluster still refuses writes after the restore,
+    /// because it is in standby mode. This is always false if the restore was requested with the
+    /// `standby` parameter, because that caller already knows about the mode.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_in_standby: bool,
 }
@@ -78,8 +78,9 @@ pub struct TokenChanges {
 #[serde(default, rename_all = "PascalCase")]
 pub struct UnreportedAgent {
     pub node: String,
-    /// True if the leader has an older report of the tokens that this agent uses. The restore keeps
-    /// the tokens in that report.
+    /// This agent did not answer when it was asked, for this restore, which ACL tokens it uses. The
+    /// field is true if the leader still has a list of tokens that the agent sent on an earlier
+    /// occasion. The restore then keeps the tokens in that list.
     pub has_earlier_report: bool,
 }
 

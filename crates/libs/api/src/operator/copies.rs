@@ -81,8 +81,11 @@ pub struct Promotion {
     pub pending: Vec<String>,
 }
 
-/// A datacenter that replicates KV keys, and that may still have old values which were erased from
-/// the original datacenter's history. The response of `/v1/kv-copies/` lists these datacenters.
+/// A datacenter that may still have old values of KV keys after a request to erase them.
+///
+/// When old values are erased in one datacenter, the datacenters that replicate those keys must
+/// erase their copies too. The response of `/v1/kv-copies/` lists the ones that may not have done
+/// so yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Unreached {

@@ -84,8 +84,11 @@ pub struct ConsulServer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ModeChange {
-    /// The cluster's new mode, which decides whether it accepts writes. If the cluster is hidden
-    /// from Consul's agents (`Withdrawn`), asking for read-only mode (`Standby`) changes nothing.
+    /// The cluster's new mode, which decides whether it accepts writes.
+    ///
+    /// A request for `Standby` (refuse writes) is ignored if the cluster is in the mode `Withdrawn`
+    /// (refuse writes, and hide from Consul's agents). That cluster already refuses writes, and it
+    /// stays hidden.
     pub mode: Mode,
     /// The names of Consul's servers that the caller has stopped. All agents are immediately told
     /// that these servers are down. A change to `Serving` must list each of Consul's servers that

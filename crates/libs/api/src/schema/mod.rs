@@ -83,7 +83,9 @@ struct TypeRecorder<'w> {
     objects: &'w RefCell<BTreeMap<&'static str, Vec<Field>>>,
 }
 
-/// A struct field whose names are known, and whose type `TypeRecorder` is about to find out.
+/// One field of a struct whose schema is being recorded. serde has already listed the field's name
+/// and aliases. The field's type is not known until the struct's `Deserialize` implementation asks
+/// for its value.
 struct OpenField {
     /// The field's name and aliases.
     names: Vec<&'static str>,
@@ -234,8 +236,10 @@ impl<'de> Deserializer<'de> for TypeRecorder<'_> {
         names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        // `enter` makes an empty cell for each field. The visitor then asks for each field's value,
-        // which fills that cell with the field's type. `leave` collects the cells.
+        // Find out the types of this struct's fields. `enter` creates a list of the fields, with
+        // the types still unknown. The visitor then deserializes a dummy value for each field, and
+        // the type that it asks for is noted in that list. Finally, `leave` stores the completed
+        // list.
         let fields = self.enter(name, names);
         let read = visitor.visit_map(self.values(fields.as_deref().unwrap_or_default()))?;
         self.leave(name, fields);
@@ -245,9 +249,9 @@ impl<'de> Deserializer<'de> for TypeRecorder<'_> {
 
 /// Groups serde's flat list of field names and aliases by the field that they refer to.
 ///
-/// serde lists the names of each field in sorted order, and this function keeps that order. The
-/// name for responses is first only because it sorts first, as `SocketPath` does before
-/// `socket_path`.
+/// serde lists the names of each field in sorted order, and this function keeps that order. So a
+/// group does not necessarily start with the name under which the field is serialised. It normally
+/// does, but only because a name such as `SocketPath` sorts before an alias such as `socket_path`.
 fn by_field(names_and_aliases: &'static [&'static str]) -> Vec<Vec<&'static str>> {
     let mut fields: Vec<Vec<&str>> = Vec::new();
     for name in names_and_aliases {
