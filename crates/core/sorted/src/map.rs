@@ -101,7 +101,9 @@ impl<K, V> SortedMap<K, V> {
         // `compare` never returns `Equal`, so the search ends just after the last key for which
         // `is_low` is true.
         let (Ok(at) | Err(at)) = self.search_by(compare);
-        // A search never ends at the start of a later chunk, so offset 0 means that no key is low.
+        // The wanted entry is the one just before `at`. The search picks a chunk other than the
+        // first only if `is_low` is true for that chunk's first key. So an offset of 0 can occur
+        // only in the first chunk, and means that `is_low` is false for every key.
         let offset = at.offset.checked_sub(1)?;
         Some(self.entry_at(Position { offset, ..at }))
     }
@@ -301,7 +303,8 @@ impl<K, V> SortedMap<K, V> {
         let chunk = self.chunk_mut(*at);
         let entry = chunk.remove(at.offset);
         if chunk.is_empty() {
-            // The entry was alone, so `at.offset` is 0. `at` now names the start of the next chunk.
+            // The removed entry was the only one in its chunk, so `at.offset` is 0. Once the empty
+            // chunk is removed, `at` points to the start of the next chunk.
             self.chunks.remove(at.chunk);
         } else if at.chunk > 0 && self.should_merge_with_next(at.chunk - 1) {
             // This chunk is appended to the previous one, so its entries move behind that one's.

@@ -53,9 +53,10 @@ pub(super) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
         // Always let through a `Hello` that describes its own sender. It is needed to decide
         // whether to accept that sender's other messages.
         MessageBody::Hello(hello) if hello.server.raft_id == message.from => true,
-        // The sender has echoed this server's own `Hello`, which is a request for a fresh one. It
-        // does so when it believes that this server is in a different cluster. Always reply,
-        // because either side's information may be outdated.
+        // The sender has sent this server's own `Hello` back to it. A server does that when it
+        // believes that this server belongs to a different cluster, and wants an up-to-date `Hello`
+        // to check that. Always reply, because either server may have outdated information about
+        // the other.
         MessageBody::Hello(hello) if hello.server.raft_id == config.id => {
             if let Some(own_hello) = membership.hello() {
                 outbox.send(
@@ -66,7 +67,10 @@ pub(super) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
             false
         }
         _ if membership.is_foreign(message.from, log.view(), log.members()) => {
-            // Now and then, send this server's `Hello` and echo the sender's, to get a fresh one.
+            // The sender's last `Hello` says that it is not in this cluster, so its message is
+            // dropped. But either server may have outdated information about the other. So, from
+            // time to time, send it two messages: this server's `Hello`, and its own last `Hello`.
+            // A server that gets its own `Hello` back replies with an up-to-date one.
             if let Some(hellos) = membership.ignore(message.from, clock.now()) {
                 for hello in hellos {
                     outbox.send(message.from, MessageBody::Hello(Box::new(hello)));
@@ -113,7 +117,8 @@ pub(super) fn receive(
     ];
     let comparison = foreign_servers::compare(own_hello, &hello, cluster_sizes);
     if is_direct {
-        // Remember the sender's cluster even if it is refused, to filter its later messages.
+        // Remember which cluster the sender belongs to, even if the sender is refused below. This
+        // server needs that to recognize and drop later messages from servers of other clusters.
         replica.membership.met.meet(&hello, now);
     }
     match comparison {
@@ -122,9 +127,10 @@ pub(super) fn receive(
             refuse_other(replica, &hello, refusal, effects);
             return Ok(());
         }
-        // An operator has rebuilt the cluster without this server, which would normally make this
-        // server stop. But the old cluster still has a leader, and clients may be using it. So keep
-        // running, and refuse the server from the rebuilt cluster.
+        // The `Hello` comes from a cluster that an operator has rebuilt without this server.
+        // Normally this server would then stop, because its data is outdated. But its own cluster
+        // still has a leader, and clients may be using it. So this server keeps running, and
+        // refuses the server that the `Hello` describes.
         Comparison::Outdated(_) if has_leader => {
             refuse_other(replica, &hello, Refusal::Divided, effects);
             return Ok(());
@@ -137,7 +143,9 @@ pub(super) fn receive(
     }
     let stored_row = replica.log.view().server(id);
     let has_old_data = stored_row.is_some_and(|row| hello.server.boot_count < row.boot_count);
-    // A relayed `Hello` may date from before a restart, so its `boot_count` proves nothing.
+    // A server that reports fewer starts (`boot_count`) than the cluster has recorded runs on an
+    // old copy of its data. Refuse it only if it sent the `Hello` itself. A `Hello` that another
+    // server has forwarded may simply date from before the latest restart.
     if is_direct && has_old_data {
         refuse_other(replica, &hello, Refusal::OldData, effects);
         return Ok(());
@@ -145,8 +153,10 @@ pub(super) fn receive(
 
     let is_recorded_member =
         stored_row == Some(&hello.server) && replica.log.members().contains(id);
-    // `introduce` decides whether this process may use the Raft id. If so, `accept` keeps the
-    // `Hello` for connecting to the server and for adding it as a member.
+    // Two server processes can claim the same Raft id, for example if a data directory was copied.
+    // `introduce` decides whether the process that `hello` describes may use the id. If so,
+    // `accept` below stores `hello`, which is needed later to connect to that server and to add it
+    // as a Raft member.
     let is_accepted = replica
         .membership
         .processes
@@ -165,7 +175,8 @@ pub(super) fn receive(
     Ok(())
 }
 
-/// Records that this server refuses another one, and notifies the operator if that is news.
+/// Records that this server refuses to let the server that `hello` describes take part in its
+/// cluster. Notifies the operator, unless the same refusal was already recorded.
 fn refuse_other(
     replica: &mut ReplicaState,
     hello: &Hello,
@@ -283,7 +294,8 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     cluster::give_way(replica, &members, gossip_tag)?;
     cluster::give_up_forming(replica, &members)?;
 
-    // An obstacle is a reason why an empty server must not start a cluster now.
+    // A server that has no data yet may start a new cluster. `obstacle` is the reason, if any, why
+    // it must not do so at present.
     let obstacle = cluster::obstacle(replica, &members);
     // Do not start a cluster once a leader is known. This server then belongs to that leader's
     // cluster, even though `members` stays empty until the leader's snapshot has arrived.
@@ -295,8 +307,9 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     }
     introduce_to_known_servers(replica, &members, has_leader, now);
 
-    // This cannot wait for `role.is_leader`, which stays false until the cluster has formed. The
-    // elected server must first add the other servers.
+    // Manage the Raft members as soon as this server has won the election, without waiting for
+    // `role.is_leader`. In a new cluster, that flag stays false until all expected servers are
+    // members, and it is the code below that adds them.
     if replica.log.consensus.is_elected() && replica.log.applied_own_term() {
         autopilot::watch(replica, &members);
         change_members(replica, &members, now, effects);
@@ -316,9 +329,11 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     Ok(())
 }
 
-/// Regularly sends this server's `Hello` message to the servers that it knows, for as long as it is
-/// not a member or has no leader. For a member without a leader, this reminds empty servers that
-/// the cluster exists, so that they keep trying to join it.
+/// Regularly sends this server's `Hello` message to the servers that it knows. It does so while it
+/// is not yet a Raft member, and also while it is a member but has no leader.
+///
+/// In the second case, the message tells new servers, which have no data yet, that the cluster
+/// still exists. They then keep trying to join it.
 fn introduce_to_known_servers(
     replica: &mut ReplicaState,
     members: &Members,
@@ -493,9 +508,10 @@ fn propose_member_changes(
     // Raise the data format even if no member changes, as after an upgrade of all servers.
     autopilot::raise_level(replica, members, &added);
 
-    // Return the new servers' rows for writing only if Raft has accepted the membership change.
-    // Writing a row deletes any old server's row with the same name, address or node id, which must
-    // not happen before Raft removes that old server.
+    // The caller writes the returned records of the new servers to the replicated state. Writing
+    // such a record deletes the record of any old server with the same name, address or node id.
+    // That must not happen before Raft removes the old server. So return no records unless Raft has
+    // accepted the membership change.
     let is_proposed = !changes.is_empty() && replica.log.consensus.propose_members(&changes);
     if is_proposed { added } else { Vec::new() }
 }

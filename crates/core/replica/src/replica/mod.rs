@@ -184,9 +184,12 @@ impl Replica {
 
     /// Sets the monotonic clock and the wall clock, and reacts if either of them has jumped.
     ///
-    /// The monotonic clock has two readings. `clock.driver_now()` is the `now` that was passed to
-    /// `step`; it times the read lease. `clock.now()` leaves out suspensions of the process; it
-    /// times the timeouts, and is the `now` of all functions below.
+    /// The monotonic time is available in two forms, which differ after the process was suspended:
+    ///
+    /// - `clock.driver_now()` is the `now` that was passed to `step`, and includes the suspended
+    ///   time. It decides when the leader's read lease expires.
+    /// - `clock.now()` leaves out the suspended time. It is used for timeouts, and is the `now`
+    ///   parameter of all functions below.
     fn advance_clocks(&mut self, now: Duration, wall_ms: u64, effects: &mut Vec<Effect>) {
         let has_time_gap = self.state.clock.advance(now);
         if has_time_gap {
@@ -397,13 +400,16 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     replica.log.disk.update(now, role::disk_health(replica));
     replica.log.apply.lock_delays.expire(now);
     if replica.role.is_leader {
-        // A new cluster that shares its gossip pool with an existing cluster must go into standby
-        // (stop accepting writes). That is possible only once the cluster has upgraded its data
-        // format far enough. So check on every tick, and not just when the pool changes.
+        // If a new cluster finds an existing cluster in its gossip pool, it must stop accepting
+        // writes (go into standby), because the existing cluster holds the real data. The command
+        // for standby can be written only after the new cluster has upgraded to a log format that
+        // has it. So check on every tick, and not just when the gossip pool changes.
         cluster::stand_by_if_new(replica);
         let (leader_tasks, context) = replica.leader_context();
         leader_tasks.tick(context);
-        // The space is unchanged, but the decision to queue or fail writes also depends on time.
+        // When the leader's disk is full, writes stay queued for a limited time in case another
+        // server takes over. Set the same disk space again, so that those writes fail once that
+        // time is up.
         transfer::set_disk_space(replica, replica.disk_space());
         transfer::tick(replica, now, effects);
     }
@@ -411,8 +417,9 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
 
 /// Runs consensus and applies entries until both have nothing left to do.
 ///
-/// Proposing, applying and a change of leadership can each queue answers to writes, so
-/// `answer_writes` follows each of them. It only empties that queue.
+/// Replies to clients' writes collect in a queue, and `answer_writes` sends them. Proposing
+/// entries, applying them and a change of leadership can all add to that queue, so `answer_writes`
+/// is called after each of these.
 fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
     let now = replica.clock.now();
     snapshots::install(&mut replica.log, effects)?;
@@ -428,7 +435,8 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
     loop {
         confirm_reads(replica, now);
         let mut output = replica.log.poll(now);
-        // If this leader is handing over, its message to the successor carries the reason.
+        // If this server is transferring its leadership, add the reason for the transfer, such as a
+        // full disk, to the `TimeoutNow` message that tells the next leader to take over.
         replica.leadership.succession.explain(&mut output.messages);
         if let Some(batch) = output.append {
             effects.push(Effect::Append(batch));
@@ -467,7 +475,9 @@ fn handle_confirmation(replica: &mut ReplicaState, now: Duration, number: u64, c
     if is_lease_renewed {
         replica.role.heard_at = replica.clock.driver_now();
     } else {
-        // Reads must also see the entries with which a new leader adds itself to the catalog.
+        // A new leader writes log entries that register its own node in the catalog. Make the reads
+        // wait for those entries too. Otherwise the first reads in a new cluster could find an
+        // empty catalog.
         let must_apply_through = committed.max(role::registered_through(replica));
         // A stuck server is a follower whose disk stores no new entries.
         let is_stuck = replica.role.is_stuck();
@@ -478,9 +488,13 @@ fn handle_confirmation(replica: &mut ReplicaState, now: Duration, number: u64, c
     }
 }
 
-/// Ends a step of the replica. Starts a snapshot if one is due, makes this server's role visible to
-/// readers, and sends the queued answers and messages. The role goes first, so that a client's next
-/// read cannot miss the write that was just answered.
+/// Does the work that ends each call of `Replica::step`. Starts a snapshot if one is due, passes
+/// this server's `Role` to the threads that serve requests, and sends the queued replies and
+/// messages.
+///
+/// The `Role` must be passed on before the replies are sent. A lagging follower may confirm a write
+/// that it has not applied yet, and the `Role` then tells those threads to send reads to the
+/// leader. Otherwise the client's next read could miss its own write.
 fn finish_step(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
     let space = replica.disk_space();
     let due_snapshot = snapshots::order(&mut replica.log, now, &replica.config, space);
@@ -500,8 +514,11 @@ fn finish_step(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effe
     replica.outbox.flush(replica.config.id, process_id, effects);
 }
 
-/// Moves the leader's queued writes to the log, up to the limit on entries that are not yet
-/// durable. `leads()` also asks Raft, so it sees a lost leadership before `role.is_leader` does.
+/// On the leader, appends queued writes to the Raft log, up to the limit on entries that are not
+/// yet durable.
+///
+/// This tests `leads()` and not `role.is_leader`. That flag stays set for a moment after the
+/// leadership is lost, whereas `leads()` checks Raft's current state too.
 fn propose_queued(replica: &mut ReplicaState) {
     if replica.leadership.tasks.writes.has_queued() && replica.leads() {
         let (leader_tasks, context) = replica.leader_context();
@@ -509,8 +526,12 @@ fn propose_queued(replica: &mut ReplicaState) {
     }
 }
 
-/// Asks Raft to confirm the waiting reads and to renew the leader's read lease. The lease is timed
-/// with `driver_now`, so that a suspension of the process cannot prolong it.
+/// Asks Raft to confirm the waiting reads, and to renew the lease during which the leader may
+/// answer reads without asking other servers.
+///
+/// The lease is measured with `clock.driver_now()`, which keeps running while the process is
+/// suspended. The parameter `now` does not, so with it a leader could wake up and trust a lease
+/// that has already expired.
 fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
     let driver_now = replica.clock.driver_now();
     follow_leader(replica, now);
@@ -542,8 +563,11 @@ fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
     }
 }
 
-/// Points the unconfirmed reads and the forwarded requests at the leader that Raft knows now.
-/// `replica.role` may still name an earlier leader, because it is recomputed at the end of a step.
+/// If Raft's leader or term has changed, queues the unconfirmed reads and the forwarded requests to
+/// be sent again, this time to the new leader.
+///
+/// The leader is taken from Raft itself. `replica.role` may still name the previous one, because it
+/// is updated only at the end of `Replica::step`.
 fn follow_leader(replica: &mut ReplicaState, now: Duration) {
     let leader_and_term = (replica.log.consensus.leader(), replica.log.consensus.term());
     if (replica.role.leader, replica.role.term) != leader_and_term {

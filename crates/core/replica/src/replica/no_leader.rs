@@ -35,7 +35,8 @@ pub(super) fn publish(
     } else {
         None
     };
-    // Clients learn each new cause at once. The operator is notified only of one that has lasted.
+    // `cause` says why the cluster has no leader. Whenever it changes, pass it on at once, so that
+    // clients can be told. Notify the operator only after the same cause has lasted for a while.
     let (is_changed, is_notice_due) = replica
         .membership
         .published
@@ -151,7 +152,8 @@ fn missing_voters(replica: &ReplicaState, members: &Members) -> Option<MissingVo
             Some(row) if has_returned_empty(replica, members, row) => {
                 empty.push(row.name.to_string())
             }
-            // A voter that runs can be missing only because of its disk.
+            // This loop covers the voters that cannot take part in an election. This voter is
+            // running, so the only possible reason is that it cannot write to its disk.
             Some(row) if autopilot::is_running(replica, *id, now) => {
                 unwritable.push(row.name.to_string());
             }

@@ -30,8 +30,10 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let previous = &replica.role;
     let leadership = &replica.leadership;
     let last_index = consensus.last_index();
-    // A lease lets the leader answer reads at once. A new leader withholds it until it has added
-    // itself to the catalog, where reads expect to find it. A follower has nothing to wait for.
+    // While the leader has a read lease, the threads that serve requests answer reads without
+    // asking Raft. Hide a new leader's lease from them until it has applied the entries that
+    // register it in the catalog, because reads expect to find it there. On a follower, this value
+    // is always true.
     let may_show_lease = replica.log.apply.at() >= registered_through(replica);
     let caught_up = previous.caught_up || is_state_current(replica);
     // After winning an election, this server still has to start the work that only a leader does.
@@ -67,9 +69,10 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     replica.outbox.publish_role(role, effects);
 }
 
-/// True if this server's state is at least as new as any that clients may have seen before the
-/// server started. A leader must also have registered itself in the catalog, because reads expect
-/// to find it there.
+/// True once this server has caught up after its start, so that a read from it cannot return older
+/// data than a client has seen before that start.
+///
+/// A leader must also have registered itself in the catalog, because reads expect to find it there.
 fn is_state_current(replica: &ReplicaState) -> bool {
     let log = &replica.log;
     // After a restart, this server must apply the entries that it had on disk before it serves
@@ -102,7 +105,8 @@ pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
 pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
     let consensus = &replica.log.consensus;
     if replica.leads() {
-        // The leader's first entries end with those that add it to the catalog.
+        // Of the entries that a new leader writes when it starts, those that register it in the
+        // catalog come last. Once they are committed, all the others are too.
         return consensus.committed() < registered_through(replica);
     }
     // If the cluster has no id yet, it is new. Reads must then wait for the first log entries,
@@ -112,9 +116,10 @@ pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
 
 /// Starts or stops the work that only a leader does, and returns true if it did either.
 ///
-/// `is_idle` means that all committed entries have been applied and reported to Raft. An elected
-/// server waits for that, because until then Raft assumes a pending membership change. Such a
-/// change would keep the new leader from upgrading the cluster's data format.
+/// `is_idle` means that all committed entries have been applied and reported to Raft. A newly
+/// elected server waits for that before it starts to lead. Until then, Raft has to assume that a
+/// membership change may be under way. A new leader upgrades the cluster's data format when it
+/// starts, and cannot do so during a membership change.
 pub(super) fn update_leadership(
     replica: &mut ReplicaState,
     is_idle: bool,

@@ -160,7 +160,8 @@ pub(super) fn install(log: &mut ReplicatedLog, effects: &mut Vec<Effect>) -> Res
     let (Some(restored), Some((from, message))) = (fetched, offer) else {
         return Ok(());
     };
-    // The fetched snapshot is not needed if the log has reached its last entry in the meantime.
+    // While the snapshot was being fetched, this server's log may have caught up with the last
+    // entry that the snapshot covers. In that case, do not install the snapshot.
     if !log.consensus.has_snapshot(&message) {
         let RestoredState {
             store,
@@ -184,7 +185,9 @@ pub(super) fn install(log: &mut ReplicatedLog, effects: &mut Vec<Effect>) -> Res
         let events = vec![Event::Reset];
         effects.push(Effect::Publish(StateUpdate { view, events }));
     }
-    // Raft now has the offered entries, and acknowledges the offer so that the leader continues.
+    // `message` is the Raft message in which the leader announced its snapshot. This server has
+    // everything in that snapshot by this point, so pass the message to Raft. Raft acknowledges it,
+    // and the leader goes back to sending log entries.
     log.consensus.receive(from, message);
     Ok(())
 }

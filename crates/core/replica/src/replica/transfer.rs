@@ -73,14 +73,15 @@ pub(super) fn request(
     None
 }
 
-/// Returns how long a leadership transfer that an operator has requested may take before it counts
-/// as failed.
+/// An operator can request a leadership transfer. Returns the time after which such a transfer
+/// counts as failed.
 pub(super) fn time_max(replica: &ReplicaState) -> Duration {
     replica.clock.election_timeout() * ELECTION_TIMEOUTS_MAX
 }
 
-/// Picks a successor for a leader that must go, however slow the other disks are. This is the
-/// responsive voter with the longest log. If `to` is set, only that server is considered.
+/// Picks the next leader when this leader is leaving, or when an operator has requested a transfer.
+/// Returns the responsive voter with the longest log, and ignores the speed of its disk. If `to` is
+/// set, only that server is considered.
 fn successor(replica: &ReplicaState, to: Option<u64>) -> Option<u64> {
     let now = replica.clock.now();
     voter_with_longest_log(replica, |id| {
@@ -97,13 +98,16 @@ fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u6
     let has_space = |id| has_disk_space(replica, id);
     match reason {
         HandOver::StalledDisk => quick_successor(replica, better_ticks, |_any_server| true),
-        // The leader's disk is almost full, but can still be written. The successor needs free
-        // space and a reasonably fast disk. Its disk need not be faster than the leader's.
+        // The leader's disk is almost full, but can still be written. Look for a new leader that
+        // has free space. Its disk only has to store entries within the fixed limit
+        // `DELAY_TICKS_MAX`, and need not be faster than the current leader's.
         HandOver::FullDisk if !replica.disk_space().is_blocked() => {
             quick_successor(replica, DELAY_TICKS_MAX, has_space)
         }
-        // The leader's disk is unwritable, or too full for any entry. The successor needs free
-        // space, and must store entries several times as fast as the leader.
+        // The leader cannot store any more entries, because its disk is full or unwritable. The
+        // time that it has been waiting for its disk therefore keeps growing. Look for a new leader
+        // that has free space, and that stores an entry in a fraction of that time
+        // (`better_ticks`).
         _ => quick_successor(replica, better_ticks, has_space),
     }
 }
@@ -144,13 +148,16 @@ fn voter_with_longest_log(replica: &ReplicaState, is_allowed: impl Fn(u64) -> bo
 /// is about to take over the leadership, they are queued for a short time instead.
 pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
     let now = replica.clock.now();
-    // The test is optimistic: `tick` also demands a better disk of the successor. If there is none,
-    // writes wait in vain for `TAKEOVER_MAX`, once per term.
+    // Guess whether another server is about to take over the leadership. The guess can be wrong,
+    // because it ignores that server's disk, whereas `tick` transfers the leadership only to a
+    // server with a better disk. If no transfer follows, writes wait for `TAKEOVER_MAX` and then
+    // fail. That happens at most once per term.
     let expects_takeover = replica.role.is_leader
         && space != DiskSpace::Ample
         && hand_over_reason(replica, now, space).is_some()
         && successor(replica, ANY_SERVER).is_some();
-    // A deadline of zero has already passed, so no write is queued.
+    // Writes that do not fit on the disk stay queued until `queue_until`. Zero lies in the past, so
+    // by default they fail at once.
     let mut queue_until = Duration::ZERO;
     if expects_takeover {
         let transfer = &mut replica.leadership.transfer;
@@ -167,14 +174,15 @@ pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
         .writes
         .set_disk_space(space, now, queue_until);
 
-    // When the leader cannot write to its disk, clients may be waiting for writes that are already
-    // in its log. Fail these writes only if the cluster has a single server, because other servers
-    // could still commit them. If the disk is merely full, wait a while first, because space may be
-    // freed soon.
+    // The leader cannot write to its disk, and clients may be waiting for writes that are already
+    // in its log. If there are other servers, they may still commit those writes, so the clients
+    // keep waiting. If this is the only server, the clients get an error. With a disk that is
+    // merely full, they get it only after a while, because space may be freed soon.
     let has_waited_in_vain =
         space == DiskSpace::Unwritable || replica.log.consensus.has_stalled_disk();
     if space.is_blocked() && has_waited_in_vain && !replica.log.consensus.has_peers() {
-        // The clients get `ClusterError::Unsaved`. Their entries stay in the log.
+        // Reply with `ClusterError::Unsaved` to the clients whose writes are in the Raft log but
+        // not yet on disk. The writes stay in the log, and may still be applied later.
         replica.leadership.tasks.writes.release_logged();
     }
 }
@@ -191,22 +199,26 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
     }
     transfer.delays.tick(&replica.log.consensus);
     let space = replica.disk_space();
-    // A log that accepts nothing is probed without a pause. An almost full one is probed rarely, in
-    // `refresh_delays`, because each probe uses up space.
+    // To pick a new leader, this leader must know how fast each voter's disk is. `probe_disks`
+    // measures that by appending a no-op entry. If the leader's disk accepts no more entries, try
+    // that on every tick. If the disk is only almost full, `refresh_delays` does it rarely, because
+    // each no-op entry uses up space.
     if space.is_blocked() {
         probe_disks(replica);
     }
 
     let reason = hand_over_reason(replica, now, space);
-    // `transfer.term` is the last term in which this server began to hand over.
+    // `transfer.term` is the last term in which this server began to transfer its leadership to
+    // another server.
     let has_begun = replica.leadership.transfer.term == replica.role.term;
     let to = match reason {
         Some(HandOver::Requested) => successor(replica, requested_target(replica)),
         Some(HandOver::Leaves) => successor(replica, ANY_SERVER),
         Some(disk_problem) => successor_for_bad_disk(replica, disk_problem),
         // A leadership transfer began in this term, but its cause (such as a full disk) has gone
-        // away. Finish the transfer anyway. The chosen successor could take over at any time, so
-        // this leader would otherwise have to do without its read lease for the rest of the term.
+        // away. Finish the transfer anyway. The server that was asked to take over could still do
+        // so at any time, so this leader cannot safely hold a read lease again in this term. If it
+        // stayed the leader, it would have to confirm every read with a majority.
         None if has_begun => {
             quick_successor(replica, DELAY_TICKS_MAX, |id| has_good_disk(replica, id))
         }
@@ -244,10 +256,12 @@ fn probe_disks(replica: &mut ReplicaState) {
     }
 }
 
-/// Measures the speed of the voters' disks again when a leader with a full disk finds no successor
-/// only because their disks seemed too slow. Speeds are normally measured during writes, but this
-/// leader accepts few writes. One bad measurement could therefore block the leadership transfer for
-/// ever.
+/// Measures the speed of the voters' disks again, for a leader whose disk is full and that wants to
+/// transfer its leadership. This is done only if some voter could take over, except that the last
+/// measurements showed slow disks.
+///
+/// Speeds are normally measured during writes, but a leader with a full disk accepts few writes.
+/// Without this function, one bad measurement could block the transfer for ever.
 fn refresh_delays(replica: &mut ReplicaState, now: Duration) {
     let has_candidate =
         quick_successor(replica, ANY_DELAY, |id| has_disk_space(replica, id)).is_some();

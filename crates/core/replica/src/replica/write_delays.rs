@@ -69,8 +69,10 @@ impl WriteDelay {
         let is_awaited_in_log = self.awaited_index <= last_index;
         if is_awaited_stored {
             self.previous_ticks = std::mem::take(&mut self.waited_ticks);
-            // Choose the next entry to time. That is the newest entry in the leader's log. If the
-            // voter has already stored it, wait for the next entry to be appended.
+            // The voter's delay is measured on one log entry at a time, by counting the ticks until
+            // the voter has stored that entry. Start the next measurement with the newest entry in
+            // the leader's log. If the voter already has that entry, use the next one to be
+            // appended.
             self.awaited_index = last_index.max(stored_index + 1);
         } else if is_awaited_in_log {
             self.waited_ticks = self.waited_ticks.saturating_add(1);

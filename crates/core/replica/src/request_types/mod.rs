@@ -41,16 +41,18 @@ pub enum LeaderWork {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "SentWrite", into = "SentWrite")]
 pub struct Write {
-    /// The target datacenter. `None` means the datacenter of this server. Like `client`, it is
-    /// not forwarded to other servers.
+    /// The datacenter in which to make the write. `None` means the datacenter of this server. This
+    /// field is left out when the write is forwarded to another server.
     pub datacenter: Option<String>,
-    /// The interface that received the command. Permissions depend only on `caller`.
+    /// Where the write came from: the HTTP API, an agent's anti-entropy, or the server itself. This
+    /// has no effect on the ACL check, which looks only at `caller`.
     pub source: Source,
     /// The caller, whose permissions the leader checks. The log entry stores only the accessor id
     /// of the caller's token.
     pub caller: Caller,
-    /// The client's IP address, used for rate limiting. It is not forwarded to other servers. The
-    /// address for the history of keys travels in `note`.
+    /// The client's IP address, used only for rate limiting. This field is left out when the write
+    /// is forwarded to another server. The change history of KV keys also records the client's
+    /// address, but takes it from the field `note`.
     pub client: Option<IpAddr>,
     /// The writer's address and reason, to be recorded in the history of the written keys. Servers
     /// that run older versions of Tribune cannot decode a write in which this is set.
@@ -68,7 +70,9 @@ impl Write {
     /// Rebuilds the options of a write from the metadata in its log entry (`stamp`), so that the
     /// write can be proposed again.
     pub(crate) fn of_stamp(stamp: Stamp, caller: Caller) -> Write {
-        // Only log entries contain `Source::Client`. The leader builds it from the note's address.
+        // When the leader logs a write without a token, it moves the client's address from
+        // `Write::note` into the source, as `Source::Client`. Undo that here, because
+        // `Source::Client` may appear only in log entries.
         let (source, address) = match stamp.source {
             Source::Client(address) => (Source::Http, Some(address)),
             source => (source, None),
@@ -107,9 +111,11 @@ impl From<Source> for Write {
     }
 }
 
-/// The wire format of a [`Write`]. The first three variants are for writes without an ACL token.
-/// They mirror the variants of the enum `Source`, so that older versions of Tribune, which expect a
-/// `Source` here, can decode them.
+/// The wire format of a [`Write`].
+///
+/// Older versions of Tribune expect the enum `Source` in this place of a message. The first three
+/// variants encode exactly like those of `Source`, so those versions can decode them. These three
+/// are used for writes without an ACL token.
 #[derive(Serialize, DeserializePositional)]
 enum SentWrite {
     Server,

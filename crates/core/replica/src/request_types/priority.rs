@@ -20,9 +20,14 @@ pub enum Priority {
     Watch,
     Write,
     /// A request that keeps services and locks correct: renewing or destroying a session, an
-    /// agent's anti-entropy reads and writes, or a deregistration. No queue refuses these requests.
-    /// Each client waits for its answer, so the connection limits bound their number. A small stale
-    /// read gets this priority too, because it normally enters no queue.
+    /// agent's anti-entropy reads and writes, or a deregistration.
+    ///
+    /// These requests are accepted even when the server's queues are full. They cannot pile up
+    /// without bound, because each client waits for its answer and the number of connections is
+    /// limited.
+    ///
+    /// A stale read of a few rows also gets this priority. It is normally answered without being
+    /// queued, so there is no need to refuse it.
     Essential,
 }
 
@@ -37,8 +42,9 @@ impl Priority {
         } else if query.reads_many() {
             Priority::List
         } else if read.consistency == Consistency::Stale {
-            // An overloaded server need not refuse a stale read, because it normally answers one
-            // from its own state without queueing it. So the read gets the highest priority.
+            // Priorities decide which requests an overloaded server refuses in order to keep its
+            // queues short. A stale read is normally answered without being queued, so refusing it
+            // would not help. Give it the priority that is never refused.
             Priority::Essential
         } else {
             Priority::Read
@@ -60,9 +66,12 @@ impl Priority {
         }
     }
 
-    /// Returns the priority of a request that the leader handles in memory, without a log entry. A
-    /// signal ranks like the read or write that it resembles. Statistics rank lowest, even when
-    /// they are being reported.
+    /// Returns the priority of a `Signal`, which is a request that the leader handles in memory,
+    /// without a log entry.
+    ///
+    /// A request that fetches data generally gets the priority of a read, and one that stores data
+    /// gets that of a write. Requests about statistics get the lowest priority, whether they fetch
+    /// the statistics or store them.
     pub fn of_signal(signal: &Signal) -> Priority {
         match signal {
             Signal::SessionRenew(_) | Signal::TransferLeadership { .. } => Priority::Essential,

@@ -20,8 +20,9 @@ pub enum Relay {
     /// Sent by the agent of the named node, to collect the requests that others have left for it
     /// with the leader. Returns the requests that the agent has not answered yet.
     Fetch(NodeName),
-    /// Sent by an agent after it has carried out a request that it fetched from the leader. The
-    /// leader keeps `answer` for the sender of the request `id`.
+    /// An agent's answer to an `Ask`. The agent sends this after it has fetched the request with
+    /// this `id` from the leader, and has carried it out. The leader stores `answer` until the
+    /// caller who sent the `Ask` collects it.
     Answer {
         node: NodeName,
         id: uuid::Uuid,

@@ -51,15 +51,17 @@ pub enum Signal {
     Relay(Box<Relay>),
     /// Returns how and when the current leader was elected.
     Election,
-    /// Stores a node's progress report. A node can keep files in sync with KV keys, and the report
-    /// says which version of the keys it has applied. If the leader wants the report again soon, it
-    /// replies with `SignalOutcome::NotFound`.
+    /// Stores a report from a node that keeps local files in sync with KV keys. The report says
+    /// which version of the keys the node has applied.
+    ///
+    /// The leader replies with `SignalOutcome::NotFound` to ask the node to report again soon.
+    /// Despite its name, that reply is not an error here.
     Report(Box<NodeReport>),
     /// Returns one page of the reports in which nodes state which version of the keys under
     /// `prefix` they have synced. The page starts after the node `after`.
     Reports { prefix: Key, after: NodeName },
-    /// Returns the status reports of the nodes that have failed to apply KV keys to a local file or
-    /// program.
+    /// A node can keep local files or programs up to date with the values of KV keys. This returns
+    /// the status reports of the nodes on which such an update has failed.
     Failures,
     /// Stores the fingerprints of the ACL tokens that the agent of this node uses, so that
     /// restoring a backup can keep the tokens that are still in use.
@@ -101,7 +103,8 @@ impl Signal {
             Signal::Report(_) | Signal::Reports { .. } => LEVEL_HISTORY,
             Signal::Failures | Signal::ReportTokens(..) | Signal::Tokens => LEVEL_SAFETY,
             Signal::ReportTraffic(..) | Signal::Traffic => LEVEL_MESH,
-            // These have nothing to do with locks, but were introduced with the same level.
+            // These two requests have nothing to do with locks. They were just added in the same
+            // version of the data format as the lock features that `LEVEL_LOCKS` is named after.
             Signal::AskForTokens | Signal::TokenReports => LEVEL_LOCKS,
             Signal::ReportCalls(_) | Signal::Calls(_) => LEVEL_CALLS,
         }
@@ -143,7 +146,8 @@ pub enum SignalOutcome {
     ///
     /// - `SessionRenew`: the session does not exist.
     /// - `TransferLeadership`: no server can take over the leadership.
-    /// - `Report`: the node should send its report on synced KV keys again soon.
+    /// - `Report`: not an error. A node has reported which version of the KV keys its local files
+    ///   have, and the leader asks it to report again soon.
     NotFound,
     /// The members of the cluster.
     Members(Vec<MemberStatus>),
@@ -151,8 +155,9 @@ pub enum SignalOutcome {
     Usage(Vec<UsageReport>),
     /// The answer of another agent to a relayed request, or `None` if it has not answered yet.
     Relayed(Option<RelayedAnswer>),
-    /// The reply to `Relay::Fetch`, with which an agent collects the requests that others have left
-    /// for it with the leader. The oldest request comes first.
+    /// The reply to `Relay::Fetch`. Servers cannot connect to an agent, so the leader stores the
+    /// requests for an agent until that agent fetches them. These are the stored requests, oldest
+    /// first.
     Fetched(Vec<RelayedRequest>),
     Election(Election),
     /// One page of progress reports from the nodes that keep files or programs in sync with KV

@@ -18,8 +18,8 @@ pub struct LeftOutInstances {
 struct InstanceNames {
     /// The names of the first `NAMED_INSTANCES_MAX` instances.
     first: Vec<String>,
-    /// The total number of instances that the warning applies to. It can be larger than
-    /// `first.len()`.
+    /// How many instances were left out of the routes for the same reason. This can be larger than
+    /// `first.len()`, because only the first few names are kept.
     count: usize,
 }
 

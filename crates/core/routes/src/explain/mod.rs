@@ -239,8 +239,9 @@ impl Walk<'_> {
 
     /// Applies one step of the route. Returns `None` if the request continues after that step.
     fn step(&mut self, route: &Route, step: &Step) -> Option<End> {
-        // Whoever builds the `Question` removes trusted proxies from `X-Forwarded-For`, so every
-        // address that remains in that header is checked like the address of a client.
+        // Some routes apply their IP allow and deny lists to every address in `X-Forwarded-For`.
+        // Trusted proxies need no special case here, because the code that builds the request to be
+        // explained has already removed their addresses from that header.
         let refuses_hop =
             |value: &[u8]| forwarded_addresses(value).any(|hop| step.refuses_client(hop));
         if route.tests_every_hop() && self.request.headers.any("x-forwarded-for", &refuses_hop) {
@@ -251,7 +252,9 @@ impl Walk<'_> {
         let effect = match step {
             Step::Redirect(redirect) => return self.redirect(redirect),
             Step::Rewrite(rewrite) => return self.rewrite(rewrite),
-            // This comes before the test of the client, whose address is only a placeholder here.
+            // The user has not given a client address, so `self.request.client` is only a
+            // placeholder. This arm must come before the next one, which would check that
+            // placeholder against the allow or deny list.
             Step::Allow(_) | Step::Deny(_) if !self.knows_client => {
                 "depends on the client's address"
             }
@@ -390,11 +393,16 @@ fn mentions_host(warning: &Warning, request: &Request<'_>) -> bool {
     }
 }
 
-/// True if `warning` is about a service of `entry`, the route that matched the request.
+/// Decides whether `warning` is relevant to the request that is being explained. `entry` is the
+/// route that matched the request, if any.
 ///
-/// If no route matched, this is true for warnings about routes and instances that were left out of
-/// the routing table. These may explain why the request found no route. `NotAllowed` is left to
-/// `mentions_host`, since it matters only if it names the request's host.
+/// If a route matched, the warnings about that route's services are relevant. If none matched, the
+/// warnings about routes and instances that were left out of the routing table are relevant,
+/// because they may explain why.
+///
+/// In the second case, this returns false for a warning that a service may not use a host
+/// (`NotAllowed`). Such a warning is relevant only if it is about the request's own host, which
+/// `mentions_host` checks separately.
 fn concerns_route(warning: &Warning, entry: Option<&Entry>) -> bool {
     let Some(Entry { route, .. }) = entry else {
         return matches!(warning.effect, Effect::Dropped | Effect::InstanceLeftOut)

@@ -17,7 +17,9 @@ use crate::model::{Condition, Priority, Request, Route, Transport};
 use crate::settings::Listener;
 use crate::table::{Entry, Table};
 
-/// Explains both a tie of priorities, and a `tls` router that overtakes one of higher priority.
+/// The reason that is shown when a route loses an HTTPS request to a Traefik router that has the
+/// option `tls`. It is used both when the two have the same priority, and when the losing route has
+/// the higher priority.
 const TLS_COMES_FIRST: &str = "over HTTPS, a router with tls comes first";
 
 /// A route for the request's host that does not get the request.
@@ -109,9 +111,12 @@ fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
     if loser.precedence.is_unplaced {
         return "it is for an unknown listener, and another route names this one".to_owned();
     }
-    // The remaining exception gives an HTTPS request to a router with `tls`, unless a route that
-    // answers 503 or restricts access claims it first. A router with `tls` accepts no plain text,
-    // so a winner that does is such a route.
+    // Only one other rule lets `winner` beat a route that normally comes first. An HTTPS request
+    // goes to a Traefik router with the option `tls` before other routes. However, a route that
+    // answers 503 or restricts access can come before even that router.
+    //
+    // Find out which of these two cases applies. A router with `tls` never accepts plain HTTP. So
+    // if `winner` does, it must be a route that answers 503 or restricts access.
     let is_tls = false;
     let winner_accepts_plain_text = winner.route.transport.accepts(is_tls);
     if winner_accepts_plain_text {
@@ -178,8 +183,9 @@ fn reason_for_lower_rank(loser: &Route, winner: Option<&Route>) -> String {
         }
         (FabioHost { .. }, Traefik(_)) => "a Fabio tag with a whole host name comes first",
         (Traefik(_), FabioPattern { .. }) => "a Traefik router comes first",
-        // Two Fabio tags whose hosts differ in length or in having a wildcard. Or the loser is a
-        // TCP route for every connection, which comes after those that test the server name.
+        // Two cases remain. In the first, both routes come from Fabio tags, and the losing route's
+        // host is shorter or has a wildcard. In the second, the losing route is a TCP route that
+        // matches every connection, and the winning route matches a particular TLS server name.
         _ => "its host is less specific",
     };
     reason.to_owned()

@@ -30,7 +30,9 @@ pub enum QuestionError {
     Scheme,
     #[error("the URL must have a valid host, without a user name")]
     Host,
-    /// Holds the end of the message: the URL's scheme, or a phrase with the requested listener.
+    /// No listener can receive the request. The string completes the error message. It is the URL's
+    /// scheme, such as `https`. If the user asked for a listener by name, it is instead a phrase
+    /// such as `this URL that is named "web"`.
     #[error("the balancer has no listener for {0}")]
     NoListener(String),
 }
@@ -52,7 +54,9 @@ impl Question {
         }
         let (listener, transport) = self.choose_listener(settings, url.scheme, url.host)?;
 
-        // A TCP listener need not demand TLS, yet a request for a TLS transport uses it there too.
+        // The request uses TLS if the listener requires it. It also does if the URL's scheme
+        // implies TLS, as `tls://` does. This second case matters for TCP listeners, which can
+        // accept connections both with and without TLS.
         let is_tls = false;
         let accepts_plain_text = transport.accepts(is_tls);
         let request = Request {

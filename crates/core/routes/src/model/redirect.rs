@@ -42,8 +42,11 @@ pub enum RedirectStatus {
     Fixed(u16),
 }
 
-/// The response of a redirect to one request. Two values without a location, `TOO_LONG` and
-/// `NO_HOST`, refuse the request instead. `refusal` recognises them.
+/// The HTTP status and `Location` header with which a redirect rule answers a request.
+///
+/// The constants `TOO_LONG` and `NO_HOST` are special. They have an error status and an empty
+/// location, and mean that the request is refused instead of redirected. Call `refusal` to test for
+/// them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Redirection {
     pub status: u16,
@@ -105,8 +108,9 @@ impl Redirect {
                 Err(TooLong) => return Some(Redirection::TOO_LONG),
             },
             RedirectTarget::Template(template) => {
-                // `$path` is replaced only once, but each `$host` is, so only the host can
-                // multiply.
+                // Limit the size of the expanded template. Every `$host` in it is replaced with the
+                // request's host, so a template with many of them could produce a huge URL. `$path`
+                // needs no such check, because only its first occurrence is replaced.
                 let host_bytes = template.matches("$host").count() * request.host.len();
                 if host_bytes > REPLACED_BYTES_MAX {
                     return Some(Redirection::TOO_LONG);
@@ -118,7 +122,9 @@ impl Redirect {
             }
         };
 
-        // The other targets copy the host from the request's URL, so an empty host shows only now.
+        // If the request has no host, a location that was built from the request's URL may have
+        // none either. Refuse the request in that case. For templates this was checked above, but
+        // for the other kinds of redirect only the finished location shows it.
         let has_scheme = location.starts_with("http://") || location.starts_with("https://");
         if request.host.is_empty() && has_scheme && !Url::split(&location).has_valid_host() {
             return Some(Redirection::NO_HOST);

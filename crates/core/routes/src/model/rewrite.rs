@@ -171,9 +171,11 @@ fn strip_prefix_bytes(path: &str, prefix_bytes: usize) -> Option<Rewritten> {
     })
 }
 
-/// Returns the canonical form of a path: normalized (needless escapes decoded, `.` and `..`
-/// resolved), with the remaining escapes in upper case. `normalized` borrows only a path without
-/// escapes, which is therefore canonical already and is not copied.
+/// Returns the canonical form of a path: needless percent-escapes are decoded, `.` and `..` are
+/// resolved, and the remaining escapes are in upper case.
+///
+/// If `path::normalized` returns `Cow::Borrowed`, the path has no escapes and needed no change. It
+/// is then canonical already, and is returned without a copy.
 fn canonical(sent: &str) -> Cow<'_, str> {
     match path::normalized(sent) {
         Cow::Borrowed(plain) => plain.into(),
@@ -181,8 +183,11 @@ fn canonical(sent: &str) -> Cow<'_, str> {
     }
 }
 
-/// Like `canonical`, but for a prefix, so that the two can be compared byte by byte. The last
-/// segment of a prefix may be incomplete, so it is not resolved: `/.` has to match `/.git`.
+/// Brings a path prefix into the same form that the function `canonical` gives to paths, so that a
+/// prefix and a path can be compared byte by byte.
+///
+/// Unlike in a path, a `.` or `..` at the very end is kept, because it may be just the start of a
+/// segment. For example, the prefix `/.` has to match the path `/.git`.
 fn canonical_prefix(prefix: &str) -> Cow<'_, str> {
     match path::normalized(prefix) {
         Cow::Borrowed(plain) => plain.into(),

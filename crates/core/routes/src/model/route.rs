@@ -107,9 +107,10 @@ impl Route {
         };
         let is_template = matches!(redirect.target, RedirectTarget::Template(_));
         let is_rewrite = |step: &Step| matches!(step, Step::Rewrite(_));
-        // For a URL template, `apply` returns `None` if the redirect would lead to the request's
-        // own URL. This is reliable only if the route does not rewrite the path before it
-        // redirects.
+        // If the redirect's target is a URL template, `redirect.apply` returns `None` when the
+        // target equals the request's own URL. But `apply` expects the path after the route's
+        // rewrites, and `request` has the original path. So a route that rewrites paths is never
+        // reported as redirecting to itself.
         is_template && !self.steps.iter().any(is_rewrite) && redirect.apply(request).is_none()
     }
 

@@ -46,14 +46,18 @@ impl AllowedHosts {
         if any_covers(service_patterns, pattern) {
             return Claim::Whole;
         }
-        // All hosts of the pattern are shared, and none of them is reserved.
+        // `self.shared` lists the hosts that any service may use, except for those in
+        // `self.reserved`, which belong to particular services. So `service` may use the whole
+        // pattern if it lies within `shared` and matches no host in `reserved`.
         if any_covers(&self.shared, pattern) && !any_overlaps(&self.reserved, pattern) {
             return Claim::Whole;
         }
         if any_overlaps(service_patterns, pattern) {
             return Claim::Part;
         }
-        // Some hosts of the pattern are shared, and no reservation takes the whole pattern.
+        // `service` may use a part of the pattern if some of its hosts are open to all services
+        // (`self.shared`). That does not hold if the whole pattern is set aside for particular
+        // services (`self.reserved`).
         if any_overlaps(&self.shared, pattern) && !any_covers(&self.reserved, pattern) {
             return Claim::Part;
         }
@@ -134,8 +138,10 @@ impl AllowedHosts {
 fn read_patterns(
     top: &mut Block<'_>,
 ) -> Result<Option<SortedMap<String, Vec<String>>>, SettingsError> {
-    // A plain list is either a single string, or an array that starts with a string. `get(0)` is
-    // `None` for a string. An empty array counts as an absent setting.
+    // The setting is either a block with host patterns for each service, or just a list of patterns
+    // for all services. Detect the list by testing whether its first element is a string. A single
+    // string also counts as a list: `get(0)` returns `None` for it, so the value itself is tested.
+    // An empty array counts as an absent setting.
     let is_list = top
         .value(KEY)
         .is_some_and(|value| value.get(0).unwrap_or(value).is_string());

@@ -62,8 +62,10 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// True if `key` has a value other than null, false, an empty string or an empty list. Unlike
-    /// the methods that read a value, this does not mark `key` as valid.
+    /// True if `key` has a value other than null, false, an empty string or an empty list.
+    ///
+    /// Calling this does not count as reading `key`. A key that no other method reads is still
+    /// reported as unknown by `finish`.
     pub fn has(&self, key: &str) -> bool {
         self.members.get(key).is_some_and(|value| is_set(value))
     }
@@ -266,8 +268,8 @@ impl Setting for bool {
     }
 }
 
-/// The type also selects the range: read a setting as `u64` to refuse zero, or as `u32` to allow
-/// it.
+/// A setting that is read as `u64` must be greater than zero. Read it as `u32` instead if zero is a
+/// valid value.
 impl Setting for u64 {
     const EXPECTED: &'static str = "a whole number greater than 0";
 

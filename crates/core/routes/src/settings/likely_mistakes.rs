@@ -91,14 +91,16 @@ fn covers(wide: &Condition, narrow: &Condition) -> bool {
     use Condition::{All, Any, Host, Path};
 
     match (wide, narrow) {
-        // The first two arms split without loss, so they come first. The next two need one part to
-        // suffice on its own, which can miss a case.
+        // The order of these arms matters. The first two are exact: they hold if and only if they
+        // hold for every part of the `All` or `Any`. The next two look for a single part that is
+        // enough by itself, and so can return false although `wide` does cover `narrow`. The exact
+        // arms are therefore tried first.
         (All(parts), _) => parts.iter().all(|part| covers(part, narrow)),
         (_, Any(parts)) => parts.iter().all(|part| covers(wide, part)),
         (_, All(parts)) => parts.iter().any(|part| covers(wide, part)),
         (Any(parts), _) => parts.iter().any(|part| covers(part, narrow)),
-        // `host::matches` needs a single host and a pattern without a port. Other pairs of hosts
-        // are only tested for equality, in the last arm.
+        // `host::matches` works only if `name` has no wildcard and `pattern` has no port. Any other
+        // pair of hosts falls through to the last arm, which tests them for equality.
         (Host(pattern), Host(name)) if !name.contains('*') && !pattern.contains(':') => {
             host::matches(pattern, name)
         }

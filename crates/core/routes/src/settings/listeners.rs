@@ -23,7 +23,8 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// The name of the listener that the setting `listen` defines, even if it serves TLS or TCP.
+    /// The name of the listener that the setting `listen` defines. The name is always `http`, even
+    /// if that listener is configured to serve HTTPS or raw TCP.
     pub const HTTP: &str = "http";
     /// The name of the listener that the setting `listen_https` defines.
     pub const HTTPS: &str = "https";
@@ -143,12 +144,14 @@ fn check_unique(
     Ok(())
 }
 
-/// Decides whether the address in the setting `listen` serves TLS. If `listen_https` is set, it
-/// never does. Otherwise it does in two cases:
+/// Decides whether the load balancer serves TLS on the address in its setting `listen`.
 ///
-/// - `cert_file` is set.
-/// - Certificate files are configured in another way, and no other listener can terminate TLS. ACME
-///   alone does not count: `has_certificates` includes it, but `has_files` does not.
+/// If the setting `listen_https` is present, `listen` does not serve TLS. Without `listen_https`,
+/// it serves TLS in two cases:
+///
+/// - The setting `cert_file` is present.
+/// - Other settings name certificate files, and no other listener can terminate TLS. Certificates
+///   from ACME do not count, which is why this calls `has_files` and not `has_certificates`.
 fn listen_has_tls(top: &Block<'_>, tls: &TlsSettings, other_listeners: &[Listener]) -> bool {
     if top.has("listen_https") {
         return false;

@@ -88,9 +88,12 @@ pub struct SplitBlock {
     /// The load balancer's advanced settings, such as routes from tags and certificates. `None` if
     /// the configuration block uses none of them.
     pub front_door: Option<Settings>,
-    /// The remaining settings of the configuration block, to be passed to `LoadBalancer::parse`. If
-    /// the block uses advanced settings, `routes` is left out here. The required keys `listen` and
-    /// `service` are then always present, and `service` may be the placeholder `NO_SERVICE`.
+    /// The basic settings of the `load_balancer` block, to be passed to `LoadBalancer::parse`.
+    ///
+    /// If the field `front_door` is `Some`, the setting `routes` is stored there and is missing
+    /// from this value. In that case, this value always has the keys `listen` and `service`,
+    /// because `LoadBalancer::parse` requires them. If the user has set no `service`, it is the
+    /// placeholder `NO_SERVICE`.
     pub rest: Value,
 }
 
@@ -105,7 +108,8 @@ impl Settings {
     pub fn is_used_by(block: &Value) -> bool {
         let has_front_door_routes = match block.get("routes") {
             Some(Value::Array(routes)) => routes.iter().any(needs_front_door),
-            // Only this crate accepts a single block in place of a list.
+            // `routes` may be a single object instead of a list of objects. The basic parser,
+            // `LoadBalancer::parse`, does not accept that form, so this crate has to read it.
             other => other.is_some_and(Value::is_object),
         };
         has_front_door_routes
@@ -145,8 +149,9 @@ impl Settings {
         }
 
         let settings = Settings::read(&mut Block::top(members))?;
-        // `rest` goes to `LoadBalancer::parse`, which requires `listen` and `service`. A
-        // configuration with advanced settings may omit both, so fill them in.
+        // `rest` holds the settings that this crate does not read. They go to
+        // `LoadBalancer::parse`, which requires `listen` and `service`. A load balancer that has
+        // its own list of listeners or routes may omit these two, so fill them in.
         let first_address = settings
             .listeners
             .first()

@@ -38,8 +38,10 @@ pub(super) fn read(
         subset: subset(top)?,
         ..BackendKey::default()
     };
-    // Top-level `tags` and `filter` narrow down `service`, so without it they select nothing. They
-    // are tolerated only next to `routes`, and without routes from tags.
+    // The top-level settings `tags` and `filter` select among the instances of the top-level
+    // `service`, so they have no effect if `service` is missing. Report that as an error, unless
+    // the load balancer takes its routes only from the setting `routes`, and none from service
+    // tags.
     let has_unused_subset = fallback.service.is_empty() && fallback.subset != Subset::All;
     if has_unused_subset && settings.routes_from_tags {
         let reason = "and filter do not select the services with routing tags; use allowed_hosts";
@@ -306,14 +308,18 @@ impl RouteReader<'_> {
         if own != Subset::All {
             return own;
         }
-        // A split inherits from a route that names the same service, or none.
+        // A `split` block inherits the `tags` and `filter` of its route in two cases: if both name
+        // the same service, or if the route names no service at all.
         let may_inherit = service == inherited.service || inherited.service.is_empty();
         if may_inherit && inherited.subset != Subset::All {
             return inherited.subset.clone();
         }
-        // The load balancer can set a default `service`, and narrow down its instances with `tags`
-        // and `filter`. A route that forwards to the same service uses the same instances. The
-        // default `*` stands for every service. An empty `service` leaves the choice to the splits.
+        // Otherwise, use the load balancer's top-level `tags` and `filter`. They apply if the
+        // top-level `service` is this service, or is `*`, which stands for every service.
+        //
+        // The parameter `service` is empty for a route that names its services only in its `split`
+        // blocks. Such a route inherits nothing here, and this function is called again for each of
+        // those blocks.
         let matches_fallback = self.fallback.service == service || self.fallback.service == "*";
         if !service.is_empty() && matches_fallback {
             return self.fallback.subset.clone();

@@ -89,7 +89,9 @@ fn read_tag(reader: &Reader<'_>, tag: &str) -> Option<DeclaredRoute> {
     }
     let mut options = RouteOptions::default();
     if tag.len() > ROUTING_TAG_BYTES_MAX {
-        // The options are not read, and one of them may protect the route.
+        // The tag is too long, so its options are not parsed. One of them might restrict access,
+        // such as `auth` or `allow`. So make the route answer 503 instead of serving it without
+        // that restriction.
         options.parts.push(Part::Closed(too_long()));
     } else {
         for word in words {
@@ -116,7 +118,9 @@ fn build_route(
     mut options: RouteOptions,
 ) -> Result<DeclaredRoute, Problem> {
     if raw_source.len() > ROUTING_TAG_BYTES_MAX {
-        // Without its source, the route has no requests that it could answer with 503.
+        // A tag that is too long normally becomes a route that answers 503. But here even its host
+        // and path (`raw_source`) are too long to parse. It is then unknown which requests the
+        // route should match, so no route is created.
         return Err(too_long());
     }
     let expanded_source = match reader.settings.datacenter.as_str() {
@@ -244,7 +248,8 @@ impl RouteOptions {
                 let weight =
                     millionths(value).ok_or_else(|| expected(name, "a share, such as 0.05"))?;
                 self.weight_millionths = if weight > 0 { Some(weight) } else { None };
-                // The weight is used all the same. This error only causes a warning.
+                // A weight above 1 is probably a mistake, but it has been stored above and stays in
+                // effect. The caller turns this error into a warning.
                 if weight > Share::WHOLE {
                     return Err(invalid(name, "1 is all requests, so write 0.1 for a tenth"));
                 }
@@ -292,8 +297,11 @@ impl RouteOptions {
         }
     }
 
-    /// Converts the options into the steps that a request passes, and the route's final action. A
-    /// TCP route loses its HTTP options here. `check_against_transport` has already reported them.
+    /// Converts the options of a Fabio tag into two things: the steps that the route applies to a
+    /// request, such as authentication, and the route's final action, such as forwarding.
+    ///
+    /// For a TCP route, the options that work only with HTTP, such as `strip`, are ignored.
+    /// `check_against_transport` has already reported those options to the operator.
     fn into_parts_and_action(
         self,
         service: &str,

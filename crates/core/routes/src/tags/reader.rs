@@ -72,8 +72,9 @@ impl<'a> Reader<'a> {
             });
         }
         self.pattern_count.set(self.pattern_count.get() + 1);
-        // The size of an expression is known only once it is compiled. So this catches an earlier
-        // one that broke the budget, and `finish` catches the last.
+        // The memory for compiled regular expressions is limited, but an expression's size is known
+        // only after it is compiled. So before compiling another one, check whether the previous
+        // ones have exceeded the limit. `finish` does the same check after the last one.
         self.check_budget()?;
 
         let mut patterns = self.patterns.borrow_mut();

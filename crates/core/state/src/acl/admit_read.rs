@@ -99,8 +99,9 @@ pub fn may_ask(
         Query::Autopilot | Query::FeatureGates | Query::BackupSchedule => {
             return permissions.require(Operator.read(""));
         }
-        // Tribune keeps statistics of the permissions that each token uses. For these queries it
-        // counts them later, row by row, so there is nothing to count here.
+        // This list is used only for the statistics of which permissions each token uses. It is
+        // empty for these queries, because their permissions are added to the statistics later, as
+        // each row of the answer is checked.
         Query::Txn(_)
         | Query::Prepared(_)
         | Query::TxnBytes(_)
@@ -152,8 +153,11 @@ fn may_ask_history(
     }
 }
 
-/// Checks that the caller may list the keys under `prefix`. Returns the permission to read all of
-/// them. That one is not enforced, but only counted in the token's usage statistics.
+/// Checks that the caller may list the keys under `prefix`.
+///
+/// On success, returns the permission "read every key under `prefix`", so that it can be added to
+/// the statistics of which permissions the token uses. The token does not need to have that
+/// permission: keys that it may not read are just left out of the list.
 fn check_key_listing<'a>(
     settings: &AclSettings,
     permissions: &Permissions,

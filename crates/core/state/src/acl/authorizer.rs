@@ -103,18 +103,20 @@ impl Authorizer {
     /// Returns the smallest set of rules that allows the permissions in `used` and nothing else.
     /// The result never allows anything that this authorizer denies.
     pub fn narrowed_to(&self, used: &[Rule]) -> Vec<Rule> {
-        // Collect every name or prefix for which the result may need a rule. Each value is a pair.
-        // Its first part is any rule for that name or prefix, and only serves to identify it. Its
-        // second part lists the permissions that the token has used on exactly that name or prefix.
+        // First collect every name or prefix that may need a rule in the list that this function
+        // returns. Each value in `scopes` is a pair. The first part is some rule for that name or
+        // prefix, whose access is ignored. The second part lists the permissions in `used` that are
+        // for exactly that name or prefix.
         let mut scopes: SortedMap<_, (&Rule, Vec<&Rule>)> = SortedMap::new();
         for rule in used {
             let key = scope_key(rule);
             let (_, uses) = scopes.entry(key).or_insert((rule, Vec::new()));
             uses.push(rule);
         }
-        // Suppose that the token has used the key prefix `app/`, and an existing rule denies
-        // `app/secret`. The rules that this function returns must deny `app/secret` too. So also
-        // collect the names of the existing rules under each prefix that the token has used.
+        // The returned rules must not allow more than the current policies do. Suppose that `used`
+        // contains a read of all keys under `app/`, and a current rule denies `app/secret`. A new
+        // rule that allows `app/` then needs an exception for `app/secret`. So also collect the
+        // names of the current rules that lie under each prefix in `used`.
         for prefix in used.iter().filter(|rule| rule.is_prefix) {
             for CompiledRule { rule, .. } in self.rules_below(prefix.need()) {
                 let key = scope_key(rule);
@@ -123,9 +125,11 @@ impl Authorizer {
         }
 
         let mut rules: Vec<Rule> = Vec::new();
-        // The loop visits names and prefixes in sorted order. `covering_uses` holds the used
-        // permissions that apply to the current name, and `covering_rules` the generated rules that
-        // do. Once an item stops applying, it cannot apply to any later name, so it is removed.
+        // The loop visits the names and prefixes in sorted order, and builds `rules`.
+        // `covering_uses` holds the permissions from `used` that apply to the current name.
+        // `covering_rules` holds the entries of `rules` that apply to it. Because of the order, an
+        // item that does not apply to the current name cannot apply to a later one, so it is
+        // removed.
         let mut covering_uses: Vec<&Rule> = Vec::new();
         let mut covering_rules: Vec<Rule> = Vec::new();
         for (scope, uses) in scopes.into_values() {
@@ -133,8 +137,9 @@ impl Authorizer {
             covering_uses.extend(uses);
             covering_rules.retain(|rule| covers(rule, scope));
 
-            // Take the strongest used access that the policies still grant here. `Deny` sorts
-            // highest, but is never granted, so it cannot win the `max`.
+            // Choose the access for the name or prefix `scope`. It is the highest access, such as
+            // write over read, that the token has used on `scope` and that its policies still
+            // allow. If there is none, deny access.
             let access = covering_uses
                 .iter()
                 .map(|rule| rule.access)
@@ -144,7 +149,8 @@ impl Authorizer {
             let inherited = covering_rules
                 .last()
                 .map_or(Access::Deny, |rule| rule.access);
-            // A rule is needed only where the nearest enclosing rule would give another access.
+            // `inherited` is the access that `scope` already gets from the longest prefix rule
+            // generated so far. Add a rule for `scope` only if it needs a different access.
             if access != inherited {
                 let rule = Rule {
                     access,
@@ -165,8 +171,10 @@ impl Authorizer {
             .sum()
     }
 
-    /// True if the policies allow `access` to the name or prefix in `scope`. For a prefix such as
-    /// `app/`, more specific rules, such as one for `app/secret`, are ignored.
+    /// True if the policies allow `access` to the name or prefix in `scope`.
+    ///
+    /// For a prefix, only the rule that matches the prefix itself is checked. So this can be true
+    /// for `app/` even though another rule denies `app/secret`.
     fn grants_at(&self, scope: &Rule, access: Access) -> bool {
         let need = Need {
             access,
@@ -284,8 +292,11 @@ fn add_implied_rules(merged: &mut MergedRules<'_>) {
     }
 }
 
-/// Returns the key that sorts rules by resource and name, with a prefix before the same exact name.
-/// `false` sorts first, so the flag is the opposite of the one in `MergedRules`.
+/// Returns a key that sorts rules by resource, and then by name. If a prefix rule and an exact rule
+/// have the same name, the prefix rule sorts first.
+///
+/// To get that order, the `bool` in the key is true for an exact rule. Note that the `bool` in the
+/// keys of `MergedRules` means the opposite.
 fn scope_key(rule: &Rule) -> (Resource, &String, bool) {
     let is_exact = !rule.is_prefix;
     (rule.resource, &rule.name, is_exact)

@@ -162,8 +162,9 @@ pub struct TokenRules {
     pub allows_by_default: bool,
 }
 
-/// The placeholder accessor id of a token that no server could look up. It selects the
-/// message of a denial, and lets callers tell an outage from a revoked token.
+/// The accessor id that a token is given when no server could be reached to look it up. For this
+/// id, a "permission denied" error says that no server can confirm the permission. Callers can thus
+/// tell an outage from a revoked token.
 const UNCHECKED: &str = "unchecked";
 
 impl TokenRules {
@@ -201,9 +202,12 @@ pub struct TokenPermissions {
 }
 
 impl TokenPermissions {
-    /// The key by which permissions are compared, and a borrowed form of `Permissions::id`. It
-    /// includes whether the caller is anonymous, because only a caller with a token is told that
-    /// rows were filtered out of an answer.
+    /// Returns the value by which two `TokenPermissions` are compared. It has the same content as
+    /// `Permissions::id`, but borrows the digest.
+    ///
+    /// Equal permissions must lead to equal answers, so the value also says whether the caller is
+    /// anonymous. A caller with a token is told when ACLs have removed rows from an answer, but an
+    /// anonymous caller is not.
     fn key(&self) -> (&[u8; 32], bool) {
         (&self.digest, self.caller.is_anonymous())
     }

@@ -127,10 +127,12 @@ impl Resolver {
         current.as_ref() == Ok(permissions)
     }
 
-    /// Compiles a token's rules that a server has sent, but with this agent's default ACL policy
-    /// instead of the server's. The agent checks the result for requests that it handles itself,
-    /// such as those for its own services and checks. `rules` is `None` if the server has no access
-    /// control, or has it turned off.
+    /// Builds the permissions for requests that this agent handles itself, such as those about its
+    /// own services and checks.
+    ///
+    /// `rules` are the rules of the caller's token, as a server has sent them. The server's default
+    /// ACL policy in them is replaced with this agent's own. `rules` is `None` if the server has no
+    /// access control, or has it turned off.
     pub fn with_own_default(&self, caller: &Caller, rules: Option<TokenRules>) -> Permissions {
         let allows_by_default = !self.settings.denies_by_default;
         let rules = rules.unwrap_or(TokenRules::none(allows_by_default));
@@ -217,7 +219,9 @@ impl Resolver {
         match token {
             Some(token) => Ok(tables.rules_of(token, datacenter, allows_by_default)),
             None if caller.is_anonymous() => Ok(no_rules),
-            // Initialized means that the built-in rows exist, with or without a management token.
+            // The token is unknown. Refuse it if a leader has already set up the ACL tables, by
+            // writing the built-in policies and the anonymous token. It does not matter whether a
+            // management token has been created yet.
             None if tables.is_initialized() => Err(self.unknown_token_denial(tables)),
             // The built-in tokens do not exist yet: the leader is about to write them, or it has
             // access control turned off. The configured management token already works.

@@ -50,7 +50,10 @@ impl<'a> RowFilter<'a> {
     }
 
     /// True if the caller may read everything of this resource type, for example all nodes or all
-    /// services. This never marks the answer as filtered.
+    /// services.
+    ///
+    /// Unlike `shows`, this has no side effect. A false result does not make `is_filtered` report
+    /// that rows were hidden from the caller.
     pub fn shows_all(&self, resource: Resource) -> bool {
         self.permissions.allows(resource.read("").and_below())
     }
@@ -62,8 +65,8 @@ impl<'a> RowFilter<'a> {
         self.shows_all(Node) && self.shows_all(Service)
     }
 
-    /// True if the caller may read the target key, or every key under the target prefix. Otherwise
-    /// the answer is marked as filtered.
+    /// True if the caller may read the target key, or every key under the target prefix. If not,
+    /// this also records that rows were hidden from the caller, which `is_filtered` later reports.
     pub fn shows_all_of(&self, target: &KeyOrPrefix) -> bool {
         self.allows(target.need(Access::Read))
     }

@@ -116,9 +116,12 @@ impl AclRow {
         row
     }
 
-    /// Returns the row in the form in which it is handed over to be stored, as in replication. Its
-    /// indexes are 0, because the write assigns them. Its links to policies and roles keep their
-    /// ids, but their names are cleared.
+    /// Returns a copy of this row that is ready to be put into a write command, for example to
+    /// replicate it from another datacenter.
+    ///
+    /// The copy's create and modify indexes are 0, because applying the write assigns them. Where
+    /// the row links to a policy or role, the copy keeps the id of that policy or role, but not its
+    /// name.
     #[must_use]
     pub fn as_stored(&self) -> AclRow {
         let mut row = AclRow {

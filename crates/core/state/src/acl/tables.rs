@@ -52,9 +52,12 @@ impl AclTables {
         self.get(AclKind::Token, ANONYMOUS_ID).is_some()
     }
 
-    /// Identifies the cluster that created these ACL tables, by the creation time of their
-    /// anonymous token. Replicated tables need no record of their source for this, which older
-    /// versions of Tribune did not keep.
+    /// Returns a value that identifies the cluster in which these ACL tables were first created:
+    /// the creation time of their anonymous token.
+    ///
+    /// This also works for tables that an older version of Tribune has replicated from another
+    /// datacenter. Those versions did not record where the tables came from, but they did replicate
+    /// the anonymous token.
     pub fn origin(&self) -> Option<u64> {
         self.get(AclKind::Token, ANONYMOUS_ID)?
             .token()
@@ -62,9 +65,11 @@ impl AclTables {
     }
 
     /// True if the cluster created `row` itself when ACLs were first enabled, and nobody has
-    /// changed it since. The anonymous token is created last during that setup, so no built-in row
-    /// has a higher index. While that token is missing, the setup is unfinished, and every row
-    /// counts as built in.
+    /// changed it since.
+    ///
+    /// The last row that the cluster creates at that time is the anonymous token. So `row` is built
+    /// in if it was last modified no later than that token was created. If the anonymous token does
+    /// not exist yet, the cluster is still creating these rows, and this returns true for any row.
     pub fn is_built_in(&self, row: &AclRow) -> bool {
         self.get(AclKind::Token, ANONYMOUS_ID)
             .is_none_or(|anonymous| row.modify_index <= anonymous.create_index)
@@ -236,7 +241,8 @@ impl AclTables {
         let Some(row) = self.rows.remove(&(kind, id.to_lowercase())) else {
             return;
         };
-        // Removing a key that `put` has not entered does nothing, so the kind is not tested.
+        // Only policies and roles are listed in `by_name`. For a row of any other kind, this call
+        // finds nothing to remove, which is harmless.
         self.by_name.remove(&(kind, row.name.to_lowercase()));
         if let Some(token) = row.token() {
             self.by_secret.remove(&token.secret);

@@ -30,9 +30,10 @@ pub struct Template {
     pub description: &'static str,
     /// Generates the template's rules for the given service or node name.
     ///
-    /// Each rule must apply either to a fixed name or to one that starts with the given name, such
-    /// as `web-sidecar-proxy` for `web`. The `who-can` command assumes this when it skips the rules
-    /// of unrelated services and nodes.
+    /// The name in each rule must either be a constant, or start with the given name, as
+    /// `web-sidecar-proxy` starts with `web`. The `who-can` command, which finds the tokens that
+    /// have a permission, relies on this. It does not generate the rules for a service or node
+    /// whose name cannot match that permission.
     pub rules: fn(&str) -> Vec<Rule>,
 }
 

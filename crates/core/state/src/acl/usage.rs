@@ -93,9 +93,9 @@ impl UsageCounts {
             };
         }
 
-        // The token has no counter for this key or other resource name yet. To save memory, the use
-        // may be counted under a prefix of the name. The more counters the token already has, the
-        // shorter the prefix.
+        // The token has used a name, such as a KV key, for which it has no counter yet. To save
+        // memory, this access may be added to a counter for a prefix of that name. The more
+        // counters the token already has, the shorter that prefix is.
         let Counts {
             uses,
             name_counts,
@@ -144,12 +144,12 @@ fn widened(need: Need<'_>, step: usize) -> Need<'_> {
     }
     let mut bytes = need.name.iter().take(NAME_BYTES_MAX);
     let slash = match step {
-        // At the lowest steps, shorten the name up to its last slash: `a/b/c` becomes `a/b/`.
+        // If `step` is 0 or 1, cut `need.name` after its last slash: `a/b/c` becomes `a/b/`.
         0 | 1 => bytes.rposition(|byte| *byte == b'/'),
-        // At step 2, shorten the name up to its first slash: `a/b/c` becomes `a/`.
+        // If `step` is 2, cut `need.name` after its first slash: `a/b/c` becomes `a/`.
         2 => bytes.position(|byte| *byte == b'/'),
-        // From step 3 on, shorten every name to the empty prefix, so that all names share one
-        // counter.
+        // If `step` is 3 or more, replace `need.name` with the empty prefix. Accesses to all names
+        // are then counted together.
         _ => None,
     };
     let prefix = slash

@@ -92,9 +92,11 @@ pub(super) fn completed(
     Ok(row)
 }
 
-/// Checks that the auth method that `row` refers to, if any, exists. An update of an existing
-/// global token is exempt, provided that the cluster's data format (`level`) is at least
-/// `LEVEL_EXPIRY`.
+/// Checks that the auth method that `row` refers to, if any, exists.
+///
+/// An update of an existing global token passes even without its auth method, because that method
+/// may exist only in another datacenter. This exception applies only once `level`, the version of
+/// the cluster's log format, has reached `LEVEL_EXPIRY`.
 fn check_method_exists(
     tables: &AclTables,
     row: &AclRow,
@@ -105,7 +107,10 @@ fn check_method_exists(
     let is_method_valid = method.is_empty() || tables.get(AclKind::Method, method).is_some();
     // Allow updating a global token whose auth method is unknown here. Auth methods are not
     // replicated, so after this datacenter is promoted to primary, the method exists only in the
-    // former primary. Entries from before `LEVEL_EXPIRY` must replay as they first ran.
+    // former primary.
+    //
+    // Log formats older than `LEVEL_EXPIRY` refused this update. They must still refuse it, so that
+    // replaying an old log entry gives the same result as it did originally.
     let may_be_elsewhere = level >= LEVEL_EXPIRY && !is_new && row.is_global();
     if !is_method_valid && !may_be_elsewhere {
         return Err(AclWriteError::UnknownMethod(method.to_owned()));
@@ -219,7 +224,9 @@ fn complete_new_token(
     let requested_ttl_ns = std::mem::take(&mut token.ttl_ns);
     let ttl_ns = match (requested_ttl_ns, token.expires_ms) {
         (0, None) => return Ok(()),
-        // A wrapped difference, read as signed, is negative for an expiration time in the past.
+        // The TTL is the expiration time minus the current time. Both are unsigned, so subtract
+        // with wrapping and cast to a signed number. An expiration time in the past then gives a
+        // negative TTL.
         (0, Some(expires_ms)) => expires_ms
             .wrapping_sub(now_ms)
             .cast_signed()

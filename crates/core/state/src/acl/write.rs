@@ -281,8 +281,12 @@ fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
         token.created_ms = old_token.map_or(writer.tables.system.stamp_ms, |old| old.created_ms);
     }
     let is_update = old.is_some();
-    // No token links to a new row yet. But until the built-in rows exist, callers have provisional
-    // permissions, which any new row may end.
+    // Decide whether this write can change what any caller may do. An update can. A new row
+    // normally cannot, because no token links to it yet.
+    //
+    // The exception is the time before the leader has created the built-in policies and the
+    // anonymous token. Callers with unknown tokens get their permissions from the server's
+    // configuration during that time, and a new row can change that.
     let changes_permissions = is_update || !tables.is_initialized();
     if row.is_global() {
         writer.global_rows.push(RowId::acl(row.kind(), &row.id));
@@ -325,9 +329,11 @@ fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, AclW
 /// Removes the binding rules and tokens of an auth method that is being deleted.
 fn remove_rows_of_method(writer: &mut Writer<'_>, method: &str) {
     let tables_before = writer.tables.acl.clone();
-    // Deleting an auth method deletes its tokens, but a secondary datacenter keeps the global
-    // tokens that it replicates. They may have been issued by an auth method of the same name in
-    // another datacenter. `guarded` is `Some` if the ACL rows here are read-only replicas.
+    // Deleting an auth method deletes the tokens that it has issued, which the loop below finds by
+    // the method's name. In a secondary datacenter, the loop must skip global tokens. They are
+    // replicated from the primary, and may have been issued by another datacenter's auth method of
+    // the same name. `guarded` returns `Some` if this datacenter holds read-only replicas of the
+    // primary's ACL rows.
     let keeps_copies = writer.tables.copies.guarded(&CopyScope::Access).is_some();
     for row in tables_before.all() {
         if !row.method().eq_ignore_ascii_case(method) {
@@ -340,8 +346,9 @@ fn remove_rows_of_method(writer: &mut Writer<'_>, method: &str) {
     }
 
     note_deleted_method(writer, method);
-    // Of the global tokens that were kept above, remove those that this datacenter's own method has
-    // issued. The primary is later asked to delete them too.
+    // In a secondary datacenter, the loop above has skipped all global tokens. Remove those that
+    // were issued by the deleted auth method, and not by a method of the same name in another
+    // datacenter. The primary is later asked to delete them too.
     for accessor in queue_revocations(writer, method) {
         remove(writer, AclKind::Token, &accessor);
     }

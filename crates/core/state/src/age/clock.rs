@@ -27,20 +27,24 @@ const MERGE_EVERY_MARKS: usize = 32;
 /// was written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AgeClock {
-    /// The cluster's running time as of the last log entry. The count starts at the wall-clock time
-    /// instead of zero. That keeps it comparable with wall-clock timestamps that were stored before
-    /// the cluster began counting.
+    /// This clock's reading as of the last log entry. It advances only while the cluster runs.
+    ///
+    /// The first reading is the wall-clock time at which this clock was started, and not zero.
+    /// Readings can thus be compared with wall-clock timestamps that were stored before this clock
+    /// existed.
     now_ms: u64,
     /// The wall-clock timestamp of the last log entry. `None` if the next entry may come from a new
     /// leader, whose system clock may differ.
     last_stamp_ms: Option<u64>,
-    /// Samples of the cluster's running time, each with the log index at which it was taken, oldest
-    /// first. The first sample also stands for all log entries from before the measuring began.
+    /// Past readings of this clock, oldest first, each with the log index that had been reached by
+    /// then. Log entries from before this clock was started are treated as if they had been written
+    /// at the first reading.
     marks: Arc<Vec<AgeMark>>,
 }
 
-/// One sample of the cluster's running time. When that time was `at_ms`, all log entries up to the
-/// index `through` had been written.
+/// A past reading of the `AgeClock`, the clock that measures how long the cluster has been running.
+/// It says that all log entries up to the index `through` had been written when the clock showed
+/// `at_ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 struct AgeMark {
     through: Index,
@@ -68,9 +72,11 @@ impl AgeClock {
         self.now_ms
     }
 
-    /// Returns what the cluster's running time would be if the next log entry had the wall-clock
-    /// timestamp `stamp_ms`. Returns `None` if `stamp_ms` is before the last entry's timestamp, or
-    /// if the measuring is paused, as it is after a change of leader.
+    /// Returns what this clock would show if the next log entry had the wall-clock timestamp
+    /// `stamp_ms`.
+    ///
+    /// Returns `None` if `stamp_ms` is before the last entry's timestamp, or if this clock is
+    /// paused, as it is after a change of leader.
     pub fn running_ms_at(&self, stamp_ms: u64) -> Option<u64> {
         let passed_ms = stamp_ms.checked_sub(self.last_stamp_ms?)?;
         Some(self.now_ms.saturating_add(passed_ms))
@@ -81,7 +87,8 @@ impl AgeClock {
         let position = self.marks.partition_point(|mark| mark.through < index);
         match self.marks.get(position) {
             Some(mark) => self.now_ms.saturating_sub(mark.at_ms),
-            // The log entry was written after the latest time sample, so treat it as brand new.
+            // `marks` holds past readings of this clock, and none has been taken since the entry
+            // was written. The entry may have been written just now, so its age is 0.
             None => 0,
         }
     }
@@ -98,8 +105,10 @@ impl AgeClock {
     /// Advances this clock by the time that has passed since the previous log entry. `index` and
     /// `stamp_ms` are the index and the wall-clock timestamp of the entry being applied.
     pub fn advance(&mut self, index: Index, stamp_ms: u64) {
-        // The mark is for the previous entry, at that entry's time. So after a long pause, the
-        // entries before the pause keep their age.
+        // Prepare a record (`AgeMark`) which says that the previous log entry had been written by
+        // the time that this clock showed for that entry. Do so before advancing the clock. If the
+        // cluster was idle for an hour and the record had the new time, the entries from before
+        // that hour would seem to have been written just now.
         let previous_entry = AgeMark {
             through: Index(index.0.saturating_sub(1)),
             at_ms: self.now_ms,
@@ -109,7 +118,9 @@ impl AgeClock {
 
         let needs_mark = self.marks.last().is_none_or(|last_mark| {
             let has_unmarked_entries = last_mark.through < previous_entry.through;
-            // Use the new reading, so that the first entry after a pause causes a mark.
+            // A new `AgeMark` is stored at most once per `MARK_INTERVAL_MS`. Measure that interval
+            // up to the time of the entry being applied, and not of the previous entry. That way,
+            // the first entry after a long idle period always finds that the interval has passed.
             let since_last_mark_ms = self.now_ms.saturating_sub(last_mark.at_ms);
             has_unmarked_entries && since_last_mark_ms >= MARK_INTERVAL_MS
         });
@@ -124,8 +135,9 @@ impl AgeClock {
         self.last_stamp_ms = None;
     }
 
-    /// True if the cluster's running time is paused until the next log entry. It pauses after an
-    /// entry that has no command, and thus no timestamp, such as a new leader's first entry.
+    /// True if this clock is paused, so that the time until the next log entry will not be counted.
+    /// The clock pauses after an entry that has no command, and thus no timestamp, such as a new
+    /// leader's first entry.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.last_stamp_ms.is_none()
     }
@@ -139,14 +151,18 @@ impl AgeClock {
     }
 }
 
-/// Thins out `marks`, the time samples that tell when log entries were written. Where a sample is
-/// dropped, the next one is used instead. A log entry can thus seem younger than it is, but never
+/// Drops some of `marks`, the past clock readings that tell when log entries were written.
+///
+/// The age of a log entry is computed from the first reading at or after its index. If that reading
+/// is dropped, the age comes from a later one. An entry can thus seem younger than it is, but never
 /// older. [`PRECISION_PARTS`] limits the error.
 fn merge_marks(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
     let mut kept: Vec<AgeMark> = Vec::with_capacity(marks.len());
     for mark in marks {
-        // Without `_last`, the entries that it dates are dated by `mark`. They were all written
-        // after `second_last`, so the error is at most the time from `second_last` to `mark`.
+        // Decide whether `_last`, the newest clock reading in `kept`, can be dropped. The log
+        // entries between `second_last` and `_last` would then count as written at the time of
+        // `mark`. That is too late by at most the time from `second_last` to `mark`. Drop `_last`
+        // if this error is small compared with the age of those entries.
         if let [.., second_last, _last] = kept.as_slice() {
             let error_ms = mark.at_ms.saturating_sub(second_last.at_ms);
             let age_ms = now_ms.saturating_sub(mark.at_ms);

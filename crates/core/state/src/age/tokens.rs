@@ -6,9 +6,12 @@ use super::clock::RowAges;
 use crate::acl::{AclKind, AclRow, AclTables};
 use crate::store::Tables;
 
-/// Returns the accessor ids of the expired tokens that the current log entry may remove. A token
-/// must have expired by the entry's timestamp. To guard against a wrong clock, the cluster must
-/// also have run for the token's whole lifetime, if it measures its running time.
+/// Returns the accessor ids of the expired tokens that the current log entry may remove.
+///
+/// A token must have expired by the entry's wall-clock timestamp. That timestamp could be wrong, so
+/// `age_clock`, which measures how long the cluster has been running, must also show that the
+/// token's whole lifetime has passed. A cluster on an older data format has no `age_clock`, and
+/// uses only the timestamp.
 pub(crate) fn removable_tokens(tables: &Tables) -> impl Iterator<Item = &String> {
     let ages = RowAges::new(
         tables.system.age_clock.as_ref(),
@@ -20,8 +23,9 @@ pub(crate) fn removable_tokens(tables: &Tables) -> impl Iterator<Item = &String>
 /// Returns the accessors of the expired tokens that share their accessor or secret with a new
 /// token. Clients cannot see an expired token, so it must not keep them from reusing its ids.
 pub(crate) fn expired_conflicting_tokens(tables: &Tables, new: &AclRow) -> Vec<String> {
-    // A cluster on an older data format, which has no `age_clock`, never removes an expired token
-    // to make way for a new one.
+    // The tokens that this function returns are removed, so that a new token can reuse their
+    // accessor or secret. Older data formats do not do that, so return none for them. A cluster on
+    // such a format is recognized by having no `age_clock`.
     let measures_running_time = tables.system.age_clock.is_some();
     if !measures_running_time || new.kind() != AclKind::Token {
         return Vec::new();

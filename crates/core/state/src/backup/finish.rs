@@ -29,12 +29,14 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     continue_above(writer, highest);
 
     // Find out whether the backup was taken in a secondary datacenter, in which case its ACL tokens
-    // were replicated from the primary. Only a secondary's backup has `ca.primary`.
+    // were replicated from the primary. `ca.primary` is where a secondary stores the CA roots of
+    // its primary, so it is set only in a secondary's backup.
     let is_from_secondary = staged.connect.mesh.ca.primary.is_some() && has_tokens(&staged.acl);
     replace_acl(writer, staged.acl);
-    // `has_acl_copies` says that the ACL rows are replicas of the primary's. That holds for a
-    // secondary's backup, even if `replace_acl` has cleared the flag. `has_begun` is true once all
-    // servers support the tracking of replicated writes.
+    // The flag `has_acl_copies` means that the ACL rows were replicated from a primary datacenter.
+    // `replace_acl` clears it if the backup comes from a different cluster. But the ACL rows in a
+    // secondary's backup are replicated rows, so set the flag for them. Do so only once all servers
+    // support recording which writes were replicated, which `has_begun` tests.
     if is_from_secondary && writer.tables.copies.has_begun() {
         writer.tables.settings.has_acl_copies = true;
     }
@@ -78,7 +80,9 @@ fn report_session_changes(
 ) {
     let tables = &*writer.tables;
     for row in tables.sessions.iter() {
-        // `held` is a set of pairs of a session and a key. `seconds_of` yields one session's keys.
+        // `kv.held` lists the current locks as `(session id, key)` pairs. `seconds_of` returns the
+        // second element of each pair for this session, that is, the keys that the session has
+        // locked.
         let held_keys = tables.kv.held.seconds_of(row.id);
         let is_lost = |key: &&Key| staged_kv.lock(key).session != Some(row.id);
         let released = held_keys.filter(is_lost).cloned().collect();
@@ -91,10 +95,12 @@ fn report_session_changes(
 /// Replaces the history of KV changes with that of the backup, or empties it if the backup has
 /// none. `highest` is the highest index in the backup, and `index` that of the restore.
 fn replace_history(tables: &mut Tables, staged: HistoryTables, highest: Index, index: Index) {
-    // A history has begun if changes are being recorded in it.
+    // Use the backup's history of KV changes if it has one. `has_begun` is false for a history in
+    // which recording was never started.
     if staged.has_begun() {
         let previous_history = replace(&mut tables.history, staged);
-        // Entries from before `LEVEL_SAFETY` must replay as they first ran, without this rule.
+        // Log formats older than `LEVEL_SAFETY` did not call `keep_off` in a restore. Skip it for
+        // them, so that replaying an old log entry gives the same result as it did originally.
         if tables.has_safety_rules() {
             // If an operator has turned off the change history for some keys, the restore must not
             // turn it back on.
@@ -122,7 +128,9 @@ fn replace_mesh(tables: &mut Tables, staged: ConnectTables, index: Index) {
         mesh.ca = staged.mesh.ca.clone();
         let previous_roots = replace(&mut tables.connect.roots, staged.roots);
         tables.connect.index = index;
-        // Entries from before this level must replay as they first ran, without keeping roots.
+        // Keep trusting the CA roots from before the restore, if they belong to the same CA as the
+        // backup's. Log formats older than `LEVEL_EXPIRY` did not do that. Skip it for them, so
+        // that replaying an old log entry gives the same result as it did originally.
         if tables.system.level >= LEVEL_EXPIRY {
             tables
                 .connect
@@ -131,8 +139,11 @@ fn replace_mesh(tables: &mut Tables, staged: ConnectTables, index: Index) {
     }
 }
 
-/// Marks the restored tables as changed at `index`, so that blocking queries on them return. Other
-/// tables can do without: every answer reports at least the index of the last restore.
+/// Sets the last-modified index of the KV, session, coordinate and catalog tables to `index`, the
+/// index of the restore, so that blocking queries on them return.
+///
+/// Blocking queries on the remaining tables return too, because no query ever reports an index
+/// below that of the last restore.
 fn mark_changed(tables: &mut Tables, index: Index) {
     tables.kv.index = index;
     tables.sessions.index = index;
@@ -211,8 +222,9 @@ fn keep_running_agents(writer: &mut Writer<'_>, previous: &CatalogTables) {
             .node(&node.node)
             .is_some_and(|namesake| namesake.id != node.id);
         if is_name_taken {
-            // This removes only the node's row. Its services and sessions refer to it by name, so
-            // they pass to the node that is put below.
+            // The backup has a different node with the same name as the live node. Remove only the
+            // row of the backup's node. Its services and sessions refer to it by name, so they will
+            // belong to the live node, which `put_node` registers below.
             restored.unload_node(&node.node);
         }
         // Ignore the results. These writes fail only if a node with a different id has the same

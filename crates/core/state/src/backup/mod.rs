@@ -152,8 +152,9 @@ fn replace_tables(
     }
 
     if let RestoreScope::All(saved_at) = scope {
-        // A restore sends the recorded deletions of intentions to other datacenters again. First
-        // forget those whose intention has since been recreated.
+        // This datacenter keeps a list of recently deleted intentions. After a restore, it tells
+        // the other datacenters about those deletions again, in case they missed one. So first take
+        // the intentions that have since been created again off that list.
         copies::forget_undone_deletions(writer);
         finish::all(writer, staged, highest_index);
         if let Some(mode) = &mut writer.tables.settings.mode {

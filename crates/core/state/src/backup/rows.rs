@@ -29,8 +29,11 @@ use crate::table::section;
 pub const ROW_BYTES_MAX: usize = 4 << 20;
 /// The limit on the total size of the rows in one restore.
 pub const RESTORE_BYTES_MAX: u64 = 8 << 30;
-/// The highest index that a backup may contain. A restored cluster continues above the indexes of
-/// the backup, and must stay below 2^53, up to which every JSON parser reads integers exactly.
+/// The highest index that a backup may contain.
+///
+/// After a restore, the cluster's indexes start above the highest one in the backup. They must stay
+/// below 2^53, because some JSON parsers round larger integers. A limit of 2^52 leaves plenty of
+/// room for the writes that follow.
 pub const INDEX_MAX: u64 = 1 << 52;
 
 /// One row of a backup. Variants are appended, never reordered, because archives store the number
@@ -160,7 +163,8 @@ impl Row {
                 let longest_time = settings
                     .last_contact_threshold
                     .max(settings.server_stabilization_time);
-                // This is no index. The same bound merely keeps sums of times from overflowing.
+                // Limit these durations, so that adding them to other times cannot overflow. They
+                // have nothing to do with indexes: `INDEX_MAX` is just a convenient large limit.
                 longest_time.as_secs() <= INDEX_MAX
             }
             _ => true,

@@ -103,7 +103,8 @@ impl StagedRestore {
         let mut decoder = std::mem::take(&mut self.progress.decoder);
         let decoded = decoder.decode(part, |row| self.load(row));
         self.progress.decoder = decoder;
-        // `?` returns an error from decoding. What remains is the result of loading the rows.
+        // `decoded` is a nested `Result`. The outer one fails if the bytes cannot be decoded, and
+        // `?` handles it. The inner one fails if a row cannot be loaded, and is returned.
         decoded?
     }
 
@@ -139,7 +140,9 @@ impl StagedRestore {
             Row::Coordinate(row) => self.tables.coordinates.load(row),
             Row::Session(row) if catalog.node(&row.node).is_none() => {}
             Row::Session(row) => {
-                // If the backup repeats a session, `put` alone would leave stale lookups of it.
+                // A backup could contain the same session id twice. Remove the first version,
+                // because `put` alone would leave its entries in the tables that find sessions by
+                // node and by check.
                 sessions.remove(row.id);
                 sessions.put(row);
             }
@@ -220,8 +223,10 @@ impl StagedRestore {
             row = Arc::new(row.without_session());
         }
         if let Some(replaced) = self.tables.kv.put(row) {
-            // The backup repeats this key. The replaced row may hold the only record of its
-            // creation, so move that record into the history.
+            // The backup contains this key twice, so the second row has replaced the first. For a
+            // key that was written only once, the row itself stores who created the key and when.
+            // Move that information from the replaced row into the KV history, so that it is not
+            // lost.
             self.tables.history.convert_to_list(&replaced);
         }
     }

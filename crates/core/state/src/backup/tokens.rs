@@ -68,9 +68,12 @@ pub struct TokenUse {
 /// from the cluster's current ACL tables, `present`, into the backup's tables, `restored`. Returns
 /// a summary of the tokens that the restore keeps, removes and adds.
 ///
-/// The copied rows get indexes above `saved_at`, the index at which the backup was saved. With
-/// lower indexes, other datacenters could mistake them for old rows that had been deleted. A token
-/// that the backup has too is an exception: see `keep_token`.
+/// The copied rows get indexes above `saved_at`, the index at which the backup was saved, so that
+/// they count as new writes. Another datacenter may already have replicated everything up to
+/// `saved_at`. If it received an unknown row with a lower index, it could conclude that it had seen
+/// that row before and had deleted it.
+///
+/// A token that also exists in the backup can keep the backup's indexes instead: see `keep_token`.
 pub fn keep_needed(
     present: &AclTables,
     (restored, saved_at): (&mut AclTables, Index),
@@ -108,9 +111,9 @@ pub fn keep_needed(
     changes
 }
 
-/// Returns the hashed secrets of the tokens that are at risk in a restore. Such a token would be
-/// removed or lose permissions, unless an agent reports that it uses the token. Tokens that agents
-/// have already reported in `usage` are not at risk.
+/// A restore keeps some of the cluster's current tokens only if an agent has reported that it uses
+/// them. Returns the hashed secrets of those tokens that no agent has reported yet, according to
+/// `usage`. As things stand, the restore would remove these tokens or reduce their permissions.
 pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> BTreeSet<u64> {
     let has_manager = has_common_manager(present, restored);
     tokens(present)
@@ -131,9 +134,11 @@ enum TokenNeed {
     /// The restore keeps the token only if an agent says that it uses it. The value is the hash of
     /// the token's secret, by which agents identify it.
     IfInUse(u64),
-    /// The backup's own version of the token is good enough.
+    /// The backup has this token too, and gives it all the permissions that it has at present. So
+    /// the current version does not need to be added.
     Covered,
-    /// The token is not kept, even if it is in use.
+    /// The token is not added to those from the backup, even if an agent reports that it uses the
+    /// token.
     Never,
 }
 
@@ -141,8 +146,9 @@ enum TokenNeed {
 /// lacks it or gives it fewer permissions. `has_manager` is true if some management token works
 /// both before and after the restore.
 ///
-/// A manager can grant itself any permission. So a token that is a manager in the backup is always
-/// covered, and one that is a manager only now never is.
+/// A token with `acl:write` can grant itself any permission. So if the backup's version of the
+/// token has `acl:write`, that version is always sufficient (`TokenNeed::Covered`). If only the
+/// current version has `acl:write`, the backup's version is never sufficient.
 fn token_need(
     present: &AclTables,
     row: &AclRow,
@@ -198,9 +204,12 @@ fn usable_version<'a>(
     Some(old)
 }
 
-/// True if the restore removes the auth method that issued the token `row`, which may be from
-/// either set of tables. This is false for a token that is replicated from the primary datacenter,
-/// because its auth method lives there.
+/// True if the auth method that issued the token `row` exists in the running cluster (`present`)
+/// but not in the backup (`restored`), so that the restore removes it. `row` may be a token of the
+/// running cluster or of the backup.
+///
+/// This is false for a token that is replicated from the primary datacenter, because its auth
+/// method lives there.
 fn loses_method(present: &AclTables, row: &AclRow, restored: &AclTables, usage: &TokenUse) -> bool {
     let has_method = |tables: &AclTables| tables.get(AclKind::Method, row.method()).is_some();
     has_method(present) && !has_method(restored) && !usage.copied.contains(&row.id)
@@ -241,11 +250,14 @@ fn label(row: &AclRow) -> String {
     }
 }
 
-/// True if the token's permissions suggest that it is meant for agents. Running agents tell the
-/// leader which tokens they use, but a restore must also keep the tokens of agents that are down or
-/// not yet installed.
+/// True if the token's permissions suggest that it is meant for agents.
 ///
-/// A manager does not count. Every global management token may write nodes, so each would be kept.
+/// A restore keeps the current tokens that agents need, so that it does not lock them out. Running
+/// agents tell the leader which tokens they use. Agents that are down or not yet installed cannot,
+/// so their tokens are recognized by their permissions.
+///
+/// This is false for a token with `acl:write`. Otherwise a restore would keep every global
+/// management token, because all of them may write nodes.
 fn serves_agents(tables: &AclTables, token: &AclRow) -> bool {
     if may_write(tables, token, Resource::Acl) {
         return false;
@@ -306,9 +318,10 @@ fn covers_permissions(
     if !has_all_rules {
         return false;
     }
-    // Check that the backup's version of the token (`old`) also has every service identity, node
-    // identity and templated policy of the current version (`row`). Policies were compared above.
-    // Roles need no check of their own, because `all_grants` expands them.
+    // The rules from policies were compared above. A token also gets permissions from service
+    // identities, node identities and templated policies. So check that the backup's version of the
+    // token (`old`) has each of those that the current version (`row`) has. `all_grants` includes
+    // the ones that a token has through its roles.
     present
         .all_grants(row)
         .filter(|grant| !matches!(grant, Grant::Link { .. }))
@@ -319,10 +332,14 @@ fn covers_permissions(
 /// ACL tables of the backup. The policies and identities of its roles are attached to the token
 /// directly, since the backup's roles may differ.
 ///
-/// `old` is the backup's version of the token. It is `None` if there is none, or if that version
-/// lacks a vital ability such as managing ACLs. The copy also gets the permissions of `old`,
-/// although some may have been revoked since the backup. It takes the modify index of `old` too, so
-/// that replication does not spread those revoked permissions to other datacenters.
+/// `old` is the backup's version of the same token. It is `None` if the backup has no such token.
+/// It is also `None` if `row` can manage ACLs or serve as an agent's token, and the backup's
+/// version cannot.
+///
+/// If `old` is given, the stored token gets the permissions of both `row` and `old`. Some
+/// permissions of `old` may have been revoked since the backup, and must not spread to other
+/// datacenters. So the stored token keeps the modify index of `old`, and replication does not see
+/// it as a new write.
 fn keep_token(
     present: &AclTables,
     row: &AclRow,
@@ -340,8 +357,9 @@ fn keep_token(
     if let Details::Token(token) = &mut kept.details {
         token.grants = unique_grants.into_iter().collect();
     }
-    // If the backup has a token with the same secret, overwrite it by reusing its accessor id. That
-    // token is `old`, or else a version that was not usable.
+    // If the backup has a token with the same secret, overwrite that token by reusing its accessor
+    // id. Look it up again here, because the parameter `old` is `None` if the backup's token lacks
+    // essential permissions.
     if let Some(same_secret) = same_token(restored, row) {
         kept.id = same_secret.id.clone();
         kept.create_index = same_secret.create_index;
@@ -385,9 +403,12 @@ fn carry_over_grants(
     grants
 }
 
-/// Returns a copy of `row` with its create and modify indexes raised above `saved_at`, the index of
-/// the backup. Otherwise replication between datacenters would mistake the row for one that came
-/// from the backup. A current row can have lower indexes if the backup is from another cluster.
+/// Returns a copy of `row`, a row of the running cluster, that counts as written after the backup.
+/// Its create and modify indexes are raised above `saved_at`, the index at which the backup was
+/// saved.
+///
+/// Replication between datacenters takes any row with an index up to `saved_at` for a write from
+/// the backup's history. `row` can have such a low index if the backup comes from another cluster.
 fn written_after(row: &AclRow, saved_at: Index) -> AclRow {
     let after = |index: Index| index.max(Index(saved_at.0.saturating_add(1)));
     let create_index = after(row.create_index);

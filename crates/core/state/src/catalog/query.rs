@@ -250,7 +250,8 @@ impl CatalogQuery {
     /// True if the query selects rows by the metadata or the fields of their nodes, so that a
     /// change to a node can change the answer.
     pub(super) fn reads_nodes(&self) -> bool {
-        // A filter on the list of services sees each instance together with its node.
+        // When the list of services has a filter expression, that expression can test the fields of
+        // each instance's node. A change to a node can then change the answer.
         let filters_services = matches!(self.what, Catalog::Services) && self.filter.is_some();
         !self.node_meta.is_empty() || filters_services
     }

@@ -140,7 +140,9 @@ fn answer_index(tables: &CatalogTables, query: &CatalogQuery) -> Index {
         Catalog::Service(read) | Catalog::ServiceStatus(read) => indexes.of_service(&read.service),
         Catalog::VirtualAddress(service) => indexes.of_connect(service),
         Catalog::Address(_) => indexes.all.nodes.max(indexes.all.services),
-        // A change to a node does not raise `all.checks`, but it does raise the service's index.
+        // This query selects checks by their nodes, for example by node metadata, so a change to a
+        // node can change the answer. The index of the checks table (`all.checks`) does not
+        // increase on such a change. The service's own index does, so report that one.
         Catalog::ServiceChecks(service) if query.reads_nodes() => {
             indexes.of_service_checks(service)
         }
@@ -155,7 +157,8 @@ fn answer_index(tables: &CatalogTables, query: &CatalogQuery) -> Index {
             .nodes
             .max(indexes.all.services)
             .max(indexes.all.checks),
-        // `gateways::index` supplies the index of an ingress query.
+        // The index of an ingress query depends on configuration entries, so `gateways::index`
+        // computes it. The caller takes the higher of that index and this one, so 0 has no effect.
         Catalog::Ingress(_) | Catalog::Nothing => Index(0),
     }
 }
@@ -171,9 +174,16 @@ pub(crate) const CHECK_STEPS: u64 = 8;
 /// The context of one catalog read: the tables, the caller's permissions, and how much more work
 /// the read may do.
 ///
-/// Instances pass three stages. `instances` applies the permissions. `matching` charges for the
-/// checks, and applies node metadata and the filter. `narrow` applies tags and health. A read of
-/// statuses has two: `statuses` for permissions and tags, and `narrow_statuses` for the rest.
+/// A read of service instances with their checks filters them in three methods:
+///
+/// 1. `instances` drops those that the caller may not read.
+/// 2. `matching` subtracts the cost of each instance's checks from `budget`, and applies the
+///    query's node metadata and filter expression.
+/// 3. `narrow` applies the requested tags and health.
+///
+/// A read that returns only each instance's overall status uses two other methods. `statuses`
+/// applies the permissions and tags. `narrow_statuses` applies the health, node metadata and filter
+/// expression.
 struct Reader<'a> {
     tables: &'a CatalogTables,
     coordinates: &'a CoordinateTables,
@@ -473,7 +483,10 @@ impl Reader<'_> {
     /// If the filter can match only the checks of certain nodes, returns their lowercase names.
     fn nodes_of_filter(&self) -> Option<BTreeSet<NodeName>> {
         let filter = self.query.filter.as_ref()?;
-        // Skipping nodes would let the flag for hidden rows reveal whether one matches the filter.
+        // An answer tells the caller whether ACLs have hidden any of the rows that were visited. If
+        // only the nodes that the filter names were visited, the caller could use that to find out
+        // whether a hidden node exists. So use this optimization only if the caller may read the
+        // whole catalog.
         if !self.permissions.shows_whole_catalog() {
             return None;
         }

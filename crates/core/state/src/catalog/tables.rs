@@ -157,7 +157,8 @@ impl CatalogTables {
         }
         let Some(sibling) = sibling else { return };
         row.service.share(&sibling.service);
-        // `other` is the JSON text of the fields that the state stores but does not use.
+        // `other` holds, as JSON text, the fields of the registration that Tribune only stores and
+        // returns. If both instances have the same text, let them use one allocation.
         share(&mut row.other.0, &sibling.other.0);
         row.proxy_destination.share(&sibling.proxy_destination);
         share_some(&mut row.tags, sibling.tags.as_ref());
@@ -233,7 +234,8 @@ impl CatalogTables {
 
     /// The checks on a node that do not pass, sorted by id.
     pub(super) fn failing_on(&self, node: &NodeName) -> impl Iterator<Item = &Arc<CheckRow>> {
-        // `seconds_of` yields the second half of each pair that has the given first half.
+        // `self.failing` is a set of `(node, check id)` pairs. `seconds_of` returns the second
+        // element, the check id, of each pair for this node.
         seconds_of(&self.failing, node.folded()).filter_map(|id| self.check(node, id))
     }
 

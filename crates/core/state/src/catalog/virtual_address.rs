@@ -72,7 +72,8 @@ impl VirtualAddresses {
         if (NUMBER_MIN..=NUMBER_MAX).contains(&wanted) {
             self.assign(service, wanted);
         }
-        // If the service has not got `wanted` and has no address yet, it gets the lowest free one.
+        // `number_for` returns the offset of the service's address, which may just have been
+        // assigned above. If the service still has no address, it returns the lowest free offset.
         let Some(number) = self.number_for(service) else {
             return 0;
         };
@@ -156,8 +157,11 @@ impl VirtualAddresses {
     }
 }
 
-/// If the row is a mesh endpoint, adds its service's virtual address to its tagged addresses, with
-/// the endpoint's own port. `add_endpoint` reserves the address when the row is stored.
+/// If `row` is a sidecar proxy or a Connect-native instance, adds a virtual IP address to the row's
+/// tagged addresses. This is the virtual address of the service for which the row accepts mesh
+/// traffic, combined with `row.port`.
+///
+/// This function does not reserve the address. `add_endpoint` does that when the row is stored.
 pub(super) fn put_on(tables: &CatalogTables, row: &mut ServiceRow) {
     let Some(destination) = row.connect_destination() else {
         return;

@@ -23,7 +23,9 @@ pub(crate) struct TableIndexes {
     pub services: Index,
     pub checks: Index,
     /// The latest index at which any service lost its last instance or its last mesh endpoint.
-    /// `touch_instance` sets it, and removes the service's own index.
+    ///
+    /// A service without instances has no index of its own any more, so blocking queries for it
+    /// report this one. `touch_instance` updates this field when it removes a service's index.
     pub extinct: Index,
     /// The latest index at which any node was removed.
     pub node_extinct: Index,
@@ -44,11 +46,16 @@ pub(crate) struct WatchIndexes {
     pub by_node: HotTable<NodeName, Index>,
 }
 
-/// For an absent service, each kind of query falls back to a different index, as it does in Consul.
+/// A service without instances has no index of its own. The methods below then return an index that
+/// is shared by the whole catalog. Which one they return depends on the kind of query, to match
+/// Consul.
 impl WatchIndexes {
-    /// Returns the blocking-query index of a service. A service without instances gets a
-    /// catalog-wide index instead. Registering an instance later gives the service a higher index,
-    /// so that waiting queries wake up.
+    /// Returns the index that a blocking query for a service reports.
+    ///
+    /// A service without instances has no index of its own. For it, this returns the index at which
+    /// any service last disappeared or, if none ever has, the index of the last change to any node
+    /// or service. Registering an instance later gives the service a higher index, so that waiting
+    /// queries wake up.
     pub fn of_service(&self, service: &ServiceName) -> Index {
         self.by_service
             .get(&service.folded())
@@ -100,8 +107,11 @@ impl WatchIndexes {
             .unwrap_or(self.all.node_extinct)
     }
 
-    /// Returns what a blocking query must watch if its service has no instances. Such a query
-    /// reports a catalog-wide index, so it must wake whenever that index rises.
+    /// Returns the kind of change that must wake a blocking query for a service without instances.
+    ///
+    /// Such a query reports the index at which any service was last removed, so it waits for the
+    /// next removal. If no service has ever been removed, it reports the index of the last change
+    /// to any service, and waits for the next such change.
     pub fn topic_of_absent(&self) -> Topic {
         if self.no_service_ever_removed() {
             Topic::Services

@@ -85,9 +85,10 @@ fn decode_batch<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<CatalogCommand
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &CatalogCommand) -> Outcome {
     match command {
         CatalogCommand::Register(register) => {
-            // A registration is normally refused before it changes anything. The exception is a
-            // check without an id, which is noticed only after other rows have been written. So
-            // only that case needs a rollback.
+            // If a registration is invalid, `apply_register` usually notices that before it has
+            // changed any row. The one exception is a check without an id, which it notices only
+            // after it has written other rows. So prepare for a rollback only if there is such a
+            // check.
             let lacks_check_id = register
                 .checks
                 .iter()
@@ -313,8 +314,9 @@ pub(crate) fn put_check(
             return Ok(());
         }
         row.modify_index = writer.index;
-        // `load_check` replaces a check in place, but only under the same instance. A check that
-        // moves must leave its old instance, whose queries change too.
+        // The check has moved to a different service instance, so remove it from the old instance
+        // first. `load_check` below would leave it listed under the old instance too. Removing it
+        // also wakes the blocking queries for the old instance.
         if old.service_id != row.service_id {
             remove_check(writer, node, &old.id);
         }

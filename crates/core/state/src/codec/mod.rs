@@ -52,9 +52,12 @@ pub enum DataFormat {
     Two = 2,
 }
 
-/// The first byte of every encoded log entry, snapshot record or message. It lets this version
-/// reject data in a newer format, which will start with its own format number. The existing
-/// formats, 1 and 2, both start with 1.
+/// The first byte of every encoded log entry, snapshot record or message. A future data format will
+/// put its own number in this byte, so that this version of Tribune rejects data that it cannot
+/// read.
+///
+/// The byte does not distinguish the two formats that exist so far: it is 1 for both format 1 and
+/// format 2.
 const MARK: u8 = 1;
 
 /// The byte that follows an encoded answer if ACLs have filtered it.
@@ -89,9 +92,11 @@ pub fn decode_entry(bytes: &[u8]) -> Result<(Stamp, Command), CodecError> {
     decode(bytes)
 }
 
-/// True if the log entry is a `PutServer` command, which proves that the log has switched from data
-/// format 1 to format 2 or later. Format 1 lacks this command, and newer servers write it each time
-/// they start. The first byte cannot tell, because both formats use the same `MARK`.
+/// True if this log entry proves that the log has switched from data format 1 to format 2 or later.
+///
+/// The entry's first byte does not show that, because it is the same in formats 1 and 2. So this
+/// tests for the command `PutServer`. That command does not exist in format 1, and a server that
+/// uses a later format writes it each time it starts.
 pub fn is_since_format_2(bytes: &[u8]) -> bool {
     matches!(
         decode_entry(bytes),
@@ -218,8 +223,9 @@ pub(crate) enum Record {
     NodeIndex(NodeName, Index),
     CaRoot(Arc<CaRoot>),
     Coordinate(Arc<CoordinateRow>),
-    /// The id of an agent process, and which of its writes it can still retry. Servers use this to
-    /// avoid applying a retried write twice. An agent gets a new process id each time it starts.
+    /// The random id of one run of an agent, and a record of which sequence numbers that run has
+    /// already used for its writes. An agent may send a write again if it gets no reply, and
+    /// servers use this record to avoid applying the write twice.
     Process(u64, Process),
     /// The saved result of a write, which is returned again if the write is retried. The key is the
     /// id of the agent process that sent the write, and the write's sequence number.
@@ -305,11 +311,16 @@ pub(crate) fn record_count(tables: &Tables) -> usize {
     2 + tables.kv.len() + tables.history.row_count() + other_records
 }
 
-/// Returns the records that follow the keys in a snapshot. `section` gives the iterators of all
-/// tables one type, so that they fit in one list.
+/// Returns the records of a snapshot that come after the KV rows. The helper `section` gives the
+/// iterators of all tables one type, so that they fit in one list.
 ///
-/// The order matters to `load`. Nodes, instances and checks come in this order to share their
-/// strings. The history follows the keys and the age clock, and `Staged` precedes its rows.
+/// The function `load` depends on the order of the records:
+///
+/// - Nodes come before service instances, and instances before checks. A loaded row can then reuse
+///   the strings of the rows that it refers to, which saves memory.
+/// - The KV history comes after the KV rows, which it refers to. It also comes after
+///   `Record::AgeClock`, which determines how the history is sorted.
+/// - `Record::Staged`, which describes an unfinished restore, comes before that restore's rows.
 fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
     let Tables {
         kv,

@@ -74,9 +74,13 @@ fn is_covered_by_wildcard(tables: &Tables, gateway_kind: &str, service: &Service
         .any(|row| row.kind.is_empty())
 }
 
-/// Returns the services to watch for changes to the gateways in the answer to `query`. These are
-/// the gateways themselves. If a gateway lists `*`, the queried service is included too, because
-/// its instances decide whether `*` covers it. Returns `None` if the query never returns gateways.
+/// The answer to a Connect or ingress query can include instances of gateways. Returns the names of
+/// the services whose changes can affect that part of the answer, or `None` for any other kind of
+/// query.
+///
+/// These are the gateways' own service names. If a gateway is configured for the wildcard `*`, the
+/// queried service is included too, because its instances determine whether the wildcard applies to
+/// it.
 fn dependencies(tables: &Tables, query: &CatalogQuery) -> Option<Vec<ServiceName>> {
     let (kind, service) = gateway_kind_and_service(query)?;
     let mut names = Vec::new();
@@ -96,7 +100,9 @@ pub(crate) fn index(tables: &Tables, query: &CatalogQuery) -> Index {
     let entry_indexes = tables.connect.mesh.entries.indexes;
     let catalog_indexes = &tables.catalog.indexes;
     if matches!(query.what, Catalog::VirtualAddress(_)) {
-        // Several kinds of entry can reserve a virtual address, not only gateways.
+        // This query asks for a service's virtual IP address. Several kinds of configuration entry
+        // can cause that address to be assigned, not only those for gateways. So return the index
+        // of the last change to any entry.
         return entry_indexes.all;
     }
     let Some(names) = dependencies(tables, query) else {
@@ -104,8 +110,10 @@ pub(crate) fn index(tables: &Tables, query: &CatalogQuery) -> Index {
     };
 
     let mut highest = entry_indexes.gateways;
-    // The service's mesh endpoints decide whether an ingress gateway's `*` covers it. A Connect
-    // query reports their index anyway. `CatalogQuery::topics` has the matching topic.
+    // Whether an ingress gateway's wildcard `*` applies to a service depends on whether the service
+    // has sidecar proxies or Connect-native instances. So an ingress query must include the index
+    // of their last change. A Connect query needs no such step, because its index always includes
+    // that change. `CatalogQuery::topics` makes the same change wake a blocking ingress query.
     if let Catalog::Ingress(read) = &query.what
         && !names.is_empty()
     {

@@ -77,15 +77,20 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &EntryCommand) -> Outcome 
 /// Inserts a row from a snapshot or a backup, replacing any row with the same key.
 pub(crate) fn load(tables: &mut Tables, row: EntryRow) {
     for service in remove(tables, &row.key()) {
-        // The address stays assigned, so the row that is inserted below can pin it again.
+        // The replaced entry had reserved a virtual IP address for `service`. Drop that
+        // reservation, but do not free the address. The new entry, which is inserted below, can
+        // then reserve the same address.
         tables.catalog.virtuals.unpin(&service);
     }
     insert(tables, row);
 }
 
-/// Recounts which virtual IP addresses the configuration entries reserve. This runs once, when the
-/// cluster upgrades to the rules of [`LEVEL_ADDRESSES`]. Under the older rules, pins
-/// are never counted down, and some are lost.
+/// Rebuilds, for each service, the count of the configuration entries that reserve its virtual IP
+/// address.
+///
+/// This runs once, when the cluster upgrades its log format to [`LEVEL_ADDRESSES`], which relies on
+/// those counts. Older formats leave them wrong: they do not decrement a count when an entry is
+/// removed, and they sometimes drop a reservation that is still needed.
 pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
     let entries = writer.tables.connect.mesh.entries.clone();
     for service in entries
@@ -97,10 +102,10 @@ pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
     }
     for row in entries.list(ALL_KINDS) {
         insert(writer.tables, EntryRow::clone(row));
-        // Before the upgrade to `LEVEL_ADDRESSES`, an entry with non-ASCII names could lose its
-        // virtual IP address on some servers but not on others. Mark every such entry as changed,
-        // whether or not it was affected here, so that all servers report the same changes to their
-        // clients.
+        // In log formats older than `LEVEL_ADDRESSES`, a configuration entry with non-ASCII names
+        // could lose its virtual IP address on some servers but not on others. The `insert` above
+        // has repaired that. Mark `row` as changed if it has such a name, even if this server had
+        // nothing to repair, so that all servers report the same changes to their clients.
         let is_ascii = row.name.is_ascii() && row.links.iter().all(|link| link.is_ascii());
         if !is_ascii {
             touch(writer, row.key());
@@ -136,8 +141,9 @@ fn release_unused(tables: &mut Tables, service: &ServiceName) {
     if tables.system.level >= LEVEL_ADDRESSES {
         catalog.virtuals.unpin(service);
     } else {
-        // Before `LEVEL_ADDRESSES`, pins are never counted down. So search the configuration
-        // entries to find out whether any still needs this address.
+        // Log formats older than `LEVEL_ADDRESSES` keep no accurate count of how many configuration
+        // entries reserve a service's virtual address. So search the entries to find out whether
+        // any still needs it.
         if is_address_reserved(entries, service) {
             return;
         }
@@ -145,7 +151,8 @@ fn release_unused(tables: &mut Tables, service: &ServiceName) {
     }
     let has_mesh_endpoints = catalog.endpoints(service).next().is_some();
     if !has_mesh_endpoints {
-        // `release` does nothing while the service has a pin.
+        // Free the service's virtual IP address. This call does nothing if another configuration
+        // entry still reserves the address.
         catalog.virtuals.release(service);
     }
 }

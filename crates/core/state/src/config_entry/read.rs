@@ -65,8 +65,9 @@ pub(crate) fn may_ask(permissions: &Permissions, query: &EntryQuery) -> Result<(
             destinations,
         } => {
             require_all(Resource::Service, chains)?;
-            // A rule for a service implies read access to its intentions by default, but only the
-            // service's permission is checked here.
+            // The answer includes the intentions of the services in `destinations`. This requires
+            // `service:read` for those services, and does not check the separate permission to read
+            // intentions. By default, `service:read` implies that permission.
             require_all(Resource::Service, destinations)
         }
         EntryQuery::Intentions { services, .. } => require_all(Resource::Intention, services),
@@ -99,7 +100,8 @@ pub(crate) fn answer(tables: &Tables, query: &EntryQuery, filter: &RowFilter<'_>
         },
         EntryQuery::List(kind) => {
             let mut rows = entries.list(kind);
-            // A list of all kinds leaves out the kinds that exist only in Tribune.
+            // An empty `kind` asks for the entries of every kind. In that case, `is_listed_in`
+            // leaves out the internal kinds that Tribune has and Consul does not.
             rows.retain(|row| row.is_listed_in(kind) && row.is_shown(filter));
             rows
         }
@@ -173,7 +175,9 @@ fn related_topics(entries: &EntryTables, chains: &[String], destinations: &[Stri
     let services = chains.iter().chain(linked_services);
 
     let mut topics = Vec::new();
-    // All kinds of entry in a service's chain share one topic, so `DEFAULTS` stands for them all.
+    // Watch the configuration entries that decide where each service's traffic goes, such as its
+    // defaults, router and resolver. A change to any of them wakes the same `Topic` for that
+    // service, so it is enough to ask for the `Topic` of one kind, `DEFAULTS`.
     topics.extend(services.map(|name| entry_topic(kind::DEFAULTS, name)));
     topics.extend(with_wildcard(destinations).map(intentions_topic));
     topics.push(Topic::GlobalEntries);

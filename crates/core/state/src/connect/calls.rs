@@ -60,9 +60,9 @@ impl CallReport {
 pub struct ReceivedCalls {
     pub source: String,
     pub calls: Calls,
-    /// The number of errors in `calls` that both ends report. This happens when the caller's proxy
-    /// has already given up on a call, or sees the response break off. The leader uses this number
-    /// to avoid counting those errors twice.
+    /// How many of the errors in `calls` are also reported by the caller's proxy. Both proxies
+    /// report an error if the caller's proxy had already given up on the call, or saw the response
+    /// break off. The leader uses this number to avoid counting those errors twice.
     pub late_errors: u64,
     /// The time until the headers of each response arrived. The histogram is empty for TCP.
     pub latencies: Latencies,

@@ -91,8 +91,8 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
                 .ledger
                 .apply(change, is_own_root);
         }
-        // These commands do nothing if their guard above fails, for example because the CA has
-        // changed since the command was prepared.
+        // These commands get here only if the `if` condition on their match arm above is false, for
+        // example because the CA has changed since the command was prepared. They then do nothing.
         ConnectCommand::InitialRoot(_)
         | ConnectCommand::Change(_)
         | ConnectCommand::Inherit(..)

@@ -68,8 +68,8 @@ impl From<&CaRoot> for PublicCaRoot {
 }
 
 impl PublicCaRoot {
-    /// Returns this root as a row that is only trusted: it is inactive, and has no private key to
-    /// sign with. `index` becomes its create and modify index.
+    /// Converts this root certificate to a `CaRoot` that can verify certificates but cannot sign
+    /// any: it is inactive, and has no private key. `index` becomes its create and modify index.
     pub(super) fn inherited(&self, index: Index) -> CaRoot {
         let root = self.clone();
         CaRoot {
@@ -117,21 +117,25 @@ impl ConnectTables {
     }
 
     /// Decides whether to keep trusting `replaced`, the root certificates that this datacenter had
-    /// before a restore loaded those of a backup.
+    /// before a restore. Call this after `self.roots` has been set to the backup's roots.
     ///
-    /// If the backup is an older state of the same CA, they stay trusted, because certificates that
-    /// they have signed are still in use. If the backup is from another CA, they are dropped. So
-    /// are the records of which roots the certificates of client agents still need.
+    /// If the backup is an older state of the same CA, the replaced roots stay trusted, because
+    /// certificates that they have signed are still in use. If the backup is from another CA, the
+    /// replaced roots are dropped.
     ///
-    /// At this point `self.roots` are the backup's. The ledger is still this datacenter's own,
-    /// because a backup does not contain one.
+    /// This function also uses `self.mesh.ledger`, which records how much longer each root is
+    /// needed by the certificates that it has signed. A backup does not contain that record, so it
+    /// still describes this datacenter before the restore. If the backup is from another CA, its
+    /// entries for the certificates of client agents are removed.
     pub(crate) fn reconcile_after_restore(&mut self, replaced: &[Arc<CaRoot>], index: Index) {
         let is_same_ca = self
             .roots
             .iter()
             .any(|restored| self.was_own_root(restored, replaced));
         if !is_same_ca {
-            // `holds_ms` says how much longer each root is needed, for each kind of certificate.
+            // The backup is from another CA, so the roots from before the restore are dropped.
+            // `holds_ms` records how much longer each of those roots is needed by the certificates
+            // that it has signed. Remove the records for the certificates of client agents.
             let holds_ms = &mut Arc::make_mut(&mut self.mesh).ledger.holds_ms;
             holds_ms.retain(|root_use, _| root_use.kind != LeafKind::Agent);
             return;
@@ -148,13 +152,14 @@ impl ConnectTables {
         }
     }
 
-    /// True if `root`, a CA root from a backup, has ever been one of this datacenter's own roots,
-    /// as far as it can tell. `replaced` lists the roots that the datacenter had just before the
+    /// True if `root`, a CA root from a backup, is known to have been one of this datacenter's own
+    /// roots at some time. `replaced` lists the roots that the datacenter had just before the
     /// restore.
     fn was_own_root(&self, root: &CaRoot, replaced: &[Arc<CaRoot>]) -> bool {
-        // A root that was retired before the restore is missing from `replaced`. It was still this
-        // datacenter's own if it has signed agent certificates here. `holds_ms` records that, even
-        // for retired roots.
+        // `replaced` has only the roots that this datacenter trusted just before the backup was
+        // restored. An older root, which was removed earlier, can be recognized in another way. If
+        // it has signed certificates for agents in this datacenter, `holds_ms` still has an entry
+        // for it.
         let use_by_agents = RootUse {
             root_id: root.id.clone(),
             kind: LeafKind::Agent,

@@ -7,12 +7,13 @@ use crate::{Command, View};
 /// Returns the command that a new leader must write first, or `None` until all servers are known to
 /// support it.
 ///
-/// Servers that restart from old disk images lose writes and reuse their indexes. The command gives
-/// the new leader's log entries a random id, so that other datacenters do not mistake them for the
-/// lost writes.
+/// Other datacenters must be able to identify each write of this cluster. A log index is not
+/// enough, because servers that restart from old disk images lose writes and then reuse their
+/// indexes. So this command assigns a random id to the new leader's log entries, and a write is
+/// identified by that id together with its index. A new write then never looks like a lost one.
 ///
 /// Call this when the last entry applied to `view` is the empty entry that Raft appends after an
-/// election. That entry gets the id too.
+/// election. The random id applies from that empty entry on.
 pub fn begin_epoch(view: &View, random: u64) -> Option<Command> {
     if view.system().level < LEVEL_EXPIRY {
         return None;

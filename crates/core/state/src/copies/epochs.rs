@@ -14,19 +14,20 @@ use serde::{Deserialize, Serialize};
 use super::{EpochIndex, Era, VersionVector};
 use crate::Index;
 
-/// Each Raft leader tags its writes with a random id, so that other datacenters can tell them from
-/// lost writes with the same indexes. This is how many of these ids are kept. The writes of older
-/// leaders share one id.
+/// How many recent Raft leaders keep an id of their own. To save space, all older leaders share one
+/// id.
 ///
-/// If a datacenter stays disconnected for more elections than this, it does not notice that writes
-/// were lost here.
+/// Each leader tags its writes with a random id. If the cluster loses writes and reuses their log
+/// indexes, a datacenter that replicates from it notices that by the different id. A datacenter
+/// that was disconnected for more elections than this limit cannot notice such a loss.
 pub const LEADER_EPOCHS_MAX: usize = 128;
 
 /// The value of `EpochIndex::epoch` for a write whose datacenter of origin is unknown.
 pub const UNKNOWN_EPOCH: u64 = 0;
 
-/// The epochs of a datacenter's log, oldest first. Each element identifies the first log entry of
-/// its epoch, so it holds the epoch's id and first index.
+/// Divides a datacenter's Raft log into consecutive ranges, called epochs. Each election, restore
+/// or recovery begins a new epoch with a random id. The list holds the id and the first log index
+/// of each epoch, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Epochs(pub(super) Vec<EpochIndex>);
@@ -45,7 +46,9 @@ impl Epochs {
         }
     }
 
-    /// Returns the ids of the epoch that contains `index` and of all later ones, newest first.
+    /// Returns the ids of the epochs from the log index `index` on, newest first. An epoch is the
+    /// range of the log from one election, restore or recovery to the next. The epoch that contains
+    /// `index` is included.
     pub(super) fn since(&self, index: Index) -> impl Iterator<Item = u64> {
         let first = self
             .0
@@ -55,7 +58,8 @@ impl Epochs {
         self.0.iter().skip(first).rev().map(|start| start.epoch)
     }
 
-    /// The first index of the newest epoch.
+    /// Returns the log index at which the current epoch began, that is, the index of the latest
+    /// election, restore or recovery.
     pub(super) fn present_start(&self) -> Index {
         self.0.last().map_or(Index(0), |start| start.index)
     }
@@ -67,8 +71,9 @@ impl Epochs {
         present_era == Some(position.era()) && self.write_at(position.index) == position
     }
 
-    /// Returns the ids of the epochs that began with the cluster's creation, a restore or a
-    /// recovery.
+    /// Each election, restore or recovery begins a range of the log with a new id (an epoch). This
+    /// returns the ids of the ranges that did not begin with an election: the cluster's very first
+    /// range, and one for each restore or recovery.
     pub(super) fn first_of_each_era(&self) -> Vec<u64> {
         let mut epochs: Vec<u64> = self.0.iter().map(|start| start.epoch).collect();
         epochs.dedup_by_key(|epoch| Era::of(*epoch));
@@ -85,7 +90,9 @@ impl Epochs {
     /// are left out. Otherwise, two datacenters that have replicated the same writes could receive
     /// different vectors.
     pub(super) fn knowledge(&self, last: Index) -> VersionVector {
-        // An epoch ends just before the next one starts, and the newest ends at `last`.
+        // `self.0` holds only the first index of each range of the log. Compute the last index of
+        // each range too. A range ends just before the next one starts, and the newest range ends
+        // at `last`.
         let end_indexes = self
             .0
             .iter()
@@ -95,8 +102,10 @@ impl Epochs {
         let mut vector = VersionVector::default();
         let mut previous_era = None;
         for (start, end) in self.0.iter().zip(end_indexes) {
-            // The vector names every era, because a common era shows that two datacenters are
-            // related. If the era starts after `last`, its entry covers none of its writes.
+            // Leave out a range of the log that starts after `last`, unless it is the first range
+            // since a restore or recovery (`begins_era`). Other datacenters need the id of such a
+            // range to recognize that they share a history with this one. Including it claims no
+            // extra writes, because its index in `vector` is capped at `last`.
             let begins_era = previous_era != Some(start.era());
             if begins_era || start.index <= last {
                 vector.0.insert(start.epoch, end.min(last));
@@ -112,11 +121,13 @@ impl Epochs {
     /// get a shared id, to save space.
     pub(super) fn begin_for_leader(&mut self, random: u64, first_index: Index) {
         let Some(present) = self.0.last().copied() else {
-            // The cluster does not track its writes yet, so there is no era to continue.
+            // The list is empty until all servers support recording writes for replication between
+            // datacenters. Until then, leaders get no ids.
             return;
         };
-        // `first_index` was read before the command entered the log, and another epoch may have
-        // begun since. Taking the higher index keeps the list sorted.
+        // The leader chose `first_index` before it proposed this change. Since then, a range with a
+        // higher first index (`present`) may have been added to `self.0`. Use the higher of the two
+        // indexes, so that `self.0` stays sorted.
         self.begin(
             present.era().leader_epoch(random),
             first_index.max(present.index),
@@ -129,8 +140,11 @@ impl Epochs {
         }
     }
 
-    /// Returns the id and the first log index of each recent Raft leader, oldest first. To save
-    /// space, older leaders share one id, and are not returned.
+    /// Each Raft leader tags its writes with a random id. Returns that id and the first log index
+    /// for each recent leader, oldest first.
+    ///
+    /// To save space, the ids of older leaders have been replaced with one common id. Those leaders
+    /// are not returned.
     fn leader_epochs(&self) -> Vec<EpochIndex> {
         let mut leader_epochs = Vec::new();
         for (previous, start) in self.0.iter().zip(self.0.iter().skip(1)) {
@@ -143,12 +157,15 @@ impl Epochs {
         leader_epochs
     }
 
-    /// Replaces the id of the epoch `oldest` with the one that all old leaders of its era share.
+    /// Saves space by forgetting the random id with which an old Raft leader tagged its writes.
+    /// `oldest` is that leader's element of the list. Its id is replaced with a common id, which
+    /// stands for all old leaders between the same two restores or recoveries.
     fn fold(&mut self, oldest: EpochIndex) {
         if let Some(start) = self.0.iter_mut().find(|start| **start == oldest) {
             start.epoch = oldest.era().folded_epoch();
         }
-        // Join adjacent epochs that now have the same id.
+        // The previous element of the list may already have the common id that was assigned above.
+        // If so, merge the two ranges of the log by keeping only the earlier element.
         self.0.dedup_by_key(|start| start.epoch);
     }
 }

@@ -105,7 +105,10 @@ fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome
         return None;
     };
     let mut ids = put.iter().map(CopiedRow::id).chain(delete.iter().cloned());
-    // Unguarded streams count too. They need ordinary writes to store rows, but never `Adopt`.
+    // Refuse the command if any of its rows is replicated from another datacenter. This includes
+    // rows that are replicated from an older version of Tribune. Those rows stay open to ordinary
+    // writes, because that is how they are replicated, but their replication never needs the
+    // command `Adopt`.
     let stream_of = |id: RowId| copies.streams.iter().find(|(scope, _)| scope.has(&id));
     let (scope, stream) = ids.find_map(stream_of)?;
     let source = stream.settings.source.clone();
@@ -176,8 +179,8 @@ fn copied_prefix_message(prefix: &Key, source: &str) -> String {
 /// are still allowed.
 struct CopiedPrefix<'a> {
     prefix: &'a Key,
-    /// Tests whether a key exists only locally, and never existed in the datacenter from which the
-    /// prefix is replicated.
+    /// Returns true for a key that exists only in this datacenter. That means that the datacenter
+    /// from which the keys under `prefix` are replicated has never had it.
     is_only_here: &'a dyn Fn(&RowId) -> bool,
 }
 
@@ -205,15 +208,18 @@ impl CopiedPrefix<'_> {
         }
     }
 
-    /// Returns true if a recursive delete of `tree` is allowed, given that `tree` overlaps the
-    /// replicated prefix. Within that prefix, only keys that the other datacenter never had may be
-    /// deleted.
+    /// Returns true if a client may delete all keys under `tree`. Call this only if `tree` overlaps
+    /// `self.prefix`, whose keys are replicated from another datacenter.
+    ///
+    /// A key under `self.prefix` may be deleted only if that other datacenter has never had it.
     fn may_delete_overlapping_tree(&self, kv: &KvTables, tree: &Key) -> bool {
         // Of two overlapping prefixes, the longer one sorts last.
         let longer_prefix = tree.max(self.prefix);
         let mut rows = kv.under(longer_prefix).peekable();
         let is_empty = rows.peek().is_none();
-        // Inside the prefix, deleting nothing is refused, just as it is for a single absent key.
+        // `tree` lies within the replicated, read-only keys, and no key exists under it. Refuse the
+        // delete although it would change nothing. Deleting a single key that does not exist there
+        // is refused too.
         if is_empty && self.contains(&tree.0) {
             return false;
         }

@@ -71,20 +71,22 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     // incomplete.
     let copies = Arc::make_mut(&mut writer.tables.copies);
     let recent_changes = &mut copies.lines.of_mut(RowFamily::Entries).log;
-    // A datacenter whose position is below `floor` cannot use the list.
+    // `recent_changes` is complete only after the index `floor`. A datacenter that has not yet
+    // replicated up to that index must fetch all entries.
     recent_changes.floor = writer.index;
-    // `last` is our newest own write. Our version vector ends there, and must include the deletion.
+    // This datacenter tells the others that it has made writes up to the index `last`. Deleting the
+    // intention counts as one of those writes, so advance `last` to the current log entry.
     recent_changes.last = writer.index;
     writer.events.push(Event::Copies);
     true
 }
 
-/// Forgets the recorded deletion of each intention that has since been created again.
+/// Takes each intention that has been created again off the list of recently deleted intentions.
+/// Call this before restoring a backup.
 ///
-/// Call this before restoring a backup. A restore sends all recorded deletions to the other
-/// datacenters once more, so an outdated record would delete a valid intention there. `restore`
-/// cannot catch this, because it sees only the backup's intentions, which may lack the recreated
-/// one.
+/// After a restore, the other datacenters are told once more to delete every intention on that
+/// list. If a recreated intention were still on the list, they would wrongly delete it. The check
+/// cannot wait until after the restore, because the backup may not contain the recreated intention.
 pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
     for id in recreated_intentions(writer) {
         Arc::make_mut(&mut writer.tables.copies)
@@ -95,9 +97,10 @@ pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
 
 /// Clears the list of recently deleted intentions after a backup has been restored.
 ///
-/// If `repeats_deletions` is true, each of those intentions is recorded as deleted at the current
-/// index, unless the backup has brought it back. Otherwise, a secondary datacenter that has missed
-/// the original deletion would keep the intention.
+/// If `repeats_deletions` is true, each of those intentions is then put on the list again, as
+/// deleted at the current index, unless the backup has brought it back. This tells the secondary
+/// datacenters about the deletion once more. A secondary that missed the original deletion would
+/// keep the intention without that.
 pub(super) fn restore(writer: &mut Writer<'_>, repeats_deletions: bool) {
     let in_backup = recreated_intentions(writer);
     let deleted = std::mem::take(&mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions);

@@ -17,8 +17,11 @@ use tribune_sorted::{SortedMap, SortedSet};
 use super::{CopyScope, RowFamily, RowId};
 use crate::Index;
 
-/// Identifies one write across all datacenters. As a position, it names the last write that a
-/// datacenter has replicated from another one.
+/// Identifies one write across all datacenters, by its log index and by `epoch`, the random id of
+/// the range of the log that contains it.
+///
+/// This type is also used to say how far replication has got. It then identifies the last write
+/// that one datacenter has replicated from another.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
@@ -33,11 +36,12 @@ impl EpochIndex {
     }
 }
 
-/// Selects the low 32 bits of an epoch id, the id that a Raft leader attaches to its writes. These
-/// bits (the era) change only when the cluster is restored or recovered.
+/// Each Raft leader tags its writes with a 64-bit id, called an epoch id. This mask selects the low
+/// 32 bits of that id, called the era. They stay the same from leader to leader, and change only
+/// when the cluster is restored or recovered.
 ///
-/// The high 32 bits are random for each elected leader. To save space, they are later replaced with
-/// all ones, so that old leaders share one id.
+/// The high 32 bits are random for each leader. Once a leader is old enough, its high bits are set
+/// to all ones. All old leaders of an era then have the same id, and need only one record.
 const ERA_MASK: u64 = 0xffff_ffff;
 
 /// A period in a cluster's history. It begins when the cluster is created, restored from a backup
@@ -50,8 +54,11 @@ impl Era {
         Era(epoch & ERA_MASK)
     }
 
-    /// Returns the id that the writes of old Raft leaders share. Each leader tags its writes with
-    /// an id of its own, but only the most recent ids are kept, to save space.
+    /// Returns the common id for the writes of all old Raft leaders in this period of the cluster's
+    /// history.
+    ///
+    /// Each leader tags its writes with a random id of its own. To save space, only the ids of
+    /// recent leaders are remembered, and those of older leaders are replaced with this common id.
     pub(super) fn folded_epoch(self) -> u64 {
         let high_bits_all_ones = !ERA_MASK;
         high_bits_all_ones | self.0
@@ -75,9 +82,10 @@ pub struct RowVersion {
     /// A random number that is set when a datacenter rejects a replicated write and keeps its own
     /// row. It is zero if that has never happened. Later versions of the row inherit it.
     ///
-    /// The rejected write still enters the datacenter's version vector, as if it had been applied.
-    /// So other datacenters would take the row for a later edit of that write. To prevent that,
-    /// `is_other_branch` in the crate `federation` compares this number with their own row's.
+    /// The rejecting datacenter still lists the write in its version vector, as if it had applied
+    /// it. Another datacenter could conclude that the kept row is newer than that write and builds
+    /// on it. This number prevents that: `is_other_branch` in the crate `federation` sees that the
+    /// two datacenters' versions of the row have different numbers.
     pub branch: u64,
 }
 
@@ -91,31 +99,38 @@ pub struct VersionVector(pub SortedMap<u64, Index>);
 impl VersionVector {
     /// True if this version vector includes `write`.
     ///
-    /// A write is identified by its index and by the id of the Raft leader that made it. To save
-    /// space, the ids of old leaders are later replaced with one shared id, `folded_epoch`. Both
-    /// ids are therefore checked.
+    /// A write is identified by its index and by the random id of the Raft leader that made it. To
+    /// save space, the ids of old leaders are later replaced with one common id, `folded_epoch`.
+    /// That replacement may have happened in `write`, in this vector, or in both, so each of these
+    /// cases is handled.
     fn has(&self, write: EpochIndex) -> bool {
         let folded_epoch = write.era().folded_epoch();
         if write.epoch == folded_epoch {
-            // The write's leader is no longer known, so accept any leader of the same era. This is
-            // inexact: the loss of such an old write goes unnoticed, which ADR 34 accepts.
+            // `write` is so old that the id of its Raft leader has been replaced with the common id
+            // for old leaders. So count it as included if this vector has reached its index under
+            // any leader from the same period between restores (`era`). This can wrongly return
+            // true if the write was lost and its index was reused. ADR 34 accepts that risk for
+            // such old writes.
             return self
                 .last_writes()
                 .any(|last| last.era() == write.era() && last.index >= write.index);
         }
-        // Look only under the id of the leader that made the write, and under the id that old
-        // leaders share (`folded_epoch`). Any other leader may have lost the write and reused its
-        // index.
+        // This vector may list the write's Raft leader under that leader's own id. If the leader is
+        // old, the vector lists it under `folded_epoch`, the common id that replaces the ids of old
+        // leaders. Check both. The entries of other leaders prove nothing, because those leaders
+        // may have lost the write and reused its index.
         self.reaches(write.epoch, write.index) || self.reaches(folded_epoch, write.index)
     }
 
-    /// True if the highest log index that is recorded under the key `epoch` is at least `index`.
+    /// True if this version vector includes the writes with the id `epoch` at least up to the log
+    /// index `index`.
     fn reaches(&self, epoch: u64, index: Index) -> bool {
         self.0.get(&epoch).is_some_and(|last| *last >= index)
     }
 
-    /// Returns the entries of this version vector. Each identifies the last write that was seen
-    /// from one Raft leader, or from several old leaders that share an id.
+    /// Returns the entries of this version vector. Each entry identifies the last write that was
+    /// seen from one Raft leader. To save space, old leaders are merged, so that a single entry
+    /// stands for several of them.
     fn last_writes(&self) -> impl Iterator<Item = EpochIndex> {
         self.0.iter().map(|(epoch, index)| EpochIndex {
             epoch: *epoch,
@@ -152,10 +167,12 @@ impl Lineage {
             .any(|(scope, vector)| scope.has(id) && vector.has(write))
     }
 
-    /// Returns the epoch ids of the writes that `self` has seen and `other` has not. A write counts
-    /// as seen if any of the version vectors in `other` includes it.
+    /// Finds the writes that the version vectors in `self` include and those in `other` do not.
+    /// Returns their epoch ids, which identify the Raft leaders that made them.
     ///
-    /// Scopes are ignored, so both sides must already be limited to the same rows, as by `within`.
+    /// A write counts as included in `other` if any of its vectors has it, whichever set of rows
+    /// that vector is for. So first limit `self` and `other` to the same rows, for example with
+    /// `within`.
     pub fn epochs_beyond<'a>(&'a self, other: &'a Lineage) -> impl Iterator<Item = u64> {
         let last_writes = self.0.values().flat_map(VersionVector::last_writes);
         last_writes
@@ -163,9 +180,11 @@ impl Lineage {
             .map(|write| write.epoch)
     }
 
-    /// True if the datacenters that `self` and `other` describe have a common history, and so
-    /// belong to one federation. That is the case if both have seen writes from the same cluster. A
-    /// cluster counts as a new one after each restore or recovery.
+    /// True if the two datacenters that `self` and `other` describe belong to one federation. That
+    /// is the case if there is a cluster from which both have seen writes.
+    ///
+    /// Those writes must come from the same period of that cluster's history. Writes from before
+    /// and after a restore or recovery are treated as if they came from two different clusters.
     pub fn is_related_to(&self, other: &Lineage) -> bool {
         let other_eras = other.eras();
         self.eras().iter().any(|era| other_eras.contains(era))
@@ -183,8 +202,10 @@ impl Lineage {
         let Some(policies) = self.0.get(&CopyScope::Policies) else {
             return false;
         };
-        // `Access` covers policies, roles and tokens. So a write that only `Policies` has seen was
-        // replicated without the tokens.
+        // There are two version vectors for ACL data. The one for `CopyScope::Policies` records the
+        // replication of policies and roles alone. The one for `CopyScope::Access` records
+        // replication that included tokens too. If the first has a write that the second lacks,
+        // tokens were skipped.
         let with_tokens = self.0.get(&CopyScope::Access);
         policies
             .last_writes()
@@ -220,9 +241,11 @@ impl Lineage {
         }
     }
 
-    /// Removes redundant entries from the version vectors. A vector has one entry for each recent
-    /// Raft leader, and a shared entry for older leaders. A leader's own entry is redundant once
-    /// the shared entry has reached the same index.
+    /// Removes redundant entries from the version vectors.
+    ///
+    /// A vector has an entry for each recent Raft leader, with the highest log index seen from that
+    /// leader. It has one more entry that stands for all older leaders together. Once that combined
+    /// entry has reached the index in a leader's own entry, the leader's entry is removed.
     pub(super) fn forget_folded_epochs(&mut self) {
         for vector in self.0.values_mut() {
             vector.forget_folded_epochs();

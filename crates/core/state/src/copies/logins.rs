@@ -32,9 +32,10 @@ fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     if created.epoch == UNKNOWN_EPOCH {
         return true;
     }
-    // A token counts as issued here if this datacenter's log includes its creation. But a secondary
-    // that was restored from the primary's backup also inherits the primary's log history. So first
-    // rule out that the primary issued `token`.
+    // `created` is the write that created the token. Normally the token was issued here if that
+    // write belongs to the history of this datacenter's own log. But a secondary that was restored
+    // from the primary's backup has taken over the primary's history as its own. So first check
+    // whether the write belongs to the log of the primary from which this datacenter replicates.
     let acl_replication = copies.streams.get(&CopyScope::Access);
     let position_in_primary = acl_replication.and_then(|stream| stream.cursor);
     if position_in_primary.is_some_and(|position| position.era() == created.era()) {
@@ -66,9 +67,12 @@ pub fn method_was_deleted_here(copies: &CopyTables, token: &VersionedRow) -> boo
     let Some(deleted_ms) = copies.deleted_methods.get(&details.method.to_lowercase()) else {
         return false;
     };
-    // A token that is newer than the deletion normally comes from a recreated method. But a clock
-    // that was ahead at the login also makes it look newer. So a token that was revoked here counts
-    // as older too.
+    // Find out whether the token was issued before its auth method was deleted. If it was issued
+    // later, it comes from a new method with the same name, and is valid.
+    //
+    // The timestamps can mislead, because the clock may have been ahead when the token was issued.
+    // Deleting the method also revoked its tokens in this datacenter. So a token that was revoked
+    // here counts as issued before the deletion, whatever its timestamp says.
     let predates_deletion =
         details.created_ms <= *deleted_ms || copies.was_revoked(&token.row.id());
     predates_deletion && was_issued_here(copies, token)
@@ -87,8 +91,10 @@ pub(crate) fn note_deleted_method(writer: &mut Writer<'_>, method: &str) {
         return;
     }
     remember_deletion(writer, method);
-    // Tell the secondary datacenters that the auth method was deleted, so that they delete its
-    // tokens. They may hold tokens that the primary has lost, for example in a restore.
+    // Tell the secondary datacenters that the auth method was deleted, so that they delete the
+    // tokens that the method has issued. Replicating the deletion of each token is not enough. The
+    // primary may have lost some of the tokens, for example in a restore, while a secondary still
+    // has them.
     writer.global_rows.push(RowId::acl(AclKind::Method, method));
 }
 
@@ -97,7 +103,8 @@ pub(crate) fn note_deleted_method(writer: &mut Writer<'_>, method: &str) {
 ///
 /// Returns the accessor ids of those tokens. The caller must delete them locally.
 pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<String> {
-    // `guarded` finds a source only if the ACL objects are read-only copies of the primary's.
+    // `guarded` returns `Some` only if this datacenter holds read-only replicas of the primary
+    // datacenter's ACL objects.
     let is_secondary = writer.tables.copies.guarded(&CopyScope::Access).is_some();
     if !is_secondary || ignores_deleted_methods(writer) {
         return Vec::new();
@@ -108,8 +115,10 @@ pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<St
         if let RowId::Acl(_, accessor) = &id {
             accessors.push(accessor.clone());
         }
-        // The caller deletes the token locally, because its auth method is gone. Record that the
-        // primary still has the token, so that the primary is later asked to delete it too.
+        // The primary datacenter must delete this token too. To remember that, record a difference
+        // between the two datacenters: once the token is deleted here, it exists only in the
+        // primary (`OnlyThere`). This record later causes a request to the primary to delete the
+        // token.
         let conflict = Conflict {
             kind: ConflictKind::OnlyThere,
             other: Some(token),
@@ -121,9 +130,10 @@ pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<St
     accessors
 }
 
-/// Returns true if the deletion of an auth method cannot be recorded yet. Recording needs all
-/// servers to support it, and needs the tables for replication between datacenters to be
-/// initialized.
+/// When an auth method is deleted, that is normally recorded, so that other datacenters revoke the
+/// method's tokens too. Returns true if the cluster cannot do this yet. That is the case while its
+/// log format is older than `LEVEL_EXPIRY`, or before the tables for replication between
+/// datacenters are initialized.
 fn ignores_deleted_methods(writer: &Writer<'_>) -> bool {
     writer.tables.system.level < LEVEL_EXPIRY || !writer.tables.copies.has_begun()
 }
@@ -141,11 +151,13 @@ fn remember_deletion(writer: &mut Writer<'_>, method: &str) {
     deleted.insert(method, now_ms);
 }
 
-/// Call this after `row`, which only a secondary datacenter had, has been stored in the primary.
+/// Call this after the primary datacenter has stored `row`, which until then only a secondary
+/// datacenter had.
 ///
-/// If the row is a token that an auth method has issued, this marks its datacenter of origin as
-/// unknown. Every datacenter then counts the token as its own, so the real issuer can still revoke
-/// it. Otherwise, only the primary would count as its issuer.
+/// This matters only for a token that an auth method has issued. When a datacenter deletes an auth
+/// method, it revokes only the tokens that it has issued itself. The primary has just written this
+/// token, so the primary would look like its issuer, and the real issuer could not revoke it. So
+/// this function records the issuer as unknown, which lets every datacenter revoke the token.
 pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
     let is_login = matches!(row, CopiedRow::Acl(token) if is_login_token(token));
     if !is_login || writer.tables.system.level < LEVEL_EXPIRY {
@@ -159,16 +171,18 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
             index,
         },
         changed: copies.own_write(RowFamily::Access, index),
-        // Zero means that the row has never been kept against a replicated write.
+        // `branch` is nonzero only if a datacenter has rejected a replicated change to the row, and
+        // kept its own version.
         branch: 0,
     };
     copies.versions.insert(row.id(), (version, index));
 }
 
-/// After a restore, fills in which datacenter issued each login token, if the backup does not say.
-/// Otherwise, those tokens would count as issued by this datacenter.
+/// A backup may not say which datacenter issued each of its global tokens from auth methods.
+/// Without that information, those tokens would count as issued by this datacenter.
 ///
-/// The information comes from `before`, the `versions` table from before the restore.
+/// Call this after a restore. It fills in the missing issuers from `before`, which is the table
+/// `CopyTables::versions` as it was before the restore.
 pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVersion, Index)>) {
     if writer.tables.system.level < LEVEL_EXPIRY {
         return;
@@ -184,7 +198,9 @@ pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVe
                 created: version_before.created,
                 ..restored
             };
-            // A stored version applies only if neither index of the row is above `stored_at`.
+            // `versions` stores each version together with a log index. If the row's create or
+            // modify index is higher than that, the row counts as written locally since, and the
+            // stored version is overridden. So choose an index that is at least as high as both.
             let stored_at = row.modify_index.max(row.create_index);
             copies.versions.insert(id, (version, stored_at));
         }

@@ -22,12 +22,15 @@ pub struct Ownership {
     /// edits of the setting. An unchanged setting is ignored, so an outdated configuration file
     /// cannot undo the promotion of another datacenter to primary.
     pub configured: String,
-    /// How many times a datacenter had been promoted to primary when the `primary_datacenter`
-    /// setting last took effect. It is compared with `Claim::term`, the current count.
+    /// The total number of promotions, of any datacenter to primary, at the time when the
+    /// `primary_datacenter` setting last took effect. Comparing it with `Claim::term`, the current
+    /// total, shows whether there has been a promotion since.
     pub configured_in: u64,
-    /// True if this cluster has taken part in a change of the primary datacenter, as either the old
-    /// or the new primary. It is false for a new cluster that merely has the name of a former
-    /// primary.
+    /// True if this cluster has been promoted to primary, or was the primary when another
+    /// datacenter was promoted.
+    ///
+    /// The flag belongs to the cluster, and not to its datacenter name. If a former primary is
+    /// replaced with a new, empty cluster of the same name, the flag is false there.
     pub was_primary: bool,
     /// The latest announcement known here that a datacenter has been promoted to primary.
     pub claim: Option<Claim>,
@@ -48,8 +51,10 @@ pub struct Claim {
     /// The accessor id of an ACL token for replicating from the new primary. A datacenter uses this
     /// token if it has no replication token configured.
     pub token: Option<String>,
-    /// Hashes of ACL token secrets. They prove to other datacenters that the promotion of `primary`
-    /// is genuine.
+    /// Proof that this announcement is genuine. Each element is a hash of the announcement together
+    /// with the secret of one ACL token that the new primary knows. Another datacenter accepts the
+    /// announcement if it can compute one of these hashes from its own replication token, or from a
+    /// token with `acl:write`.
     pub proofs: BTreeSet<SecretProof>,
 }
 

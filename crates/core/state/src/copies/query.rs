@@ -50,9 +50,12 @@ pub struct SourceHead {
     pub position: EpochIndex,
     /// Version vectors that summarize which writes the sender of this reply has made or replicated.
     pub lineage: Lineage,
-    /// The id of the first epoch of each of the sender's own eras. The first dates from the
-    /// cluster's creation, and each restore or recovery adds one. Unlike `lineage`, this omits
-    /// elections and other datacenters.
+    /// Random ids for the periods in the history of the cluster that sent this reply, oldest first.
+    /// The first period began when the cluster was created, and each restore or recovery begins
+    /// another.
+    ///
+    /// The field `lineage` contains such ids too, but it also has one for each election, and those
+    /// of other datacenters.
     pub epochs: Vec<u64>,
     /// Ids that identify the cluster that sent this reply, such as its cluster id or the ids of its
     /// CA roots. Older versions of Tribune used these ids to recognize the cluster that they
@@ -94,11 +97,18 @@ pub struct SourceChanges {
     /// True if `rows` contains all rows that the query covers, and not only the changed ones.
     pub is_complete: bool,
     pub rows: Vec<VersionedRow>,
-    /// The rows that were deleted recently. The list can include a row that the sender never had: a
-    /// client may have asked to delete it anyway, and the receiver may still have it.
+    /// The rows that were deleted recently in the answering datacenter, each with the write that
+    /// deleted it.
+    ///
+    /// A row is listed even if it did not exist there when a client asked to delete it. The
+    /// datacenter that receives this reply may still have that row, and must delete it.
     pub deleted: Vec<(RowId, EpochIndex)>,
-    /// The intentions that were deleted recently. Only a reply with all rows (`is_complete`) lists
-    /// them. A deletion that changes no entry therefore forces such a reply.
+    /// The intentions that were deleted recently. This list is filled only in a reply that contains
+    /// all rows (`is_complete`).
+    ///
+    /// A client may delete an intention that the answering datacenter does not have. That changes
+    /// no configuration entry, so only this list can report it. The next reply after such a
+    /// deletion therefore always contains all rows.
     pub deleted_intentions: Vec<(IntentionId, EpochIndex)>,
     /// The keys and prefixes whose old values were recently purged, each with the purging write.
     pub purges: Vec<(KeyOrPrefix, EpochIndex)>,

@@ -34,12 +34,13 @@ pub(crate) fn may_ask(permissions: &Permissions, query: &CopyQuery) -> Result<()
     }
 }
 
-/// Answers the blocking query of a datacenter that replicates from this one. The body is empty
-/// until all servers of this cluster support this kind of replication.
+/// Answers the blocking query with which another datacenter replicates rows from this one. Returns
+/// the index to report, and the reply. The reply is `Body::Copies(None)` until all servers of this
+/// cluster support this query.
 ///
-/// If anything has changed, the returned index is above the one in `query.after`, so that the
-/// blocking query returns. This holds even if this cluster's own index has gone backwards, for
-/// example because it has lost writes.
+/// A blocking query returns only when the reported index is above the one that the caller sent in
+/// `query.after`. So if anything has changed, this always reports a higher index than that. It does
+/// so even if this cluster's real index is lower, for example because the cluster has lost writes.
 pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) -> (Index, Body) {
     let asked_index = query.after.map_or(Index(0), |after| after.index);
     let next_index = Index(asked_index.0.saturating_add(1));
@@ -49,8 +50,9 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
 
     let head = head(view, &query.scope);
     let epochs = &view.copies().lines.of(query.scope.family()).epochs;
-    // `query.after` says how far the other datacenter has replicated. Ignore it and send all rows
-    // if this cluster has since been restored, or has lost the write at that position.
+    // `query.after` identifies the last write of this cluster that the asking datacenter has
+    // replicated. If this cluster has lost that write, or was restored after it, ignore
+    // `query.after` and send all rows.
     let after = query.after.filter(|after| epochs.continues_from(*after));
     // Another server may have given the asking datacenter newer data than this server has applied
     // yet. In that case, the blocking query must keep waiting.
@@ -67,8 +69,10 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
         }
         _ => true,
     };
-    // The index alone decides whether the query waits. A server that is behind still builds a reply
-    // with `has_news`, but the unchanged index holds it back until the wait ends.
+    // The blocking query returns as soon as `index` is above `asked_index`, whatever the reply
+    // contains. If the asking datacenter already has newer data than this server (`is_behind`),
+    // report `asked_index`. The query then keeps waiting, and the reply built below is sent only if
+    // the wait times out.
     let index = if has_news && !is_behind {
         head.position.index.max(next_index)
     } else {
@@ -110,19 +114,26 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
     (index, Body::Copies(Some(changes.into())))
 }
 
-/// Builds the metadata for a reply to a datacenter that replicates the rows in `scope`. It gives
-/// our log position, the writes that we have seen, and the datacenters from which we replicate
-/// those rows ourselves.
+/// Builds the metadata for a reply to a datacenter that replicates the rows in `scope` from this
+/// one. The metadata contains:
+///
+/// - how far this datacenter's log has got;
+/// - version vectors of the writes that this datacenter has made or replicated;
+/// - the datacenters from which this one replicates the same rows in turn.
 fn head(view: &View, scope: &CopyScope) -> SourceHead {
     let tables = view.copies();
     let family = scope.family();
     let line = tables.lines.of(family);
-    // The version vector in the reply ends at the last write to these rows, not at the last log
-    // entry. The last entry may be a new leader's empty entry, which has no stable id yet: the
-    // leader assigns that id with its next command, `BeginEpoch`.
+    // The reply tells the asking datacenter up to which index this one has made writes. Use the
+    // index of the last write to the requested kind of rows, and not that of the last log entry.
+    //
+    // Other datacenters identify a write by its index and by a random id of its Raft leader. The
+    // last log entry may be a new leader's empty entry. That entry has the previous leader's id at
+    // first, and gets the new leader's id only when the next command, `BeginEpoch`, is applied.
     let last_write = match family {
-        // `line.log` does not list keys, so the KV table gives their last write. Erasing old values
-        // (`erased_at`) changes no key, but is replicated too.
+        // `line.log` does not record writes to KV keys, so also take the index of the latest write
+        // from the KV table. Erasing the old values of keys (`erased_at`) counts as a write too. It
+        // changes no key, but other datacenters must replicate it.
         RowFamily::Keys => line
             .log
             .last
@@ -131,10 +142,15 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
         RowFamily::Access | RowFamily::Entries => line.log.last,
     };
     let position_index = match family {
-        // Changed keys come from the feed's journal, so the position must keep up with the log.
+        // The asking datacenter will send this index back, to get the keys that have changed since.
+        // Those are looked up in a buffer that holds only the most recent changes. So report the
+        // newest log index, because an older one might soon fall out of that buffer.
         RowFamily::Keys => view.index(),
-        // Here any move of the position counts as news, so unrelated writes must not move it.
-        // `log.floor` rises with changes that the log does not list, such as replicated ones.
+        // For ACL objects and configuration entries, the asking datacenter's blocking query returns
+        // whenever this index increases. So do not use the newest log index, which every unrelated
+        // write would increase. Use the index of the last event that matters for these rows.
+        // `line.log.floor` is included because it increases when this datacenter itself replicates
+        // changes to them from another one.
         RowFamily::Access | RowFamily::Entries => {
             let epoch_start = line.epochs.present_start();
             last_write
@@ -181,9 +197,12 @@ fn origins(view: &View, family: RowFamily) -> Vec<String> {
     }
 }
 
-/// True if a datacenter that replicates from us needs a new log position to continue from, even
-/// though no row has changed. `since` is its current position. For example, a position includes an
-/// id for our Raft leader, so each election makes it outdated.
+/// True if a datacenter that replicates from this one should get a reply even though no row has
+/// changed. The reply then only updates its position, which is the point in this datacenter's log
+/// from which it continues. `since` is its current position.
+///
+/// This is needed after an election, for example. A position contains a random id of this cluster's
+/// Raft leader, and so becomes outdated when the leader changes.
 fn has_position_moved(
     view: &View,
     query: &CopyQuery,
@@ -195,11 +214,14 @@ fn has_position_moved(
     }
     match query.scope.family() {
         RowFamily::Keys => {
-            // Only a limited buffer of recent KV changes is kept. Each time half of it is new
-            // (`turned`), send a newer position, so that the other datacenter's position never
-            // falls out of the buffer.
+            // Changed keys are looked up in a buffer of limited size. If the asking datacenter's
+            // log position (`since`) becomes older than everything in that buffer, it has to fetch
+            // all keys again. To prevent that, send it a newer position whenever half of the buffer
+            // has been replaced. `turned` is the index at which that last happened.
             let subscribers_woken_at = view.journal().turned;
-            // `reconciled_at` is the last change of the primary or of what this datacenter copies.
+            // Also reply if the replication setup has changed. `reconciled_at` is the index at
+            // which this datacenter last changed which datacenter it regards as the primary, or
+            // which data it replicates from others.
             let replication_changed_at = view.copies().reconciled_at;
             subscribers_woken_at.max(replication_changed_at) > since.index
         }
@@ -238,8 +260,8 @@ fn changed_keys(view: &View, prefix: &Key, since: Index) -> Option<SortedMap<Row
         if let Some(Row::Key(row)) = change.after.as_ref().or(change.before.as_ref())
             && row.key().starts_with(&prefix.0)
         {
-            // The journal yields the newest change first, so the first index of a key is its last
-            // change.
+            // This loop visits the newest changes first. If a key has changed several times,
+            // `or_insert` therefore keeps the index of its most recent change.
             ids.entry(RowId::Key(row.key_owned()))
                 .or_insert(change.index);
         }
@@ -260,9 +282,12 @@ fn add_rows(view: &View, ids: SortedMap<RowId, Index>, changes: &mut SourceChang
 
 /// Adds all rows in `scope` to the reply `changes`, along with the recent deletions.
 ///
-/// Tribune keeps old values of KV keys, unless an operator erases them or turns that off for a
-/// prefix. For keys, the reply lists those erasures and prefixes too. A reply with only the changed
-/// rows never needs to, because either action forces a reply with all rows.
+/// Tribune keeps a history of the old values of KV keys. An operator can erase that history, or
+/// disable it for a prefix. If `scope` is a KV prefix, the reply also lists what was erased, and
+/// where the history is disabled.
+///
+/// Replies that contain only the changed rows do not need these two lists. After an operator erases
+/// or disables history, the next reply always contains all rows.
 fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(scope.family());
     changes.is_complete = true;
@@ -296,8 +321,9 @@ fn add_purges(view: &View, prefix: &Key, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(RowFamily::Keys);
     for (target, index) in view.copies().purges.iter() {
         if target.overlaps(prefix) {
-            // Report only the keys that are under both `prefix` and `target`. For `a/` and `a/b/`,
-            // that is `a/b/`: the longer string, which also sorts last.
+            // The old values under `target` were erased, but the reply covers only the keys under
+            // `prefix`. So report the narrower of the two. One of them starts with the other, as
+            // `a/b/` starts with `a/`, so the narrower one sorts last and `max` returns it.
             let key = prefix.max(&target.key).clone();
             let write = line.epochs.write_at(*index);
             changes.purges.push((KeyOrPrefix { key, ..*target }, write));

@@ -49,14 +49,17 @@ pub(crate) enum CopyRecord {
     Ownership {
         ownership: Option<Ownership>,
         configured: SortedMap<u64, String>,
-        /// `CopyTables::reconciled_at`: when the primary or the set of streams last changed.
+        /// The index at which the replication setup last changed (`CopyTables::reconciled_at`). The
+        /// setup says which datacenter is the primary, and what this datacenter replicates from
+        /// where.
         index: Index,
     },
     DeletedIntention(IntentionId, Deletion),
     /// A token that was deleted in this datacenter, and the index of the deletion.
     Revoked(RowId, Index),
-    /// The index of the last command that purged or limited the history of keys. Unlike `Purge`, it
-    /// names no keys, and also covers changes of the limits.
+    /// The index of the last command that erased old values from the KV history, or changed how
+    /// many old values the history keeps. Unlike `Purge`, this record does not say which keys were
+    /// affected.
     Erased(Index),
     /// When an auth method was last deleted, in milliseconds since 1970.
     DeletedMethod {
@@ -75,14 +78,16 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
     }
 
     let change_logs = RowFamily::ALL.into_iter().flat_map(|family| {
-        // `lines` holds the list of recently changed rows for each kind of row.
+        // `log` is the list of the rows of this kind, such as ACL objects, that have changed
+        // recently. It is not the Raft log.
         let log = &tables.lines.of(family).log;
         let changed = log
             .rows
             .after(BEFORE_FIRST_INDEX)
             .map(|(index, id)| CopyRecord::Changed(id.clone(), *index));
-        // `Log` comes last. Loading a `Changed` can raise `floor` and `last`, and `Log` then sets
-        // the saved values.
+        // Write the `CopyRecord::Log` record after the `CopyRecord::Changed` records. When the
+        // snapshot is loaded, each `Changed` record can increase the indexes `log.floor` and
+        // `log.last` as a side effect. The `Log` record then resets both to their saved values.
         changed.chain([CopyRecord::Log {
             family,
             floor: log.floor,

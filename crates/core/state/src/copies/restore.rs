@@ -17,12 +17,13 @@ use crate::level::LEVEL_DELETIONS;
 use crate::store::Writer;
 use crate::{Event, Index};
 
-/// Restores the replication metadata for the rows of `family`, such as all keys. Call this after
-/// the rows themselves have been restored from the backup.
+/// Restores the metadata for replication between datacenters, for one kind of data (`family`), such
+/// as KV keys. Call this after the data itself has been restored from the backup.
 ///
-/// `saved_at` is the index at which the backup was saved. New writes are tagged with the random
-/// `restore_id`, so that other datacenters can tell them from the writes that the restore has
-/// undone.
+/// `saved_at` is the index at which the backup was saved. The restore has undone the writes after
+/// that index, but other datacenters may already have replicated them. So all writes from here on
+/// are tagged with the random id `restore_id`, which keeps those datacenters from confusing them
+/// with the undone writes.
 pub(crate) fn restore(
     writer: &mut Writer<'_>,
     backup: &CopyTables,
@@ -38,11 +39,14 @@ pub(crate) fn restore(
 
     let line = tables.lines.of_mut(family);
     line.epochs = backup.lines.of(family).epochs.clone();
-    // A backup without epochs does not say where its writes came from. Attribute them to a new
-    // epoch that no other datacenter has seen. It starts at 0, so that it contains them all.
+    // Other datacenters identify a write by its index and by the random id of the range of the log
+    // that contains it. `epochs` lists those ranges, but some backups have no such list. In that
+    // case, add one range that starts at index 0, so that it contains every write in the backup. It
+    // gets an id that no other datacenter has seen.
     if line.epochs.0.is_empty() {
-        // The writes in the backup need a random id that differs from `restore_id`, the id for new
-        // writes. Inverting the bits gives one.
+        // This range of the log holds the writes in the backup, and needs a random id. That id must
+        // differ from `restore_id`, which is used below for the range after the backup. Inverting
+        // the bits of `restore_id` gives such an id.
         let unknown_origin_id = !restore_id;
         line.epochs.begin(unknown_origin_id, Index(0));
     }
@@ -51,12 +55,15 @@ pub(crate) fn restore(
     // Clear the list of recently changed rows, because it describes the state before the restore.
     // Other datacenters then fetch all rows again.
     line.log = ChangeLog::default();
-    // The list is complete only after `floor`. `last` is this datacenter's last own write.
+    // `line.log` promises to list every row that has changed after the index `floor`. It was just
+    // emptied, so set `floor` to the index of the restore. The restore also counts as this
+    // datacenter's most recent write (`last`).
     line.log.floor = index;
     line.log.last = index;
 
-    // A family is replicated in parts (scopes), such as key prefixes. `family.scope()` spans all of
-    // them, so both calls concern the same rows.
+    // `learned` records which writes of other datacenters this one has seen. Replace its records
+    // for the restored kind of data (`family`) with those from the backup. `family.scope()` selects
+    // all rows of that kind, so `merge` below fills in the same part that `forget` removes.
     tables.learned.forget(family);
     tables
         .learned
@@ -85,13 +92,17 @@ pub(crate) fn restore(
         logins::keep_issuers(writer, &versions_before);
     }
 
-    // Another datacenter may have missed a deletion of a token or an intention before the restore,
-    // so those deletions are sent once more. This needs all servers to support it. It is skipped if
-    // this datacenter replicates the rows from another one.
+    // Another datacenter may not yet have replicated the deletion of a token or an intention. The
+    // restore has cleared the list of recent changes, so that datacenter would never learn of the
+    // deletion. Recent deletions are therefore announced again.
+    //
+    // That requires the log format `LEVEL_DELETIONS`. It is not done if this datacenter itself
+    // replicates the restored kind of data from another datacenter.
     let repeats_deletions = writer.tables.system.level >= LEVEL_DELETIONS
         && !writer.tables.copies.streams.contains_key(&family.scope());
-    // Only ACL objects and entries repeat deletions. Each has at most one stream, for the whole
-    // family, so the one lookup above is enough. Entries repeat their deleted intentions.
+    // Deletions are announced again only for ACL tokens and for intentions, which are stored in
+    // configuration entries. They are not announced again for KV keys. So it does not matter that
+    // the test of `streams` above would miss the replication of a single KV prefix.
     match family {
         RowFamily::Access if repeats_deletions => repeat_revocations(writer),
         RowFamily::Entries => intentions::restore(writer, repeats_deletions),
@@ -119,11 +130,12 @@ fn repeat_revocations(writer: &mut Writer<'_>) {
     }
 }
 
-/// Call this when a cluster is recovered from the data of one server, whose last index is `last`.
-/// The cluster resumes at `next`.
+/// Call this when a cluster is recovered from the data of one surviving server. `last` is the last
+/// index in that server's log, and the cluster resumes at the index `next`.
 ///
-/// The lost servers may already have sent writes after `last` to other datacenters. New writes are
-/// therefore tagged with the new id `epoch`, so that they are not mistaken for the lost ones.
+/// The other servers may have had writes after `last`, which the recovery loses. Other datacenters
+/// may already have replicated those writes. So all new writes are tagged with `epoch`, a new
+/// random id, which keeps those datacenters from confusing them with the lost writes.
 pub(crate) fn recover(tables: &mut CopyTables, epoch: u64, last: Index, next: Index) {
     if !tables.has_begun() {
         return;
@@ -131,8 +143,10 @@ pub(crate) fn recover(tables: &mut CopyTables, epoch: u64, last: Index, next: In
     for family in RowFamily::ALL {
         let line = tables.lines.of_mut(family);
         line.epochs.begin(epoch, Index(last.0 + 1));
-        // The listed changes are still true, because a recovery keeps this server's rows. Raising
-        // `floor` just makes datacenters with an older position fetch all rows.
+        // Make the datacenters that replicate from this one fetch all rows again. They do so if
+        // they have not yet replicated up to the index `floor`. The list of recently changed rows
+        // in `line.log` need not be cleared, because the recovery has not changed any row on this
+        // server.
         line.log.floor = next;
         line.log.last = next;
     }

@@ -47,10 +47,11 @@ impl RowFamily {
 pub enum CopyScope {
     /// ACL policies, roles and global tokens.
     Access,
-    /// The part of `Access` without the tokens. A datacenter replicates only this part while token
-    /// replication is off.
+    /// ACL policies and roles, but no tokens. A datacenter replicates this set instead of
+    /// `CopyScope::Access` while token replication is off.
     ///
-    /// It must stay after `Access`, because `shared_with` takes the later variant as the narrower.
+    /// This variant must be declared after `Access`. To find the smaller of two overlapping sets,
+    /// `shared_with` picks the one that sorts last.
     Policies,
     /// The configuration entries of the mesh.
     Entries,
@@ -88,8 +89,9 @@ impl CopyScope {
         if !overlaps {
             return None;
         }
-        // Return the smaller of the two sets of rows, which is the one that sorts last. For
-        // example, the prefix `a/b/` sorts after `a/`, and `Policies` sorts after `Access`.
+        // The two sets overlap, so one contains the other. Return the contained set, which always
+        // sorts last. For example, the prefix `a/b/` sorts after `a/`. Likewise, `Policies`
+        // (policies and roles) sorts after `Access` (policies, roles and tokens).
         Some(self.max(other).clone())
     }
 }
@@ -195,10 +197,11 @@ pub struct IntentionId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Deletion {
     pub index: Index,
-    /// True if the deletion is identified by this datacenter's write at `index`. That holds for a
-    /// deletion that was made here.
+    /// True if the deletion counts as this datacenter's own write, made at `index`. That is the
+    /// case if the intention was deleted here.
     ///
-    /// It also holds for one that was replicated from an unrelated cluster. Our version vectors do
-    /// not track that cluster, so only the local write can identify the deletion.
+    /// It is also the case if the deletion was replicated from a cluster that has no history in
+    /// common with this one. This datacenter's version vectors do not record the writes of such a
+    /// cluster, so the local log entry is the only way to refer to the deletion.
     pub is_own: bool,
 }

@@ -24,13 +24,16 @@ use crate::Index;
 use crate::history::KeyOrPrefix;
 use crate::table::{Queue, Table};
 
-/// The highest possible log index. As an upper bound, it includes all writes.
+/// The highest possible log index. Pass it to a function that takes the last index to include, in
+/// order to include the whole log.
 const END_OF_LOG: Index = Index(u64::MAX);
 
 #[derive(Clone, Debug, Default)]
 pub struct CopyTables {
-    /// Tracks this datacenter's own writes, so that other datacenters can replicate them. It
-    /// records which rows changed recently, and the index of each election, restore or recovery.
+    /// What other datacenters need to know in order to replicate this datacenter's own writes. For
+    /// each kind of data, it lists the rows that changed recently, so that only those have to be
+    /// sent. It also lists where in the log each election, restore or recovery happened, so that
+    /// other datacenters can notice lost writes.
     pub(super) lines: Lines,
     /// Summarizes which writes this datacenter has seen through replication from other datacenters.
     pub(super) learned: Lineage,
@@ -58,8 +61,10 @@ pub struct CopyTables {
     /// Which datacenter is the primary. If an operator has promoted a datacenter to primary, this
     /// includes the details of that promotion.
     pub(super) ownership: Option<Ownership>,
-    /// The `primary_datacenter` setting of each server, by Raft id. A server first records its
-    /// setting here when it differs from the value that the cluster uses, `Ownership::configured`.
+    /// The `primary_datacenter` setting that each server has reported, by Raft id. A server without
+    /// an entry is assumed to have the value that the cluster already uses,
+    /// `Ownership::configured`. So a server adds an entry only when its own setting differs from
+    /// that value.
     pub(super) configured: SortedMap<u64, String>,
     /// The index at which the replication setup last changed. The setup says which datacenter is
     /// the primary, and what this datacenter replicates from where.
@@ -75,8 +80,12 @@ pub(super) struct Lines {
     keys: Line,
 }
 
-/// Tracks this datacenter's own writes to one kind of data, such as ACL objects. `epochs` has the
-/// log index of each election, restore or recovery, and `log` lists the rows that changed recently.
+/// What other datacenters need to know in order to replicate this datacenter's own writes to one
+/// kind of data, such as ACL objects.
+///
+/// `epochs` divides the Raft log into ranges with random ids, starting a new range at each
+/// election, restore or recovery. `log` is not the Raft log, but a list of the rows that changed
+/// recently.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Line {
     pub epochs: Epochs,
@@ -167,8 +176,9 @@ pub enum ConflictKind {
     /// Both datacenters have the row, but the local row has a change that the remote datacenter
     /// never saw. The local row is kept.
     Differs,
-    /// Both datacenters have changed the row, and the remote version has overwritten the local one.
-    /// The remote change may revoke a permission, so ignoring it would be unsafe.
+    /// This datacenter and the one from which it replicates have both changed the same row, and the
+    /// replicated version has overwritten the local one. The replicated change may revoke a
+    /// permission, so ignoring it would be unsafe.
     Replaced,
 }
 
@@ -178,8 +188,11 @@ pub enum ConflictKind {
 pub enum RowChange {
     Put(CopiedRow, RowVersion),
     /// Stores a row that this datacenter has computed itself, for example by merging a local and a
-    /// replicated row. The row counts as changed locally, so the `changed` field of the
-    /// `RowVersion` is ignored.
+    /// replicated row.
+    ///
+    /// The row is stored with the given `RowVersion`, except for that version's field `changed`,
+    /// which identifies the row's last write. That field is set to the local log entry that stores
+    /// the row.
     Merge(CopiedRow, RowVersion),
     Delete(RowId),
     /// Updates only the version metadata of a row, for example because the local row already has
@@ -194,7 +207,8 @@ impl CopyTables {
     /// True once the cluster tracks which writes it has made and which it has replicated from other
     /// datacenters. Tracking starts when all its servers support it.
     pub fn has_begun(&self) -> bool {
-        // Tracking starts for all families at once, so any one of them will do.
+        // The lists of log ranges (`epochs`) for keys, ACL objects and configuration entries all
+        // get their first element at the same time. So it is enough to test the list for keys.
         let Epochs(epochs) = &self.lines.of(RowFamily::Keys).epochs;
         !epochs.is_empty()
     }
@@ -255,16 +269,21 @@ impl CopyTables {
     /// If the rows in `scope` are read-only because they are replicated from another datacenter,
     /// returns the state of that replication.
     ///
-    /// Rows that are replicated from an older version of Tribune stay writable, because they are
-    /// stored with ordinary writes. However, replicated ACL objects and configuration entries are
-    /// always read-only once an operator has promoted a datacenter to primary.
+    /// Not all replicated rows are read-only. If the other datacenter runs an older version of
+    /// Tribune, its changes are applied here with the same commands that clients use, so those
+    /// commands cannot be refused. The rows then stay writable, and this returns `None`.
+    ///
+    /// Once an operator has promoted any datacenter to primary, replicated ACL objects and
+    /// configuration entries are read-only regardless of the other datacenter's version.
     pub fn guarded(&self, scope: &CopyScope) -> Option<&Stream> {
         let stream = self.streams.get(scope)?;
         let was_any_promoted = self
             .ownership()
             .is_some_and(|ownership| ownership.claim.is_some());
         let is_guarded_by_promotion = was_any_promoted && scope.family() != RowFamily::Keys;
-        // Older versions send no version vectors, so nothing is ever learned from them.
+        // `has_learned` is true once the datacenter from which these rows are replicated has sent
+        // its version vectors. Older versions of Tribune never send any. So rows that are
+        // replicated from such a version stay writable, unless a datacenter has been promoted.
         if is_guarded_by_promotion || self.has_learned(scope) {
             Some(stream)
         } else {
@@ -299,8 +318,10 @@ impl CopyTables {
     /// Returns the ids of the stretches of this datacenter's log from `index` on, newest first.
     /// Each election, restore or recovery begins a new stretch, called an epoch.
     pub(crate) fn epochs_since(&self, index: Index) -> impl Iterator<Item = u64> {
-        // The keys get a new epoch with every election, recovery and full restore. The only other
-        // epochs come from restoring ACL objects alone, which the feed does not carry.
+        // The ranges of the log are recorded separately for each kind of data. Use those for KV
+        // keys, because they start anew at every election, recovery and full restore. They miss
+        // only a restore of ACL objects alone. That does not matter to the caller, which streams
+        // changes to agents, because that stream contains no ACL objects.
         self.lines.of(RowFamily::Keys).epochs.since(index)
     }
 
@@ -318,7 +339,8 @@ impl CopyTables {
         let mut version = RowVersion {
             created: epochs.write_at(row.create_index()),
             changed: epochs.write_at(row.modify_index()),
-            // Zero means that the row has never been kept against a replicated write.
+            // `branch` is nonzero only if a datacenter has rejected a replicated change to the row,
+            // and kept its own version.
             branch: 0,
         };
         if let Some((source_version, copied_at)) = self.versions.get(&id) {
@@ -346,8 +368,10 @@ impl CopyTables {
                 let write = self.own_write(RowFamily::Entries, deletion.index);
                 !source.knows(&RowId::Entry(id.entry.clone()), write)
             } else {
-                // The id of a replicated deletion is not stored. So the source is sure to know it
-                // only if it has seen every write that we have replicated.
+                // This datacenter has replicated the deletion from another one, and has not stored
+                // which write made it. It could be any of the replicated writes. So assume that
+                // `source` does not know of the deletion, unless `source` includes all of those
+                // writes.
                 !source.covers(&self.learned.within(&CopyScope::Entries))
             }
         })

@@ -42,12 +42,14 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
         Arc::make_mut(&mut writer.tables.copies).erased_at = writer.index;
     }
 
-    // Each datacenter removes expired tokens on its own, so that is neither a change to pass on nor
-    // a revocation.
+    // Every datacenter removes expired tokens by itself. So the removal of an expired token is not
+    // replicated to other datacenters, and the token is not added to the list of revoked tokens.
     let removes_expired = matches!(command, Command::Acl(AclCommand::RemoveExpired));
     let is_local_change = match command {
-        // Replication tracks its own changes. `Adopt` is the exception: it turns a secondary
-        // datacenter's rows into local writes.
+        // A `Command::Copies` normally stores rows that were replicated from another datacenter, so
+        // it is not a local change. The exception is `Adopt`, with which this datacenter accepts
+        // changes that were made in a secondary datacenter. Those count as this datacenter's own
+        // writes, and must be replicated to the others.
         Command::Copies(command) => matches!(**command, CopyCommand::Adopt { .. }),
         _ => !removes_expired,
     };
@@ -56,7 +58,9 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
         let tables = Arc::make_mut(&mut writer.tables.copies);
         if is_gone {
             tables.versions.remove(&id);
-            // If the source never had the row, both sides now agree. Other conflicts remain.
+            // The row was just deleted. It may have been recorded as a conflict because the
+            // datacenter from which this one replicates never had it. Both datacenters lack the row
+            // after this deletion, so remove that conflict. Conflicts of any other kind remain.
             if tables.is_only_here(&id) {
                 tables.conflicts.remove(&id);
             }
@@ -74,8 +78,12 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
     }
 }
 
-/// Starts to track this datacenter's writes for replication, once all servers support that. All
-/// earlier writes get one common id, which is derived from the cluster id.
+/// Starts to record this datacenter's writes for replication to other datacenters, once all servers
+/// support that.
+///
+/// Other datacenters identify a write by its index and by the id of the range of the log that
+/// contains it. This creates the first range, which contains all writes so far. Its id is derived
+/// from the cluster id.
 fn begin_tracking(writer: &mut Writer<'_>) {
     let system = &writer.tables.system;
     if system.level < LEVEL_COPIES || system.cluster_id.is_nil() {
@@ -154,7 +162,9 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     }
     let is_revocation = tables.was_revoked(&id);
     let log = &mut tables.lines.of_mut(family).log;
-    // Each branch below sets `floor` or `last` to `index`, which marks this Raft entry as seen.
+    // Find out whether this is the first row of this kind that the current Raft entry changes. For
+    // each changed row, the code below sets `log.floor` or `log.last` to the entry's `index`. So if
+    // neither has that value yet, this row is the first.
     let is_first_of_entry = log.last.max(log.floor) != index;
     if is_copied && !is_revocation {
         // A row that we replicate from another datacenter was changed locally. Do not list it as
@@ -162,8 +172,9 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
         // replicates from us fetches all rows again.
         log.floor = index;
     } else {
-        // A deleted token is listed even if it was copied, because other datacenters learn of
-        // deletions from this list.
+        // Add the row to the list of recent changes, which other datacenters fetch. Do this for a
+        // deleted token even if the token was replicated from another datacenter, because this list
+        // is how other datacenters learn of deletions.
         log.add(id, index);
     }
     is_first_of_entry

@@ -52,9 +52,10 @@ pub enum CopyCommand {
         put: Vec<CopiedRow>,
         delete: Vec<RowId>,
     },
-    /// Records a client's deletion of an intention that does not exist in the primary datacenter.
-    /// The primary may have lost the intention in a restore, and secondary datacenters that still
-    /// have it must delete it.
+    /// Applied in the primary datacenter when a client deletes an intention that the primary does
+    /// not have. The primary may have lost the intention in a restore, while secondary datacenters
+    /// still have it. This command records the deletion anyway, so that the secondaries delete the
+    /// intention too.
     DeleteIntention(IntentionId),
     /// A new leader's first write, which tags the log from `first_index` on with a random id (an
     /// epoch). Unlike a Raft term, the id is not reused if the servers restart from old disk
@@ -100,11 +101,16 @@ pub struct PlanPart {
 /// a part is stored. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PartEnd {
-    /// The replicated changes in this log entry are buffered, because they belong to an atomic
-    /// update that is too large for one entry. They take effect with the next `Apply` or `Finish`.
+    /// The changes in this log entry do not take effect yet. They are part of an atomic update from
+    /// another datacenter that is too large for one entry. They are buffered until a later entry of
+    /// the same update ends with `PartEnd::Apply` or `PartEnd::Finish`.
     Hold,
-    /// The replicated changes received so far take effect, but the progress of replication is not
-    /// recorded yet. If no `Finish` follows, this datacenter must fetch and compare all rows again.
+    /// The changes in this log entry take effect, together with any buffered ones, but more entries
+    /// with changes will follow.
+    ///
+    /// Only the last entry, which ends with `PartEnd::Finish`, records up to which point the other
+    /// datacenter's log has been replicated. If that entry never arrives, this datacenter has no
+    /// point to continue from. It must then fetch all rows and compare them with its own.
     Apply,
     /// The changes take effect, and this datacenter records how far it has replicated.
     Finish(CopyProgress),
@@ -116,8 +122,10 @@ pub enum PartEnd {
 pub struct CopyProgress {
     /// The point in the other datacenter's log up to which its changes are now stored here.
     pub cursor: Option<EpochIndex>,
-    /// The version vectors of the datacenter from which we replicate, which are merged into ours.
-    /// It is `None` if that datacenter is an unrelated cluster.
+    /// Version vectors that say which writes the datacenter from which this one replicates has
+    /// seen. They are merged into this datacenter's own vectors. This is `None` if the two
+    /// datacenters have no history in common, for example because they were set up as separate
+    /// clusters.
     pub learned: Option<Lineage>,
     /// The datacenters further up the chain of replication. If we replicate from B, and B
     /// replicates the same data from A, this lists A.
@@ -212,7 +220,8 @@ fn set_ownership(writer: &mut Writer<'_>, update: &OwnershipUpdate) -> bool {
     let old_cluster_setting = tables.ownership.as_ref().map(|old| &old.configured);
     let new_cluster_setting = update.ownership.as_ref().map(|new| &new.configured);
     if old_cluster_setting != new_cluster_setting {
-        // The cluster has a new `primary_datacenter`, so forget what each server has reported.
+        // `configured` holds the value of the setting `primary_datacenter` that each server has
+        // reported. The cluster has just switched to a new value, so discard those reports.
         tables.configured.clear();
     }
     tables.ownership.clone_from(&update.ownership);
@@ -236,9 +245,10 @@ fn remove_outdated_streams(
                 continue;
             }
             Some(_) => {}
-            // This datacenter stops replicating these rows and becomes their owner. The version
-            // vector that it sends to other datacenters ends at `log.last`. Advance that index, so
-            // that the vector includes the local writes from the time of replication.
+            // This datacenter stops replicating these rows and becomes their owner. It tells other
+            // datacenters that it has made writes up to the index `log.last`. That index does not
+            // generally advance for local writes to rows that are being replicated. Advance it
+            // here, so that any such writes are included.
             None => {
                 tables.lines.of_mut(scope.family()).log.last = index;
                 tables.forget_conflicts(&scope);
@@ -331,7 +341,9 @@ fn apply_changes<'a>(
     let index = writer.index;
     let learned = progress.and_then(|progress| progress.learned.as_ref());
     if let Some(stream) = copy_tables(writer).streams.get_mut(scope) {
-        // The old cursor does not describe the changed rows. Only a plan's last part has a new one.
+        // `stream.cursor` is the point in the other datacenter's log that the local rows correspond
+        // to. The rows are about to change, so clear it. A batch of changes can span several log
+        // entries, and only the last of them has `progress`, which gives the new cursor.
         stream.lose_cursor(index);
         if let Some(progress) = progress {
             stream.cursor = progress.cursor;
@@ -360,27 +372,36 @@ fn apply_changes<'a>(
         tables.learned.forget_folded_epochs();
     }
 
-    // Those who copy keys from us read the feed's journal, which includes replicated changes.
+    // The rest of this function makes sure that datacenters that replicate from this one get these
+    // changes too. KV keys do not need that. Changed keys are looked up in the server's buffer of
+    // recent changes, which includes replicated changes as well as local ones.
     if scope.family() == RowFamily::Keys {
         return;
     }
-    // Other datacenters may in turn replicate from this one, but our list of recently changed rows
-    // has only local writes. Mark that list as incomplete, so that they fetch all rows and get
-    // these changes too.
+    // A third datacenter may replicate from this one, and needs the changes that were just applied.
+    // It normally fetches only the rows in this datacenter's list of recent changes, but that list
+    // contains only local writes. So mark the list as incomplete, which makes the third datacenter
+    // fetch all rows.
     if has_changed || learned_before != tables.learned {
         tables.lines.of_mut(scope.family()).log.floor = index;
         writer.events.push(Event::Copies);
     }
 }
 
-/// True if the ACL tables may be marked as replicated. `learned` says which writes the source has
-/// seen. It is `None` before a plan's last part, and if the source is an unrelated cluster.
+/// True if this datacenter may set `has_acl_copies`, the flag which says that its ACL tables were
+/// replicated from the primary datacenter.
+///
+/// `learned` holds the primary's version vectors. It is `None` while more log entries with
+/// replicated changes are still to come, and also if the primary has no history in common with this
+/// datacenter. The flag is not set in those cases.
 fn may_mark_acl_as_copy(writer: &Writer<'_>, learned: Option<&Lineage>) -> bool {
     let Some(learned) = learned else {
         return false;
     };
-    // A mark without any learned writes means "replicated by an older version of Tribune". Our own
-    // ACL objects would then pass for copies. Older log formats set the mark regardless.
+    // Do not set `has_acl_copies` if the primary's version vectors (`learned`) are empty. That flag
+    // without any version vectors is taken to mean that an older version of Tribune has replicated
+    // the ACL tables. This datacenter's own ACL objects would then be mistaken for replicated ones.
+    // Log formats older than `LEVEL_DELETIONS` lack this check, and always set the flag.
     !learned.is_empty() || writer.tables.system.level < LEVEL_DELETIONS
 }
 
@@ -392,10 +413,11 @@ fn store_token(writer: &mut Writer<'_>, token: &VersionedRow, position: EpochInd
     let Some(stream) = copy_tables(writer).streams.get_mut(&CopyScope::Access) else {
         return false;
     };
-    // Accept the fetched token only if both of these hold:
+    // `token` was read from the primary datacenter at `position` in the primary's log. Store it
+    // only if both of these hold:
     // - ACL replication has started, so the token's policies are already here.
-    // - ACL replication has not passed `position`, the point in the primary's log at which the
-    //   token was read. Beyond that point, the token may have been deleted.
+    // - ACL replication has not gone past `position`. If it has, it may already have processed a
+    //   deletion of the token, and storing the token would bring it back.
     let is_cursor_usable = stream
         .cursor
         .is_some_and(|cursor| cursor.epoch == position.epoch && cursor <= position);
@@ -435,7 +457,9 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
         }
         RowChange::Merge(row, version) => {
             put(writer, row);
-            // The merged content exists nowhere else, so this log entry counts as its last change.
+            // `row` was computed in this datacenter, by merging a local and a replicated row. No
+            // earlier write in any datacenter has produced this content. So record the current log
+            // entry as the write that last changed the row.
             let changed = writer.tables.copies.own_write(row.id().family(), index);
             let merged = RowVersion {
                 changed,
@@ -529,10 +553,16 @@ fn delete(writer: &mut Writer<'_>, id: &RowId) {
 
 fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
     let checked_at = writer.tables.connect.mesh.entries.indexes.all;
-    // Our version vectors do not track the writes of an unrelated cluster. If we replicate from
-    // one, record the intentions that it deletes as if they had been deleted in this datacenter.
+    // Intentions that this write deletes are recorded either as this datacenter's own deletions or
+    // as replicated ones. A replicated deletion is tracked through the version vectors of the
+    // datacenter that it came from. If that datacenter has no history in common with this one
+    // (`is_foreign`), its vectors are not stored. Its deletions are therefore recorded as this
+    // datacenter's own.
     let stream = writer.tables.copies.streams.get(&CopyScope::Entries);
-    // `adopt` runs without a stream. Its deletions count as another datacenter's.
+    // `stream` is `None` if this datacenter does not replicate configuration entries. That is the
+    // case when `adopt` calls this function to accept changes from a secondary datacenter. The
+    // deleted intentions are then recorded as replicated deletions, and not as this datacenter's
+    // own.
     let counts_as_own = stream.is_some_and(|stream| stream.is_foreign);
     super::write_entries(
         writer,

@@ -38,9 +38,9 @@ pub(super) struct Translator<'a> {
     pub syntax: Option<Syntax>,
     /// Warnings about parts of the rule that can match no request, neither here nor in Traefik.
     pub warnings: Vec<Problem>,
-    /// The first matcher in the rule that Tribune cannot evaluate, although Traefik might. The
-    /// translation gives such a matcher the benefit of the doubt, so the resulting condition may
-    /// match more requests than the rule, but never fewer.
+    /// The first matcher in the rule that Tribune cannot evaluate, although Traefik might. Such a
+    /// matcher is assumed to have whichever result lets the rule match. The translated condition
+    /// may therefore match more requests than the rule does in Traefik, but never fewer.
     pub untested: Option<Problem>,
 }
 
@@ -87,8 +87,10 @@ impl Translator<'_> {
                 Err(Failure::Invalid(problem)) => Err(problem),
                 Err(Failure::Untestable(problem)) => {
                     self.untested.get_or_insert(problem);
-                    // Tribune cannot evaluate this matcher, so the rule must match every request
-                    // that it might be meant for. Under a negation, false becomes true.
+                    // Tribune cannot evaluate this matcher, so the route will answer 503. It has to
+                    // catch every request that the rule may be meant for, or those requests could
+                    // reach a less protected route. So treat the matcher as always true. Inside a
+                    // `!`, treat it as always false, so that the negation is true.
                     Ok(if is_negated { NEVER } else { Condition::ALWAYS })
                 }
             },
@@ -297,8 +299,11 @@ impl Translator<'_> {
         Ok(regex + &regex::escape(text))
     }
 
-    /// Compiles a regular expression. A failure does not show that Traefik would refuse the rule:
-    /// its syntax differs slightly, and Tribune limits the number and size of expressions.
+    /// Compiles a regular expression from a Traefik rule.
+    ///
+    /// An error is reported as `Untestable` and not as `Invalid`, because Traefik might accept the
+    /// same expression. Traefik's syntax for regular expressions differs slightly from Tribune's,
+    /// and Tribune also limits their number and size.
     fn pattern(&self, regex: &str) -> Result<Pattern, Failure> {
         self.reader
             .pattern(&self.option, regex)

@@ -36,9 +36,11 @@ pub(super) fn read(
     };
     let kind = kind.to_ascii_lowercase();
     let outcome = read_parts(reader, protocol, name, &kind, options);
-    // A broken middleware may be replaced by another service's definition of the same `kind`.
-    // `None` forbids that. It is used where the kind does not tell what the middleware does: for a
-    // `chain`, and with an unsupported option.
+    // Several services can define a middleware with the same name. If one definition is invalid,
+    // the routing table may use another instead, but only if both have the same `kind`, such as
+    // `basicauth`. Setting the field `kind` to `None` prevents that. This is needed for a `chain`,
+    // and for a middleware with an unsupported option, because another one of the same kind might
+    // do something quite different.
     let may_exceed_its_kind = kind == "chain" || matches!(outcome, Err(Problem::Unsupported(_)));
     Middleware {
         parts: outcome.unwrap_or_else(|problem| vec![Part::Closed(problem)]),
@@ -57,8 +59,10 @@ fn tag_prefix(options: &Options<'_>) -> String {
 
 /// Turns a middleware name from a tag into a reference to that middleware. A plain name, or one
 /// that ends in `@consulcatalog`, is looked up in service tags. A name with any other suffix, such
-/// as `auth@file`, is looked up in the load balancer's settings. The name is shortened because
-/// warnings quote it.
+/// as `auth@file`, is looked up in the load balancer's settings.
+///
+/// A very long name is truncated, because it may be quoted in warnings. The lookup uses the
+/// truncated name too.
 pub(super) fn reference(protocol: Protocol, name: &str) -> Part {
     Part::Middleware(match name_and_provider(name) {
         (name, None) => Reference::Catalog(protocol.qualified(&shortened(name))),

@@ -74,8 +74,9 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
 
     let has_tcp_or_udp = !tcp.is_empty() || !udp.is_empty();
     let is_tcp_or_udp_only = http.is_empty() && has_tcp_or_udp;
-    // Traefik 1 has frontends instead of routers. Such an instance gets at most a route that
-    // answers 503, and no implicit router.
+    // Tags for Traefik 1 define frontends instead of routers, and are not supported. An instance
+    // with those tags gets at most a route that answers 503. It does not get the default router
+    // that other instances without routers get.
     let has_frontend = options.has("frontend") || options.has("frontends");
     let is_version1 = http.routers.is_empty() && has_frontend;
     if is_version1 {
@@ -86,17 +87,22 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
         // The tags define no HTTP router, so the instance gets an implicit one without options.
         let name = &instance.default_name;
         let mut no_tags = Options::of_tags(reader, &[]);
-        // `take_below` gives the empty set the key by which warnings name this router.
+        // The default router has no options, so there is nothing to take from `no_tags`.
+        // `take_below` is called only because its result remembers the prefix `http.routers.NAME`,
+        // which warnings about this router will quote.
         let router = no_tags.take_below(&format!("http.routers.{name}"));
         http.routers.insert(name.clone(), router);
     }
 
-    // All tags of Traefik 1 are unknown, and `closed_route` has reported them as one problem.
+    // Report the tags that were not recognized, unless they are written for Traefik 1. In that case
+    // none of them would be recognized, and `version1::closed_route` has already reported them all
+    // as a single problem.
     if !is_version1 {
         handle_unknown_tags(reader, &mut options, &mut http, &mut tcp);
     }
 
-    // An instance without routers can still define middlewares and services for other instances.
+    // Do this even if the tags define no HTTP router. They may still define Traefik middlewares and
+    // services, which the routers of other instances can refer to.
     if !is_tcp_or_udp_only {
         http.declare(reader, &instance, declared);
     }
@@ -183,8 +189,10 @@ impl<'a> Section<'a> {
         let middlewares = options.take_below("middlewares").into_named();
         let services = options.take_below("services").into_named();
         let mut strays = Vec::new();
-        // The remaining keys have the form `SECTION.NAME.OPTION`. Each `into_named` groups by one
-        // word.
+        // The sections `routers`, `middlewares` and `services` were removed from `options` above.
+        // Any key that is left has the form `SECTION.NAME.OPTION` with an unknown, probably
+        // misspelled, section. The outer loop groups these keys by `SECTION`, and the inner loop by
+        // `NAME`.
         for (_, misspelled_section) in options.into_named() {
             for (name, stray) in misspelled_section.into_named() {
                 if let Some(problem) = stray.problems().next() {
@@ -250,7 +258,8 @@ impl<'a> Section<'a> {
             let Some(mut router) =
                 routers::read(reader, protocol, &name, options, &instance_services)
             else {
-                // The router was dropped, and `routers::read` has warned of that.
+                // It is unclear which requests this router is for, for example because its rule is
+                // invalid. It gets no route, and `routers::read` has already issued a warning.
                 continue;
             };
             let stray = strays
@@ -265,8 +274,9 @@ impl<'a> Section<'a> {
             .routes
             .extend(routers::routes(reader, parsed_routers));
 
-        // A router that a stray makes answer 503 reports that stray. Without routers, nothing
-        // would.
+        // `strays` are the tags whose section name is misspelled. Normally they make a router
+        // answer 503, and are reported as that router's problem. If there is no router, warn about
+        // them here, or they would go unnoticed.
         if router_names.is_empty() {
             for (name, problem) in strays {
                 reader.warn(&name, problem, Effect::Dropped);

@@ -200,7 +200,8 @@ impl<'a> Options<'a> {
     pub fn invalid(&self, key: &str, reason: &str) -> Problem {
         let option = self.name(key);
         match self.entries.iter().find(|entry| resembles(entry.key, key)) {
-            // An unread tag with the right key resembles `key` too, but is no typo.
+            // Suggest a typo only if no tag has exactly the key `key`. Otherwise, the similar tag
+            // that was found could be the correctly spelled tag itself.
             Some(typo) if !self.has(key) => reader::invalid(
                 &option,
                 format!("{reason}; is {:?} a typo?", self.name(typo.key)),

@@ -101,7 +101,8 @@ pub(super) fn forward_auth(
     // `X-Forwarded-*` headers of untrusted clients before this option applies.
     options.flag("trustforwardheader")?;
     let skips_verify = options.flag("tls.insecureskipverify")?;
-    // Reading has removed that option, so this refuses all other options below `tls`.
+    // `tls.insecureskipverify` is the only supported option under `tls`. Reading it above has
+    // removed it from `options`, so this fails only if another `tls.*` option is present.
     options.refuse(&["tls"])?;
     for key in ["forwardbody", "preserverequestmethod"] {
         if options.flag(key)? {

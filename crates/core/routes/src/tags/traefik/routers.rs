@@ -58,9 +58,10 @@ pub(super) fn read(
 
 /// Converts the Traefik routers of one instance to routes.
 ///
-/// A router whose rule Tribune cannot evaluate at all answers 503. If it matched every request, it
-/// would block the routes of all other services. So it gets a substitute condition, which matches
-/// whatever the instance's other routers match.
+/// If Tribune cannot evaluate any part of a router's rule, it does not know which requests the
+/// router is for, and the route answers 503. Applying that route to all requests would block the
+/// routes of all other services. So the route gets a substitute condition: it matches a request
+/// only if another router of the same instance matches it.
 ///
 /// Each substitute condition takes memory. So for each transport (such as HTTPS or TCP), only the
 /// router with the highest priority gets one. The remaining routers with unusable rules are dropped
@@ -81,8 +82,10 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
             continue;
         }
 
-        // `route` is dropped. If `kept` takes its place, `kept` must also cover its listeners.
-        // Clearing the list makes `kept` apply to all listeners.
+        // Of the routes whose rules cannot be evaluated, at most one per transport is kept, and
+        // `route` is not that one. The route `kept` answers 503 in its place, so it must also apply
+        // on the listeners of `route`. If their listeners differ, clear those of `kept`, because an
+        // empty list means all listeners.
         if let Some(kept) = restricted.get_mut(&route.transport)
             && kept.listeners != route.listeners
         {
@@ -137,9 +140,10 @@ fn read_matching(
         },
     };
 
-    // An invalid option adds an entry to `parts` that makes the route answer 503. Only an
-    // unreadable rule or list of entry points is an error, because the router's requests are then
-    // unknown.
+    // If one of the router's options is invalid, the router still gets a route, and an entry in
+    // `parts` makes that route answer 503. The exceptions are an invalid rule and an invalid list
+    // of entry points. Without those, it is unknown which requests should get the 503, so this
+    // function returns an error and no route is created.
     let mut parts = Vec::new();
     let syntax = value_or_close(read_syntax(options), &mut parts);
 
@@ -157,8 +161,10 @@ fn read_matching(
     // The rule contains a matcher that Tribune cannot evaluate, so `condition` may match too many
     // requests. Such a route must not forward any of them.
     if let Some(problem) = translator.untested {
-        // Nothing of the rule is left to test. The router is kept only if it has middlewares, which
-        // may restrict access. `routes` then gives it a narrower condition.
+        // Without the matchers that Tribune cannot evaluate, the rule matches every request. Drop
+        // the router, unless it has middlewares. Those may restrict access, so its requests must
+        // get a 503 and not reach another route. The function `routes` later limits the router to
+        // the requests that the instance's other routers match.
         if condition == Condition::ALWAYS {
             if !options.has("middlewares") {
                 return Err(problem);

@@ -92,8 +92,8 @@ fn read_tcp(balancer: &mut Options<'_>, backend: &mut BackendKey) -> Result<(), 
 /// Reads the cookie that keeps a client on one instance. Returns `None` if there is to be none.
 fn sticky_cookie(service: &str, mut sticky: Options<'_>) -> Result<Option<StickyCookie>, Problem> {
     let mut cookie = sticky.take_below("cookie");
-    // As in Traefik, `sticky=true` alone gives no cookie. Test this before reading empties
-    // `cookie`.
+    // As in Traefik, `sticky=true` alone sets no cookie: there must be a tag under `sticky.cookie`.
+    // Test for such a tag first, because reading an option below removes it from `cookie`.
     let has_cookie = !cookie.is_empty();
     // The tags `sticky=false` and `sticky.cookie=false` turn the cookie off. Nothing follows
     // `sticky` or `cookie` in their keys, so they are read as the option `""`.
@@ -102,7 +102,8 @@ fn sticky_cookie(service: &str, mut sticky: Options<'_>) -> Result<Option<Sticky
     sticky.finish()?;
     let is_turned_off = sticky_flag == Some(false) || cookie_flag == Some(false);
     if !has_cookie || is_turned_off {
-        // Without a cookie its other options have no effect, so they are not checked.
+        // No sticky cookie will be set. Options such as `sticky.cookie.name` then have no effect,
+        // so they are not validated.
         return Ok(None);
     }
 
