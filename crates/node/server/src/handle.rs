@@ -56,8 +56,9 @@ const LEAVE_MAX: Duration = Duration::from_secs(5);
 const SUPERSEDED: &str = "this cluster is in standby, and Consul's servers may have newer data, \
     so it answers only stale reads. Run `tribune status` to see why";
 
-/// Explains a "no leader" error if the cluster knows a leader, but the leader does not answer.
-/// During a migration from Consul, this message takes precedence over `SUPERSEDED`.
+/// The explanation that is added to a "no leader" error when this server has sent the leader a test
+/// query, and has received no answer in time. During a migration from Consul, the test
+/// distinguishes an unreachable leader from a cluster that refuses reads on purpose.
 const LEADER_SILENT: &str =
     "no leader answers this server in time. Run `tribune status` on the other servers";
 
@@ -223,15 +224,19 @@ impl Server {
         let needs_current_data = needs_current_data(&query, &read);
         let request = ReadRequest::new(query, read);
         let mut reading = ActiveRead { shared, request };
-        // A blocking query takes two steps. `Park` registers it and stores the channel that wakes
-        // it here, and `Wait` then waits on that channel.
+        // A blocking query waits in two steps of the loop below. The step `ReadStep::Park`
+        // registers the query, and stores the receiving end of a channel in `wakeup`. The step
+        // `ReadStep::Wait` then waits for a message on that channel.
         let mut wakeup = None;
         let mut step = reading.request.begin(shared);
         loop {
             step = match step {
-                // Refuse the read while Consul's servers may have newer data. The check comes after
-                // `Park`, so that a blocking query cannot miss a later takeover: that wakes all
-                // parked queries.
+                // During a migration, Consul's servers may be in charge and have newer data than
+                // this cluster. Refuse a read that needs current data in that case.
+                //
+                // A blocking query is checked only after `ReadStep::Park` has registered it. If
+                // Consul's servers take charge later, all registered queries are woken and checked
+                // again. A query that was checked before it was registered could miss that wake-up.
                 ReadStep::Done(Ok(_)) | ReadStep::Wait(_)
                     if needs_current_data && self.is_superseded() =>
                 {
@@ -334,7 +339,8 @@ impl Server {
         signal: Signal,
         caller: Caller,
     ) -> Result<SignalOutcome, ClusterError> {
-        // False means that the session to renew does not exist. A denial is an error.
+        // `check_signal` fails if the caller lacks the permission for this request. It returns
+        // false if the request renews a session that does not exist.
         if !access::check_signal(self, &signal, caller.clone()).await? {
             return Ok(SignalOutcome::NotFound);
         }
@@ -378,8 +384,9 @@ impl Server {
 
     /// Records whether Consul's servers in the gossip pool could elect a leader.
     ///
-    /// The gossip pool stores the same fact in its `ServingPolicy`. Call this only from the task
-    /// that updates that policy, so that both copies always have the same value.
+    /// The code that manages the gossip pool keeps its own copy of this value, in
+    /// `ServingPolicy::consul_quorum`. Call this method only from the task that updates that field,
+    /// so that the two values cannot diverge.
     pub fn set_consul_quorum(&self, consul_quorum: ConsulQuorum) {
         let can_elect = consul_quorum == ConsulQuorum::Electable;
         let could_elect = self.consul_can_elect.swap(can_elect, Ordering::SeqCst);
@@ -407,8 +414,10 @@ impl Server {
         if !self.has_other_servers() {
             return;
         }
-        // Wait until all servers understand the command to leave. After a timeout, the proposal
-        // below is refused, and that is logged.
+        // This server removes itself from the cluster by proposing the command
+        // `SystemCommand::Leave`, which older versions of Tribune do not understand. So wait
+        // briefly until all servers support that command. If the wait times out, the proposal is
+        // refused, and a warning is logged below.
         access::await_level(self, tribune_state::level::LEVEL_OPERATOR).await;
         let Profile {
             raft_id, process, ..
@@ -522,7 +531,8 @@ impl ClusterStatus for Server {
                 Ok(Err(ClusterError::NoLeader | ClusterError::LeadershipLost)) | Err(_) => {
                     LEADER_SILENT
                 }
-                // The leader answers, so the migration is the real cause.
+                // The leader is reachable. So the "no leader" error arose only because the cluster
+                // refuses reads while Consul's servers may be in charge during a migration.
                 Ok(_) => SUPERSEDED,
             };
             Some(cause.to_owned())

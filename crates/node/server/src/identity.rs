@@ -20,9 +20,10 @@ pub struct Identity {
     /// Identifies the Raft log in this data directory. A new log gets a new value. The upper 64
     /// bits are the server's Raft id.
     pub incarnation: Uuid,
-    /// The server's new Raft identity while `tribune recover` is in progress. It replaces
-    /// `incarnation` only once the log contains the new Raft id. So after a crash, this file and
-    /// the log still agree on the id.
+    /// The new value for the field `incarnation` while `tribune recover` is giving this server a
+    /// new Raft id. It is moved to `incarnation` only once the Raft log contains the new id. If the
+    /// recovery crashes at any point, `identity.json` and the log can therefore still agree on the
+    /// server's id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered: Option<Uuid>,
     /// How many times an agent has started with this directory.

@@ -29,8 +29,8 @@ pub struct SurvivingServer {
     _lock: DirLock,
 }
 
-/// Why a cluster cannot be recovered from a data directory. This adds the failures of files and
-/// locks to `RecoveryError`, which comes from the `replica` crate.
+/// Why a cluster cannot be recovered from a data directory. Besides wrapping the `replica` crate's
+/// `RecoveryError`, this covers failures to lock the directory and to read or write its files.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The path does not exist, or is not the data directory of a server.
@@ -113,7 +113,10 @@ impl SurvivingServer {
     pub fn lead_alone(mut self) -> Result<(), RecoverError> {
         self.data.check()?;
         let incarnation = random_uuid();
-        // `recovered` only plans the new incarnation. `finish` puts it into effect.
+        // The server gets a new Raft id, which is derived from the UUID `incarnation`. First save
+        // that UUID in `identity.json` as a pending value, in the field `recovered`. The server
+        // keeps its old id until the log contains the new one, and `finish` below then makes the
+        // switch.
         self.identity.recovered = Some(incarnation);
         self.identity.save(&mut self.data_dir)?;
         // The state keeps a list of its recoveries, in which this id names the new one.
@@ -125,11 +128,12 @@ impl SurvivingServer {
     }
 }
 
-/// Finishes a cluster recovery, in which this server gets a new Raft id and continues alone.
-/// `identity.recovered` holds the UUID from which the new id is derived.
+/// Finishes a cluster recovery, which gives this server a new Raft id and makes it the only member
+/// of its cluster. `identity.recovered` holds the UUID from which the new id is derived.
 ///
-/// If the log already contains the new id, this makes it permanent in `identity.json`. Otherwise
-/// the recovery was interrupted before it changed the log, and the server keeps its old id.
+/// If the Raft log already contains the new id, this function saves that UUID as the server's
+/// identity in `identity.json`. Otherwise the recovery was interrupted before it changed the log,
+/// and the server keeps its old id.
 ///
 /// # Errors
 /// Fails if the log cannot be read, or `identity.json` cannot be written.

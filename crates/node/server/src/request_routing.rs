@@ -48,8 +48,10 @@ async fn route_read(
     read: Read,
 ) -> Result<Arc<SharedAnswer>, ClusterError> {
     server.admit_read(&read)?;
-    // `prepare` returns the primary if the read must go there. Otherwise it only tries to fetch the
-    // caller's own token, and the read is answered here.
+    // `prepare` returns a connection to the primary datacenter if the read must be forwarded there.
+    // Otherwise it returns `None`, and the read is answered locally. In that case, if the caller's
+    // ACL token is unknown in this datacenter, `prepare` first tries to fetch the token from the
+    // primary.
     if token_lookup::concerns(server, &query, &read.caller)
         && let Some(primary) = Box::pin(token_lookup::prepare(server, &query, &read)).await?
     {
@@ -97,8 +99,10 @@ impl Cluster for Server {
         Box::pin(self.count(async move {
             let asks_agents = signal == Signal::AskForTokens;
             let mut outcome = self.signal_here(signal, caller.clone()).await?;
-            // The signal has marked the agents' token reports as outdated. Ask only now, so that
-            // their new reports arrive after that mark.
+            // The leader keeps a record of which ACL tokens each agent uses, and
+            // `Signal::AskForTokens` has just marked that record as outdated. Now ask all agents to
+            // report their tokens again. If they were asked first, a fresh report could arrive
+            // before the signal, and would be marked as outdated too.
             if asks_agents {
                 Box::pin(calls::ask_for_tokens(self)).await;
             }

@@ -197,8 +197,10 @@ pub fn start(
     let id = config.identity.raft_id();
     let replica_config = own_replica_config(&config, disk.as_ref());
 
-    // With a disk, the driver gets `disk_and_sender` to reach the disk and its thread. The
-    // replica's thread gets the handle `disk_thread`, to wait for that thread at the end.
+    // A server that stores its data on disk gets a separate thread for writing the Raft log.
+    // `disk_and_sender` holds the disk, and the sender for queueing jobs for that thread.
+    // `disk_thread` is the thread's join handle, which is awaited at shutdown. Both are `None` for
+    // a server that runs in memory.
     let (replica, disk_and_sender, disk_thread) = match disk {
         None => {
             let replica = Replica::in_memory(replica_config, clock.now());
@@ -233,8 +235,9 @@ pub fn start(
         .as_ref()
         .map(|(disk, _)| Box::new(disk.clone()) as Box<dyn Disk>);
     let datacenter = config.rpc.datacenter.clone();
-    // The RPC port checks certificates against the built-in CA's roots, which are in the state. The
-    // port's settings were built before the state existed, so fill in their empty cell now.
+    // The RPC port verifies certificates against the roots of the built-in CA, which are stored in
+    // the cluster's replicated state. The port's settings were built before that state was loaded,
+    // so they contain an empty cell for a function that reads the state. Store that function now.
     let state = shared.clone();
     config
         .rpc
@@ -379,8 +382,10 @@ fn own_replica_config(config: &ServerConfig, disk: Option<&FileDisk>) -> Replica
         joins: config.joins,
         remembered_cluster: config.remembered_cluster.map(|cluster| cluster.id),
         is_temporary: disk.is_none(),
-        // After a long downtime, a leader checks for missing nodes sooner. `disk` is the log's
-        // directory, and its parent is the data directory.
+        // If this server was down for a long time, its catalog may list nodes that are gone. When
+        // it becomes the leader, it therefore checks for missing nodes sooner than it would after a
+        // quick restart. The downtime is read from a file in the data directory, which is the
+        // parent of the log's directory `disk`.
         was_down_long: disk
             .and_then(|disk| disk.root().parent())
             .is_some_and(was_down_long),
@@ -410,8 +415,9 @@ fn was_down_long(data_dir: &Path) -> bool {
     Heartbeat::decode(&bytes).is_none_or(|last| Downtime::between(last, now) != Downtime::Brief)
 }
 
-/// The settings with which `recover_identity` loads a log: the replica is the only voter, and its
-/// number of entries never causes a snapshot. A running server overrides both.
+/// The settings with which `recover_identity` loads a Raft log. This server is the only voter, and
+/// the limit on the number of log entries between snapshots is turned off. A server that starts
+/// normally overrides these two settings.
 fn base_replica_config(id: u64) -> ReplicaConfig {
     ReplicaConfig {
         id,

@@ -55,9 +55,10 @@ pub(crate) async fn run(
     session: &str,
 ) -> Result<(), AcmeError> {
     let keys = &shared.config.keys;
-    // The KV store can keep old values of a key, which must be turned off for a private key. Make
-    // sure of that before recording this attempt, so that a failure here does not lengthen the
-    // back-off.
+    // The certificate will be stored in the KV store together with its private key. The KV store
+    // can keep a history of old values, which must not contain private keys, so make sure that the
+    // history is off. Do this before the attempt is recorded. Otherwise a failure here would count
+    // as a failed attempt, and lengthen the back-off.
     shared.require_no_history(&keys.certificate(name)).await?;
     let current = Versioned {
         value: &record,
@@ -77,7 +78,10 @@ pub(crate) async fn run(
             .await?;
     }
     record.begin(wall_ms());
-    // `record.challenge` is the challenge type to try first. An early retry may know a better one.
+    // `record.challenge` is the ACME challenge type to try first. `early` is set if a failed order
+    // is being retried ahead of its back-off, because there are signs that the CA can now reach
+    // port 80 or 443. If `early` names the challenge type for that port, try that type first
+    // instead.
     if let Some(challenge) = early.and_then(|early| early.challenge) {
         record.challenge = Some(challenge);
     }
@@ -126,8 +130,11 @@ struct Attempt<'a> {
     /// The modify index of the key from which the ACME account was read, or 0 until `obtain` has
     /// read it. If the CA does not know the account, only that version of the key is deleted.
     account_index: u64,
-    /// True if `obtain` has seen that the CA has marked the order as invalid, so that `fail` must
-    /// delete it. If `obtain` fails sooner, the order stays stored, and the next attempt checks it.
+    /// True if the CA has marked the certificate order as invalid. An invalid order cannot be
+    /// resumed, so `fail` then deletes it from the KV store.
+    ///
+    /// If the attempt fails before `obtain` has checked the order's final status, this stays false.
+    /// The order then remains stored, and the next attempt checks it.
     is_order_invalid: bool,
 }
 
@@ -150,7 +157,8 @@ impl Attempt<'_> {
 
         let kinds = self.record.order_challenges(&self.shared.config.challenges);
         if let Some(challenge) = order::challenge(&mut order, &self.transport, &kinds).await? {
-            // Remember the type that is really used, so that a renewal prefers it if it works.
+            // Record which challenge type this order uses. If the order succeeds, the next renewal
+            // tries the same type first.
             self.record.challenge = Some(challenge.kind);
             self.publish_challenge(&challenge).await?;
             order::request_validation(&mut order, &self.transport, challenge.kind).await?;
@@ -159,8 +167,10 @@ impl Attempt<'_> {
             order::finalize(&mut order, &self.transport, self.name, &key).await?;
         }
 
-        // The type only labels a failed validation, so that the next attempt tries the other type.
-        // A resumed order may have failed before any type was recorded.
+        // If the CA could not validate the host name, `order::certificate` returns an error that
+        // names `challenge_kind`. The next attempt then tries the other challenge type. An order
+        // that is resumed from an earlier attempt may have no recorded type, so assume HTTP-01 in
+        // that case.
         let challenge_kind = self.record.challenge.unwrap_or(ChallengeKind::Http01);
         let chain = order::certificate(&mut order, &self.transport, challenge_kind).await;
         // Note the order's status before an error in `chain` ends this function.
@@ -169,8 +179,9 @@ impl Attempt<'_> {
             chain: chain?,
             key: key.serialize_pem(),
         };
-        // `describe` fails if the certificate is damaged or does not match the key. The order then
-        // remains in the KV store, so later attempts resume it instead of making the CA issue a
+        // `describe` fails if the downloaded certificate is damaged or does not match the private
+        // key. The order is deliberately left in the KV store in that case. The next attempt then
+        // downloads the certificate of the same order again, instead of making the CA issue a
         // second certificate.
         let issued = order::describe(&secret, wall_ms())?;
         Ok((secret, issued))
@@ -257,7 +268,9 @@ impl Attempt<'_> {
         let expires = GoTime::from_unix_ms(issued.not_after_ms);
         let certificate = keys.certificate(self.name);
         let open_order = keys.open_order(self.name);
-        // Both keys hold a private key. A write or a deletion would copy it to the KV history.
+        // The KV entries `certificate` and `open_order` both contain a private key. Overwriting or
+        // deleting a KV entry normally copies its old value to the KV history. So make sure that
+        // the history is off for both entries before changing them.
         self.shared.require_no_history(&certificate).await?;
         self.shared.require_no_history(&open_order).await?;
         self.record.succeed(issued);
@@ -303,7 +316,8 @@ impl Attempt<'_> {
         let mut ops = Vec::new();
         if self.is_order_invalid {
             let open_order = self.shared.config.keys.open_order(self.name);
-            // A deletion would copy the order's private key to the KV history.
+            // The stored order contains a private key. Deleting a KV entry normally copies its
+            // value to the KV history, so first make sure that the history is off for this entry.
             self.shared.require_no_history(&open_order).await?;
             ops.push(txn::delete(open_order));
         }

@@ -26,8 +26,7 @@ use crate::store::{Certificates, HeldCertificate};
 /// How long to wait before saving the certificates again after a disk error.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
-/// A folder with one certificate file for each host name. The field `directory` of a certificate or
-/// of the settings is something else: the URL that identifies the CA.
+/// A folder on disk with one certificate file for each host name.
 struct Cache {
     path: PathBuf,
     /// For each host name, identifies the certificate that is currently saved on disk.

@@ -32,8 +32,10 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         match shared.cluster.list(&folder, index, consistency).await {
             Ok((pairs, new_index)) => {
-                // After a stale read, fetch the newest state at once, without blocking. After any
-                // other read, block until the keys change, which needs an index of at least 1.
+                // Choose the index for the next read of the keys. If this read was allowed to be
+                // stale, its data may be outdated, so the next read must return the newest data
+                // without blocking. Otherwise the next read blocks until the keys change. A query
+                // with index 0 would not block, so use at least 1.
                 index = if consistency == Consistency::Any {
                     DO_NOT_BLOCK
                 } else {

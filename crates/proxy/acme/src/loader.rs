@@ -42,9 +42,9 @@ struct Difference {
     is_wanted: bool,
 }
 
-/// Remembers the host names for which this balancer's certificate differed from the one listed in
-/// the KV store, and for which `reconcile` has already run. It runs again for a name only if the
-/// `Difference` changes.
+/// For each host name that `reconcile` has already processed, the mismatch that it was called for.
+/// A mismatch means that this load balancer's certificate differs from the one that the KV store
+/// lists. `reconcile` is called again for a host name only if its mismatch has changed.
 type HandledDifferences = SortedMap<String, Difference>;
 
 /// Synchronises this balancer's certificates with those in the cluster, whenever either may have
@@ -87,9 +87,9 @@ async fn reconcile_all(
     if let Some(wanted) = &wanted {
         drop_expired(shared, wanted);
     }
-    // `wanted` holds the host names whose certificates this balancer may write to the KV store. It
-    // writes only while it has a working Consul session. Without one, use an empty set, so that
-    // certificates are only loaded.
+    // This load balancer may write a certificate to the KV store only if the host name is in
+    // `wanted`, and only while it has a working Consul session. If it has no session, make `wanted`
+    // empty. It then still reads certificates from the KV store, but writes none.
     let can_write = shared.presence.status().borrow().session().is_some();
     let wanted = match wanted {
         Some(wanted) if can_write => wanted,
@@ -97,8 +97,9 @@ async fn reconcile_all(
     };
     let mut pending = differences(shared, snapshot, &wanted);
     // `pending` holds the host names whose local certificate may differ from the one in the KV
-    // store. Skip those that have already been reconciled, unless something about them has changed
-    // since.
+    // store. `handled` holds the names that an earlier call has already synchronised. Skip a
+    // handled name unless its `Difference` has changed, for example because one side has a new
+    // certificate.
     handled.retain(|name, difference| pending.get(name) == Some(difference));
     pending.retain(|name, _| !handled.contains_key(name));
 
@@ -176,9 +177,11 @@ fn differences(
             continue;
         }
 
-        // A record may exist without listing the stored certificate. An operator deletes the record
-        // to force a renewal, and the next order creates an empty one. So if this balancer holds no
-        // certificate, look for a stored one anyway.
+        // The KV store has two entries for a host name: the certificate, and a `NameRecord` with
+        // the certificate's serial number. The certificate can exist although the record lists
+        // none. That happens when an operator deletes the record to force a renewal, and the next
+        // order creates an empty record. So if this load balancer has no certificate for the name,
+        // look for one in the KV store whatever the record says.
         let may_be_stored = record.is_some() && held.is_none();
         if recorded_serial != held_serial || may_be_stored {
             let difference = Difference {
@@ -225,8 +228,9 @@ async fn reconcile(
         });
         return Ok(());
     }
-    // The stored certificate is missing, damaged or older than the held one. Only a balancer that
-    // wants the name repairs that.
+    // The certificate in the KV store is missing, damaged or older than this load balancer's own
+    // copy. Repair that only if this balancer needs an ACME certificate for the host name and can
+    // write to the KV store, which is what `is_wanted` means.
     if !is_wanted {
         return Ok(());
     }
@@ -239,8 +243,10 @@ async fn reconcile(
         return Ok(());
     }
 
-    // Nothing could be written back. If the recorded certificate's KV key is missing or damaged,
-    // its private key is lost too.
+    // This load balancer has no copy of the certificate with which it could repair the KV store. If
+    // the host name's record lists a certificate, but the KV entry with that certificate is missing
+    // or damaged, the private key is lost. Remove the certificate from the record, so that a new
+    // one is ordered.
     if stored.is_none() && recorded_serial.is_some() {
         let record_without_certificate = NameRecord {
             certificate: None,
@@ -289,7 +295,9 @@ pub(crate) async fn write_back(
     let mut new_record = record.value.clone();
     new_record.succeed(order::describe(&held.secret, start_ms)?);
     let keys = &shared.config.keys;
-    // The write would otherwise copy the old private key to the KV history.
+    // The KV entry that is overwritten below contains a private key. Overwriting an entry normally
+    // copies its old value to the KV history, so first make sure that the history is off for this
+    // entry.
     shared.require_no_history(&keys.certificate(name)).await?;
     let ops = [
         txn::cas(keys.certificate(name), to_json(&held.secret), stored.index),

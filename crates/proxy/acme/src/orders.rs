@@ -55,7 +55,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         {
             let now_ms = wall_ms();
             let new_names_max = shared.config.new_names_max;
-            // Track how long each name's record has stayed unchanged, by the monotonic clock.
+            // Track for how long the `NameRecord` of each host name has stayed unchanged in the KV
+            // store. This uses the monotonic clock, so that the result is right even if the wall
+            // clock is wrong.
             observations.ages.observe(&snapshot, whole_ms(clock.now()));
             shared.store.visits.set_watched(awaiting_visits(&snapshot));
             observations.visited = shared.store.visits.visited();
@@ -90,7 +92,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         }
         tokio::select! {
             () = sleep(pause) => {}
-            // A job that panics would stay in `busy_names`, but a panic aborts a release build.
+            // A job that panics does not return its host name, so the name would stay in
+            // `busy_names` forever. That case needs no handling, because a panic aborts the whole
+            // process in a release build.
             Some(Ok(finished_name)) = running.join_next() => {
                 busy_names.remove(&finished_name);
             }

@@ -55,8 +55,9 @@ impl Keys {
         format!("{}state/names/{name}", self.folder)
     }
 
-    /// Returns the lock that a balancer holds while it orders a certificate for `name`. Its value
-    /// is public: the [`OpenChallenge`], or JSON `null`. The order itself is in `open_order`.
+    /// Returns the KV key that a load balancer locks while it orders a certificate for `name`. The
+    /// key's value contains no secrets: it is the [`OpenChallenge`], or JSON `null`. The order's
+    /// URL and private key are stored under another KV key, which `open_order` returns.
     pub fn order(&self, name: &str) -> String {
         format!("{}state/orders/{name}", self.folder)
     }
@@ -81,8 +82,9 @@ impl Keys {
         format!("{}private/certificates/{name}", self.folder)
     }
 
-    /// Returns the key that holds the [`OrderSecret`] of a host name's unfinished order. Unlike the
-    /// lock `order`, it outlasts a failed attempt, so that the next can resume.
+    /// Returns the KV key that holds the [`OrderSecret`] of a host name's unfinished certificate
+    /// order. This key normally remains after a failed attempt, so that the next attempt can resume
+    /// the same order.
     pub fn open_order(&self, name: &str) -> String {
         format!("{}private/orders/{name}", self.folder)
     }

@@ -45,8 +45,8 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub fn start(config: Config, store: Arc<Store>, cluster: Cluster) -> Shared {
-        // On failure, the log says "a load balancer cannot order certificates, and keeps those it
-        // has".
+        // `HeldKey::start` inserts this text into the warning "a load balancer cannot {purpose}",
+        // which explains its odd grammar.
         let purpose = "order certificates, and keeps those it has";
         Shared {
             presence: HeldKey::start(

@@ -73,8 +73,10 @@ fn name_status(
 ) -> CertificateStatus {
     let record = snapshot.names.get(&name).map(|record| &record.value);
     let issued = record.and_then(|record| record.certificate.as_ref());
-    // Only the task that orders certificates has the observations, such as clients' handshakes,
-    // that allow an early retry. Without them, `next` is the regularly scheduled order.
+    // `next_order` can bring a retry forward if it is given signs that the CA can reach the host
+    // name, such as a client's TLS handshake. Only the task that orders certificates collects those
+    // `Observations`. So pass empty ones, and report the regularly scheduled time of the next
+    // order.
     let no_observations = Observations::default();
     let next = next_order(&name, snapshot, &no_observations, new_names_max, now_ms);
     let is_ordering = snapshot.orders.contains_key(&name);
@@ -83,8 +85,12 @@ fn name_status(
         .map(|record| &record.error)
         .filter(|error| !error.is_empty());
     let is_overdue = issued.is_some_and(|issued| issued.is_overdue(now_ms));
-    // Show the most direct cause first. `blocking_error` matters only once an order is due, and a
-    // rate limit delays no order that has begun. An overdue renewal names no cause, so it is last.
+    // Report only one problem for this certificate, the first of these that applies:
+    //
+    // 1. An error that blocks all orders, if this certificate should be ordered now.
+    // 2. The error of the last attempt to order it.
+    // 3. A rate limit that delays its next order, unless an order is already running.
+    // 4. The fact that its renewal is overdue. This comes last because it does not say why.
     let problem = if is_due && let Some(error) = blocking_error {
         Some(error.to_string())
     } else if let Some(error) = last_error {
@@ -132,13 +138,15 @@ fn to_trouble(status: CertificateStatus) -> Option<CertificateTrouble> {
     })
 }
 
-/// Starts the KV key for reporting certificate problems to `tribune status`.
+/// Starts the background task that writes this load balancer's certificate problems to a KV key,
+/// from which `tribune status` reads them.
 pub(crate) fn report_key(cluster: Cluster) -> HeldKey {
     held_report(cluster, "report its certificates to `tribune status`")
 }
 
-/// Starts the task that maintains a KV key for any report of a load balancer. `purpose` describes
-/// the key in messages.
+/// Starts a background task that publishes a report of this load balancer in a KV key, for `tribune
+/// status` to read. The report may be about certificates or about routes. `purpose` completes the
+/// warning "a load balancer cannot {purpose}", which is logged if the task fails.
 pub(crate) fn held_report(cluster: Cluster, purpose: &'static str) -> HeldKey {
     HeldKey::start(
         cluster,
@@ -148,11 +156,11 @@ pub(crate) fn held_report(cluster: Cluster, purpose: &'static str) -> HeldKey {
     )
 }
 
-/// Writes certificate problems to the KV key from which `tribune status` learns of them. If there
-/// are too many, only the certificates that expire first are included.
+/// Writes this load balancer's certificate problems to the KV key from which `tribune status` reads
+/// them. If there are too many, only the certificates that expire first are included.
 ///
-/// If there are no problems, the key is deleted. A healthy load balancer thus avoids the cost of
-/// the Consul session that holds the key.
+/// If there are no problems, the key is deleted. The key is locked by a Consul session, which must
+/// be renewed regularly, and deleting the key spares a healthy load balancer that work.
 pub(crate) fn report(key: &HeldKey, mut troubles: Vec<CertificateTrouble>) {
     // Sort by expiry, with the names that have no certificate last.
     troubles.order_by_key(|trouble| (trouble.expires.is_none(), trouble.expires));

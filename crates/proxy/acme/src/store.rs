@@ -36,8 +36,11 @@ pub struct Store {
     files: Weak<CertificateStore>,
     /// The certificates from ACME.
     pub(crate) certificates: ArcSwap<Certificates>,
-    /// The time until which handshakes wait for a missing certificate. The channel also notifies
-    /// its receivers whenever the certificates change, since a waiting handshake needs both events.
+    /// At startup, a TLS handshake waits if its certificate has not been loaded yet. This is the
+    /// deadline for that wait, or `None` once loading has ended.
+    ///
+    /// A waiting handshake must wake up when loading ends, and also when its certificate arrives.
+    /// So this channel is also notified whenever the certificates change.
     loading_until: watch::Sender<Option<Instant>>,
     pub(crate) answers: ArcSwap<Answers>,
     /// Records the handshakes that ask for a name without a valid certificate.
@@ -139,8 +142,10 @@ impl Issuer for Store {
             };
             let is_over = |loading_until: &Option<Instant>| {
                 let has_loading_ended = loading_until.is_none();
-                // `certificate` also records a visit, as the waiting handshake itself would.
-                // Repeating that has no further effect.
+                // If the certificate is missing, `self.certificate` has a side effect: it records
+                // that a client has asked for this host name. That is harmless here, because the
+                // client's TLS handshake would record the same fact anyway, and recording it twice
+                // changes nothing.
                 has_loading_ended || self.certificate(server_name).is_some()
             };
             drop(timeout_at(deadline, changes.wait_for(is_over)).await);

@@ -212,8 +212,9 @@ impl LoadedFiles {
     fn check_directory(&mut self) -> bool {
         let earlier_error = self.directory_error.take();
         let listed = self.scan_directory();
-        // `scan_directory` records a subdirectory's error itself, but returns that of the whole
-        // directory, because `Files::load` must fail with it.
+        // If a subdirectory is unreadable, `scan_directory` stores the error in `directory_error`
+        // itself. If the whole directory is unreadable, it returns the error instead, because
+        // another caller, `Files::load`, must fail in that case. So store that error here.
         if let Err(error) = &listed {
             self.directory_error = Some(error.to_string());
         }
@@ -238,8 +239,8 @@ impl LoadedFiles {
             // if it is missing in two polls in a row. A file that exists but is no longer listed as
             // a certificate is dropped at once.
             //
-            // `WatchedPair::check` updates the stamp after this function, so it is from the
-            // previous poll. That call has also replaced a new file's initial `Stamps::MISSING`.
+            // `at_last_check` holds the file's metadata from the previous poll, because each poll
+            // updates it only after this function has run.
             let was_missing = watched.at_last_check.certificate.is_none();
             let is_gone = was_missing || path.is_file();
             if is_gone && watched.certificate.is_some() {

@@ -28,8 +28,9 @@ pub(crate) fn list(directory: &Path) -> io::Result<Listing> {
     for subdirectory in subdirectories {
         match add_pairs(&subdirectory, &mut listing.pairs, &mut entries_left) {
             Ok(_) => {}
-            // The limit on entries is used up, so no further file could be listed. That fails the
-            // whole listing, while any other error concerns only this subdirectory.
+            // The directory has more than `ENTRIES_MAX` entries in total, so no further file can be
+            // listed. Fail the whole listing in that case. Any other error only marks this one
+            // subdirectory as unreadable.
             Err(error) if entries_left == 0 => return Err(error),
             Err(error) => listing.unreadable.push((subdirectory, error)),
         }
@@ -102,7 +103,8 @@ fn key_of(name: &str, neighbours: &BTreeSet<String>) -> Option<String> {
         ("cert", "pem") if neighbours.contains("privkey.pem") => None,
         ("cert", "pem") if neighbours.contains("key.pem") => Some("key.pem".to_owned()),
         (_, "crt") => Some(format!("{stem}.key")),
-        // This includes a `cert.pem` that has neither of the two key files above next to it.
+        // The rule for any other `.pem` file. It also applies to a `cert.pem` that has neither
+        // `privkey.pem` nor `key.pem` next to it.
         (_, "pem") => {
             let base = stem.strip_suffix("-cert").unwrap_or(stem);
             let candidates = [format!("{base}-key.pem"), format!("{stem}.key")];

@@ -267,8 +267,9 @@ pub fn is_near_end(validity_s: &Range<i64>, now_s: i64) -> bool {
 /// A certificate is never considered close to expiry with more than 30 days left. The certificates
 /// of agents have the same threshold.
 const NEAR_END_S_MAX: i64 = 30 * 24 * 3600;
-/// A short-lived certificate counts as close to expiry when a quarter of its lifetime is left.
-/// Other programs renew a certificate when a third is left, so by then its renewal is overdue.
+/// A short-lived certificate counts as close to expiry when only a quarter of its lifetime is left.
+/// Tools that renew certificates normally do so when a third is left. So if only a quarter is left,
+/// the renewal is overdue.
 const NEAR_END_LIFE_PARTS: i64 = 4;
 /// The shortest pause between checks of the certificate files. A new file is loaded only after two
 /// checks, so tests use a shorter pause to run quickly.

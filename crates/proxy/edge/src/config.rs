@@ -95,7 +95,9 @@ impl Config {
         let mut instance_ca = Vec::new();
         if !balancer.instance_ca_file.is_empty() {
             let ca_file = PathBuf::from(&balancer.instance_ca_file);
-            // `Credentials::load` reads the file itself. This copy is only compared at a reload.
+            // `Credentials::load` below reads the CA file itself. The content is read here only so
+            // that a later reload of the configuration can compare it with the file's new content,
+            // and detect a change.
             instance_ca = tls::read(&ca_file)?;
             files.ca_file = Some(ca_file);
         }

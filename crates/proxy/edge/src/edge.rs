@@ -94,13 +94,17 @@ impl Edge {
         state.routing.tls =
             ServerTls::activate(tls, &self.shared.certificates, earlier_tls.as_deref());
         state.publish(&changes, &self.shared);
-        // The services with route tags are forgotten only after the new settings are published, so
-        // that a host that moves from a tag to the `routes` setting is never without a route.
+        // If the new settings turn off `routes_from_tags`, remove the services whose tags have
+        // defined routes. Do this only now that requests can see the new settings. An operator may
+        // have moved a host from a service tag to the `routes` setting, and that host would
+        // otherwise briefly have no route.
         if !routes_from_tags {
             let services = state.backends.declaring_services();
             drop(state);
-            // No more tags will be read, so requests must stop waiting for them. This is safe,
-            // because `set_settings` has already dropped all routes from tags.
+            // At startup, requests wait until the routes in all service tags have been read from
+            // the catalog. With `routes_from_tags` off, the tags will never be read, so end that
+            // wait. No request can match an incomplete set of routes from tags, because
+            // `set_settings` above has removed all of those routes.
             self.shared.set_complete();
             for service in services {
                 self.set_service(&service, Vec::new(), &BTreeSet::new());
@@ -133,8 +137,10 @@ impl Edge {
     ) -> Option<Duration> {
         let rows = Rows::new(rows, departed_nodes);
         let mut state = lock(&self.state);
-        // This is the rest of the grace period, if the service has just lost its last instances.
-        // Its routes then stay, but count as unhealthy.
+        // If the service has just lost its last instances, their agents may only be restarting. The
+        // service's routes are then kept for a grace period, and count as unhealthy.
+        // `keep_routes_for` is the remaining time of that period, or `None` if there is no reason
+        // to keep them.
         let keep_routes_for = state.backends.away_time(service, &rows);
         let changes = match keep_routes_for {
             Some(_) => state.routing.table.set_down(service),
@@ -144,7 +150,9 @@ impl Edge {
                 .set_service(service, &rows.registrations()),
         };
         let is_gone = rows.is_empty() && keep_routes_for.is_none();
-        // The backends get the new rows, and forget the service only after the grace period.
+        // Pass the service's new list of instances to the backends. If the list is empty, the
+        // backends forget the service, unless its routes are being kept for a while in case its
+        // agents are only restarting.
         let declared = if is_gone { None } else { Some(rows) };
         state.backends.set_declared(service, declared);
         state.publish(&changes, &self.shared);
@@ -257,9 +265,12 @@ impl Edge {
     pub fn named_instances(&self, service: &str) -> Option<Vec<BalancedInstance>> {
         let by_host = lock(&self.state).backends.by_host();
         match by_host.backend() {
-            // A backend's family keeps the instances of each service that requests have named.
+            // The instances of each service that requests have selected by host name are stored in
+            // the backend's `Family`, along with its connection pools.
             Ok(backend) => backend.family().named_instances(service),
-            // Without a backend no request reaches an instance, and no watch will ever deliver.
+            // The backend for `service = "*"` could not be set up, so requests reach no instance at
+            // all. Return an empty list. `None` would tell the caller to wait for a result from the
+            // catalog, which would never come.
             Err(_) => Some(Vec::new()),
         }
     }
@@ -268,7 +279,8 @@ impl Edge {
     /// seconds.
     pub fn flush_logs(&self) {
         let recorder = self.shared.routing.load().config.recorder.clone();
-        // Only a sidecar has an access log outside its `Recorder`.
+        // The second argument of `flush` is for the separate access log of a sidecar proxy. An edge
+        // proxy writes its access log through `recorder`, so it has nothing to pass there.
         let no_other_lines = None;
         tribune_request_log::flush(recorder.as_deref(), no_other_lines);
     }

@@ -69,9 +69,11 @@ impl OpenExchange {
         self.route.get_or_init(|| entry.clone());
     }
 
-    /// Only records where the edits of the response will start: at the route's middleware with the
-    /// index `position`, which the request has reached. `answer` later applies the edits from there
-    /// down to 0. So if later middleware refuses the request, its response gets only these edits.
+    /// Records that the request has reached the route's middleware with the index `position`.
+    ///
+    /// Middleware can edit the response as well as the request. When the response is ready,
+    /// `answer` applies those edits in reverse order, from the index `position` down to 0. So if
+    /// some middleware refuses the request, the middleware after it does not edit the response.
     pub fn apply_response_steps_from(&self, position: usize, is_secure: bool) {
         self.response_steps.set(position + 1);
         self.is_secure.set(is_secure);

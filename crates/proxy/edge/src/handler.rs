@@ -37,10 +37,12 @@ pub(crate) struct RequestHandler<'a> {
     /// The client's address. Behind a trusted proxy, this is the address that the proxy reports.
     client_ip: IpAddr,
     dispatch: Dispatch<'a>,
-    /// The state that is kept until the request ends. `None` as long as the request needs none.
+    /// The state that is kept until the request ends, such as its log record and its permits from
+    /// concurrency limits. It is `None` as long as the request needs no such state.
     ///
-    /// `decide` creates it for a log record, and the method `exchange` for a step that needs state.
-    /// Facts that only the log needs are stored only if it already exists.
+    /// If requests are logged or traced, `decide` creates it at the start. Otherwise the method
+    /// `exchange` creates it when some middleware first needs it. Code that only adds details to
+    /// the log record does not create it, and does nothing if it is `None`.
     exchange: Option<Rc<OpenExchange>>,
     /// The index of the next of the route's steps (middleware such as authentication or a rate
     /// limit) to run on the request.
@@ -127,7 +129,9 @@ impl<'a> RequestHandler<'a> {
         };
         match self.run_steps(&entry, head) {
             Ok(Stop::Finished) => MaybePending::Ready(self.act(&entry, head)),
-            // `next_step` still points at the authentication, so `finish` finds it again.
+            // The next middleware is an authentication, which may have to wait, so continue in the
+            // async method `finish`. The authentication need not be passed along: `self.next_step`
+            // has not been advanced, so `finish` resumes at that same middleware.
             Ok(Stop::Authenticate(_)) => MaybePending::Pending(Box::pin(self.finish(entry, head))),
             Ok(Stop::Redirect(reply)) => MaybePending::Ready(Ok(Decision::Respond(reply))),
             Err(refusal) => MaybePending::Ready(Err(refusal)),
@@ -189,16 +193,20 @@ impl<'a> RequestHandler<'a> {
                     }
                 }
             }
-            // `run_steps` has stopped at the authentication, so move past it here.
+            // The request has passed the authentication. `run_steps` left `next_step` pointing at
+            // that middleware, so advance it. The next iteration then runs the route's remaining
+            // middleware.
             self.next_step += 1;
         }
     }
 
     /// Looks up the request's route, checks the client certificate, and prepares the request for
-    /// that route. The result `Lookup::Unknown` changes nothing, so the lookup can be repeated.
+    /// that route.
     ///
     /// `has_all_routes` is false until the routes in service tags have been read from the catalog.
-    /// Until then, only routes from the configuration file are returned.
+    /// Until then, only a route from the configuration file is returned, and the result is
+    /// otherwise `Lookup::Unknown`. The request is left unmodified in that case, so the caller can
+    /// wait for the remaining routes and call this method again.
     fn find(
         &mut self,
         routing: &Routing,
@@ -218,7 +226,9 @@ impl<'a> RequestHandler<'a> {
         let Found { entry, path } =
             match self.with_request(head, |request| routing.table.lookup(request)) {
                 Ok(found) if matches!(found.entry.route.origin, Origin::Settings { .. }) => found,
-                // Any other result could change once the remaining service tags have been read.
+                // No route from the configuration file matches, and the routes in service tags have
+                // not all been read from the catalog yet. One of the unread routes could be the
+                // right one, so it is too early to choose a route or to return an error.
                 _ if !has_all_routes => return Ok(Lookup::Unknown),
                 Ok(found) => found,
                 Err(LookupError::NoRoute) => return Err(not_found()),
@@ -361,7 +371,8 @@ impl<'a> RequestHandler<'a> {
                 return Ok(Decision::Respond(reply));
             }
             Action::Respond { status, body } => {
-                // `closed` is the 503 response for any route that cannot be used as it is written.
+                // If the route is configured with an invalid HTTP status, respond with the 503 that
+                // `closed` builds for any misconfigured route.
                 let status = StatusCode::from_u16(*status).map_err(|_| closed())?;
                 return Ok(Decision::Respond(Reply::text(status, body.clone())));
             }
@@ -391,7 +402,9 @@ impl<'a> RequestHandler<'a> {
         });
 
         let mut forward = Forward::to(split.slot.backend()?);
-        // Only the policy `Hash` reads the key, and with that policy `hash_key` is set.
+        // `forward.key` selects the instance if the balancing policy is `Hash`, and `hash_key` is
+        // always set with that policy. Other policies ignore `forward.key`, so the default of 0 has
+        // no effect.
         forward.key = self.hash_key.unwrap_or(0);
         forward.pin = pin;
         forward.body_bytes_max = self.body_bytes_max;

@@ -37,8 +37,9 @@ pub(crate) struct PlannedSplit {
     /// The value that replaces the request's `Host` header.
     pub host: Option<HeaderValue>,
     pub rewrites: Box<[Rewrite]>,
-    /// When this value was created, on the balancer's monotonic clock. A new backend gets traffic
-    /// for a short time from then on, even if its instances are not known yet.
+    /// When this value was created, on the load balancer's monotonic clock. A new backend must
+    /// first fetch its instances from the catalog. For a short time after `planned_at`, it is given
+    /// its share of the route's requests even if that fetch has not finished.
     pub planned_at: Duration,
 }
 
@@ -66,11 +67,12 @@ impl Plan {
         }
     }
 
-    /// Returns the `Plan` (the backends and middleware state) of the route in `entry`. Each entry
-    /// is given its `Plan` before requests can see the entry.
+    /// Returns the `Plan` (the backends and middleware state) that is attached to `entry`, a route
+    /// in the routing table.
     ///
     /// # Errors
-    /// Fails if the entry has no `Plan` yet.
+    /// Fails if no `Plan` is attached. That should not happen, because every route gets its `Plan`
+    /// before requests can see the route.
     pub fn of(entry: &Entry) -> Result<&Plan, Refusal> {
         entry.attached().ok_or_else(closed)
     }

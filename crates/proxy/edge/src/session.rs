@@ -104,7 +104,11 @@ impl Handler for HttpSession {
     }
 
     /// Called instead of `decide` for a request that the proxy answers by itself, such as one with
-    /// an invalid host. The proxy passes no `ClientAddress` here, so the log names the direct peer.
+    /// an invalid host. Starts the request's log record.
+    ///
+    /// `decide` can take the client's address from the headers that a trusted proxy has set. This
+    /// method lacks the `ClientAddress` that is needed for that, so it logs the address of the
+    /// connection's peer.
     fn observe(self: Rc<Self>, head: &mut Parts) -> Option<Rc<dyn Exchange>> {
         let routing = self.port.shared.routing.load();
         Some(self.record(&routing.config, self.addresses.client.ip(), head)?)
@@ -158,8 +162,9 @@ fn choose_tcp_backend(
             }
             PlannedStep::Addresses(_) => {}
             PlannedStep::InFlight(limit) => exchange.hold(limit.enter(client, &HeaderMap::new())?),
-            // No other step works without an HTTP request. Refuse the connection instead of
-            // skipping a step that may protect the route.
+            // Address lists and limits on concurrency are the only middleware that works for a TCP
+            // connection. All other kinds need an HTTP request. Refuse the connection rather than
+            // skip middleware that may be there to protect the route.
             _ => return Err(closed()),
         }
     }

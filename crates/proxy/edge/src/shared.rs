@@ -32,8 +32,9 @@ pub(crate) struct Shared {
     is_complete: AtomicBool,
     /// Wakes the tasks that wait for `is_complete`.
     completed: Notify,
-    /// True once a request or TLS handshake has timed out while waiting for `is_complete`. Later
-    /// ones then do not wait at all.
+    /// At startup, requests and TLS handshakes wait until the routes in service tags have been read
+    /// from the catalog. This is true once one of those waits has timed out. Later requests and
+    /// handshakes then do not wait at all.
     has_wait_timed_out: AtomicBool,
 }
 

@@ -16,8 +16,9 @@ use crate::plan::PlannedSplit;
 enum Counting {
     /// Counts only the instances that can take requests, which excludes ejected and drained ones.
     Working,
-    /// Counts all instances of the backend, even ejected and drained ones. If they have not been
-    /// fetched from the catalog yet, the backend is assumed to have one instance.
+    /// A backend's weight is computed from all of its instances, even those that take no requests
+    /// because they have failed repeatedly or are being drained. If the backend's instances have
+    /// not been fetched from the catalog yet, it is assumed to have one.
     Possible,
     /// Pretends that every backend has exactly one instance, so that only the configured shares of
     /// traffic decide.
@@ -37,9 +38,11 @@ impl Counting {
     }
 }
 
-/// Chooses one of a route's backends, and returns its index in `splits`. The choice is weighted,
-/// and is determined by `random`, a random number or a hash. The backend `preferred` always wins,
-/// unless it should get no traffic at the moment.
+/// Chooses one of the backends among which a route divides its traffic, and returns its index in
+/// `splits`. The choice is weighted, and is determined by `random`, a random number or a hash.
+///
+/// `preferred` is the backend that the client's sticky cookie names. That backend is chosen
+/// regardless of `random`, unless its current weight is zero.
 pub(crate) fn choose(
     forward: &Forward,
     splits: &[PlannedSplit],
@@ -47,9 +50,10 @@ pub(crate) fn choose(
     preferred: Option<usize>,
 ) -> usize {
     let now = now();
-    // Use the first way of counting instances that gives some backend a weight above zero. The last
-    // way ignores instances altogether. The request will then probably fail, but the error comes
-    // from a backend that is configured to get traffic.
+    // A backend's weight depends on how many instances it has. Count only the working instances at
+    // first. If that gives every backend a weight of zero, count all instances. If that fails too,
+    // use only the configured shares of traffic. The request will then probably fail, but at least
+    // it does not go to a backend whose configured share is zero.
     for counting in [Counting::Working, Counting::Possible, Counting::SharesOnly] {
         let counts: SmallVec<[usize; 8]> = splits
             .iter()
@@ -76,9 +80,9 @@ pub(crate) fn choose(
 /// are still being fetched from the catalog, the count is 1. Otherwise the backend that was fetched
 /// first would get all clients, and sticky cookies would keep them there.
 fn working(selection: &Selection, age: Duration, now: Duration) -> usize {
-    // The backend's instances are no longer healthy in the catalog, and are only remembered in case
-    // their agents are restarting. No health checks run meanwhile, so none of them counts as
-    // working.
+    // The catalog lists no healthy instance for this backend. The backend still remembers its
+    // former instances, in case their agents are only restarting. But nothing checks the health of
+    // those instances while their agents are down, so count none of them as working.
     if selection.is_away() {
         return 0;
     }

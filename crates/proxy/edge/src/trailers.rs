@@ -34,8 +34,8 @@ pub(crate) fn filter(
     })
 }
 
-/// Returns true if the proxy may set the request header `name` on any route, whatever middleware
-/// that route has.
+/// Returns true if `name` is a request header that the proxy itself may set, regardless of the
+/// request's route and of that route's middleware.
 fn is_reserved(name: &str, recorder: Option<&Recorder>) -> bool {
     let recorder_headers = recorder.into_iter().flat_map(Recorder::written_headers);
     RESERVED

@@ -52,8 +52,10 @@ pub(crate) fn without_login(url: &[u8]) -> Cow<'_, [u8]> {
     let mut redacted_bytes = Vec::new();
     redact(url, &mut |piece| redacted_bytes.extend_from_slice(piece));
     let redacted = String::from_utf8_lossy(&redacted_bytes);
-    // Redacting the query may have removed the `@` that marks the end of `user:password@`. Part of
-    // a password could then remain unrecognised, so hide the whole URL.
+    // The URL may contain a login, `user:password@`. If the password contains something like
+    // `?token=`, `redact` has mistaken the rest of it for a secret query parameter, and has removed
+    // it together with the `@`. The start of the password is then still there, but cannot be
+    // recognised as part of a login. So if no `@` is left, hide the whole URL.
     let safe_url = if redacted.contains('@') {
         replace_login(&redacted, "REDACTED@")
     } else {

@@ -148,19 +148,22 @@ impl Signal {
     }
 
     /// Blocks the worker thread until it is time to process the queue again. Returns the highest
-    /// priority with which the thread was woken since it last started to do so.
+    /// priority with which other threads have woken the worker since the previous call returned.
     fn begin_round(&self, next: &NextRound, gather_time: Duration) -> WakePriority {
         let mut state = lock(&self.state);
-        // `next` is the thread's own plan, and `state.priority` is what other threads ask for. A
-        // thread without a plan first sleeps until any request arrives.
+        // `NextRound::OnDemand` means that the worker has no work left from its last pass over the
+        // queue. In that case, first sleep until another thread wakes the worker by raising
+        // `state.priority`.
         if matches!(next, NextRound::OnDemand) {
             let woken = self
                 .changed
                 .wait_while(state, |state| state.priority == WakePriority::Idle);
             state = woken.unwrap_or_else(PoisonError::into_inner);
         }
-        // Then the thread pauses, to gather items or to back off. `WakePriority::Soon` ends neither
-        // pause, `Now` ends only the gathering, and `Flush` and `End` end both.
+        // Before it processes the queue, the worker thread pauses. Normally it waits for
+        // `gather_time`, so that more items can accumulate, and a wake-up with the priority `Now`
+        // or higher ends that wait. After a failure it waits for the backoff time instead, and only
+        // the priorities `Flush` and `End` end that wait.
         let (pause, priority_that_ends_pause) = match next {
             NextRound::OnDemand | NextRound::Soon => (gather_time, WakePriority::Now),
             NextRound::AfterBackoff(backoff) => (*backoff, WakePriority::Flush),

@@ -32,20 +32,22 @@ const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
 /// application's own timeout takes effect first.
 const RESPONSE_TIMEOUT: GoDuration = GoDuration::from_secs(3600);
 
-/// The load balancer backends of this proxy, one for each target in its current plan.
+/// The load balancer backends of this proxy. There is one for each destination (`Target`) to which
+/// the proxy's current configuration sends traffic.
 #[derive(Default)]
 pub(crate) struct Backends {
     pub all: Vec<Arc<Planned>>,
-    /// The latest instance list of each source. The lists are kept so that a backend that is
-    /// created by a later configuration update gets its instances right away.
+    /// The latest list of instances for each service, prepared query or address that the proxy
+    /// calls. The lists are kept so that a backend that a later configuration update creates gets
+    /// its instances right away.
     instances: Vec<Instances>,
-    /// Why the backend for one of the plan's targets could not be built or reloaded in the
-    /// last configuration update, if any failed.
+    /// The error, if the last configuration update could not build or reload the backend for one of
+    /// the destinations that the proxy calls.
     pub fault: Option<String>,
 }
 
-/// One target of the plan, together with the load balancer backend that sends traffic to its
-/// instances.
+/// One destination to which the proxy's configuration sends traffic (a `Target`), together with the
+/// load balancer backend that connects to the destination's instances.
 pub(crate) struct Planned {
     pub target: Target,
     pub backend: Arc<Backend>,
@@ -74,8 +76,10 @@ enum BackendError {
 }
 
 impl Backends {
-    /// Replaces the backends to match a new plan. Returns one entry for each of `plan.targets`,
-    /// which is `None` if the proxy cannot call that target.
+    /// Replaces the backends to match `plan`, the proxy's new configuration.
+    ///
+    /// The result has one element for each destination in `plan.targets`, in the same order. An
+    /// element is `None` if the proxy cannot call that destination.
     pub fn replace(
         &mut self,
         plan: &Plan,
@@ -147,14 +151,16 @@ impl Backends {
                 .iter()
                 .any(|planned| planned.target == *target && planned.has_current_files())
         };
-        // Without a CA file, a target uses no TLS, so its other files are never read.
+        // A destination outside the mesh is called over TLS only if it has a CA file. Without one,
+        // its certificate and key files are never read, so changes to them need no reload.
         plan.targets
             .iter()
             .any(|target| target.files.ca.is_some() && !is_current(target))
     }
 
-    /// Passes a new list of instances to the backends that call `instances.source`, such as a
-    /// service or a prepared query. The list is also stored for backends that are created later.
+    /// Passes a new list of instances to the backends that need it. `instances.source` says which
+    /// service, prepared query or address the list belongs to. The list is also stored for backends
+    /// that are created later.
     pub fn follow(&mut self, instances: Instances) {
         for planned in &self.all {
             planned.follow(&instances);
@@ -193,7 +199,9 @@ impl Planned {
             datacenter,
             ..
         } = &target.source;
-        // An empty name accepts any datacenter, since a prepared query may fail over to any.
+        // Determine which datacenter the certificates of the destination's instances must name. An
+        // empty string accepts any datacenter. A prepared query needs that, because it may fail
+        // over to any other datacenter.
         let datacenter = if *kind == SourceKind::Mesh {
             datacenter.to_lowercase()
         } else {
@@ -264,10 +272,13 @@ impl Planned {
             left: departed_nodes,
         } = instances;
         if *source == self.target.source {
-            // Only the result of a prepared query says which service the certificates must name.
+            // Update the service name that the instances' TLS certificates must contain. For a
+            // prepared query, the proxy does not know that name in advance, and learns it from the
+            // query's result.
             self.expected.service.send_replace(service.clone());
-            // An instance that disappears may stay in use for a while, in case its agent is only
-            // restarting. `departed_nodes` names the nodes that have left the cluster.
+            // If an instance disappears from the list, the backend may keep using it for a while,
+            // in case its agent is only restarting. That does not apply to instances on
+            // `departed_nodes`, because those nodes have left the cluster.
             self.backend
                 .instances
                 .take_over(rows.as_bytes(), &departed_nodes.iter().cloned().collect());

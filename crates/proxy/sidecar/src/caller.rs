@@ -135,7 +135,9 @@ impl Caller {
                 return lifetime::already_over();
             };
             let handshake = trust.handshake(peer_chain, Role::Server);
-            // `trust` has no certificate, so the connection's lifetime must follow the caller's.
+            // A connection must end when our own certificate or the peer's expires.
+            // `trust.handshake` takes our own certificate from `trust`, which holds only CA roots
+            // and has none. So substitute the certificate that the load balancer really presents.
             Handshake {
                 own: &caller.own_certificate,
                 ..handshake
@@ -200,7 +202,8 @@ impl Callee {
             ));
         };
         let expected = Expected {
-            // The name is in a channel only because it can change for a sidecar's prepared query.
+            // `Expected` keeps the service name in a watch channel, because the name can change
+            // when a sidecar proxy calls a prepared query. Here the name never changes.
             service: watch::Sender::new(self.service.clone()),
             datacenter,
         };

@@ -31,24 +31,29 @@ const URGENT_ERRORS_PERCENT_MIN: u64 = 1;
 /// rate. At other times, only the destination's proxy reports the calls.
 const AFTER_FAILURE_S: u64 = 60;
 
-/// The calls that one listener gets from one source for one destination. `requests`, `errors` and
-/// `denied` are totals since the start, because the metrics show them too.
+/// Counts the calls that one listener of the proxy receives from one calling service for one
+/// destination service.
+///
+/// `requests`, `errors` and `denied` are never reset, because the proxy's metrics show them as
+/// running totals.
 pub(crate) struct Counters {
     /// The calls that were allowed. The others are counted in `denied`.
     requests: AtomicU64,
     errors: AtomicU64,
     denied: AtomicU64,
-    /// How many of the `errors` the caller's proxy has counted too, such as responses that broke
-    /// off after their head. The leader uses this to avoid counting them twice.
+    /// How many of the `errors` the calling service's proxy has counted too, such as responses that
+    /// broke off after their headers were sent. Both proxies report their counts to the cluster's
+    /// leader, which uses this number to avoid counting an error twice.
     ///
-    /// Each report resets `late_errors`, `latencies` and `cause`, while the other fields keep
-    /// growing.
+    /// `late_errors`, `latencies` and `cause` are reset whenever the proxy sends such a report. The
+    /// other fields keep growing.
     late_errors: AtomicU64,
     latencies: [AtomicU32; Latencies::BUCKETS as usize],
     cause: LastCause,
 }
 
-/// The totals of a `Counters` at one moment. A report holds the difference of two, as `Calls`.
+/// The values that the running totals in a `Counters` had at one moment. To report the calls of a
+/// period, the proxy subtracts the `Counts` at its start from the `Counts` at its end.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub requests: u64,
@@ -83,8 +88,10 @@ impl Counters {
         self.errors.fetch_add(1, Relaxed);
     }
 
-    /// Marks one error from `add_error` as late, which means that the caller's proxy counts it too.
-    /// The leader receives reports from both proxies, and would otherwise count the error twice.
+    /// Records that the calling service's proxy also counts an error that was just passed to
+    /// `add_error`. This applies to an error that comes too late to be sent as an error response,
+    /// such as a response that breaks off halfway. The leader receives reports from both proxies,
+    /// and would otherwise count the error twice.
     pub fn add_late_error(&self) {
         self.late_errors.fetch_add(1, Relaxed);
     }
@@ -127,9 +134,11 @@ pub(crate) struct Incoming {
 }
 
 impl Incoming {
-    /// Returns the traffic received from the service `source` since the last report, or `None` if
-    /// no report is due in this second. The very first request, error and denial from `source` each
-    /// make a report due at once.
+    /// Returns the calls that the proxy has received from the service `source` since it last
+    /// reported them to its agent. Returns `None` if no report is due in this second.
+    ///
+    /// A report is due at once when `source` makes its first allowed call. The same goes for its
+    /// first failed call, and for its first denied call.
     pub fn report(&mut self, second: u64, source: &str) -> Option<ReceivedCalls> {
         let totals = self.counters.read();
         let before = self.reported;
@@ -137,11 +146,13 @@ impl Incoming {
             requests: totals.requests - before.requests,
             errors: totals.errors - before.errors,
             denied: totals.denied - before.denied,
-            // This says whether the source has ever been allowed, even in a report without calls.
+            // This is true if any call from the service `source` has been allowed since the proxy
+            // started counting, even if there was none since the last report.
             was_allowed: totals.requests > 0,
         };
-        // Errors make the proxy report more often. If every call since the last report was denied,
-        // count the denials as errors here, so that they have the same effect.
+        // While calls are failing, the proxy reports its counts to the agent more frequently. It
+        // should also do so if intentions have denied every call since the last report. So in that
+        // case, count the denied calls as errors in `tally`, which only determines when to report.
         let denials_as_errors = if calls.requests == 0 { calls.denied } else { 0 };
         let tally = Tally {
             calls: calls.requests + denials_as_errors,
@@ -152,7 +163,6 @@ impl Incoming {
             || (before.denied == 0 && totals.denied > 0);
         let is_period_due = second.is_multiple_of(PERIOD_S) && totals != before;
         let is_reminder_due = second.is_multiple_of(REMINDER_S) && totals != Counts::default();
-        // Each of the four reasons is enough by itself.
         let is_due = has_first_event
             || self.pace.is_urgent(second, tally)
             || is_period_due
@@ -179,7 +189,9 @@ impl Incoming {
 pub(crate) struct SentCounters {
     /// The calls that did not fail.
     answered: AtomicU64,
-    /// The calls that the target answered with an error. Its proxy counts these too.
+    /// The calls that the destination answered with an error response. They are counted apart from
+    /// other failures, because the destination's proxy reports the same errors, and the leader must
+    /// not count them twice.
     error_responses: AtomicU64,
     /// The calls that never arrived at the target.
     unreached: AtomicU64,
@@ -197,8 +209,9 @@ impl SentCounters {
         self.error_responses.fetch_add(1, Relaxed);
     }
 
-    /// Counts a TCP connection that the destination's proxy closed before sending a byte. That is
-    /// how the proxy answers with an error in TCP, so the call does not count as `unanswered`.
+    /// Counts a TCP connection that the destination's proxy closed before sending a byte. TCP has
+    /// no error responses, so closing the connection is how that proxy signals an error. The call
+    /// therefore counts in `error_responses` rather than in `unanswered`.
     pub fn add_rejection(&self) {
         self.cause.set(FailureCause::Broken);
         self.add_error_response();
@@ -245,8 +258,11 @@ impl SentCounters {
 pub(crate) struct Outgoing {
     pub counters: Arc<SentCounters>,
     pace: Pace,
-    /// Outgoing calls are reported only for `AFTER_FAILURE_S` after the most recent failure. This
-    /// is the second at which that period ends.
+    /// The time at which the proxy stops reporting its calls to this destination, in seconds since
+    /// the proxy started. It is `AFTER_FAILURE_S` after the most recent failed call.
+    ///
+    /// While no calls fail, the proxy need not report them to the cluster's leader, because the
+    /// destination's proxy reports the same calls.
     quiet_from: u64,
 }
 
@@ -259,8 +275,9 @@ impl Outgoing {
         if !is_period_due && !self.pace.is_urgent(second, tally) {
             return None;
         }
-        // Reset the counters even if nothing is reported below, so that the first report of a
-        // failure does not include the successes of earlier periods.
+        // Reset the counters even if no call has failed and nothing will be reported. Otherwise
+        // successful calls would accumulate for a long time. When a call finally failed, the report
+        // would include them all, and would understate the failure rate.
         let sent = self.counters.take();
         let errors = sent.error_responses + sent.unreached + sent.unanswered;
         let taken = Tally {
@@ -282,8 +299,9 @@ impl Outgoing {
     }
 }
 
-/// The numbers of calls and errors since the last report, by which `Pace` decides. Every kind of
-/// failed call counts as an error here.
+/// The numbers of calls and errors since the proxy last reported them to its agent. `Pace` uses
+/// them to decide whether to send the next report early. Every kind of failed call counts as an
+/// error here.
 #[derive(Clone, Copy)]
 struct Tally {
     calls: u64,
@@ -300,8 +318,9 @@ impl Tally {
 /// are failing, and once more when they succeed again.
 #[derive(Default)]
 struct Pace {
-    /// The earliest second at which the next urgent report may be sent. This keeps urgent reports
-    /// at least `URGENT_PERIOD_S` apart.
+    /// The earliest second at which a report may be sent ahead of the regular schedule. It is
+    /// `URGENT_PERIOD_S` after the previous report, which limits how often the proxy reports while
+    /// calls are failing.
     next_second: u64,
     /// True if the last report had at least `URGENT_ERRORS_PERCENT_MIN` percent of errors.
     was_failing: bool,

@@ -66,8 +66,10 @@ const REMINDER_TICKS: u64 = 60;
 /// The capacity of the queue of reports to the agent, enough for one report for each service of the
 /// largest gateway.
 const REPORTS_MAX: usize = 16_384;
-/// The version of a plan that the proxy does not confirm to its agent. That is the empty plan with
-/// which the proxy starts, and any plan for which the agent expects no confirmation.
+/// The agent numbers each configuration that it sends to the proxy, and the proxy reports back
+/// which version it has applied. This special version is never reported back. It marks the empty
+/// configuration with which the proxy starts, and any configuration for which the agent expects no
+/// such report.
 const NO_VERSION: u64 = 0;
 
 /// Sends a message from the proxy to its agent, such as a heartbeat or call counts.
@@ -179,9 +181,10 @@ struct Port {
     fault: Option<String>,
     /// True once the port has stopped accepting connections. Its open connections continue.
     ///
-    /// While the proxy is deregistered, the plan is draining and marks some of its listeners. The
-    /// port of such a listener drains for good, and a later registration opens a new port beside
-    /// it.
+    /// This happens to the ports for incoming calls when the proxy's service is deregistered. Such
+    /// a `Port` never accepts connections again. If the service is registered again, the proxy
+    /// creates a new `Port` for the same address, and keeps this one until its connections have
+    /// closed.
     is_draining: bool,
 }
 
@@ -189,8 +192,8 @@ impl Sidecar {
     fn handle_update(&mut self, update: Update) {
         let proxy = &self.options.id;
         match update {
-            // A complete plan replaces the old one. A partial one updates little but its
-            // intentions.
+            // The agent has sent a new configuration. A complete one replaces the current
+            // configuration. A partial one is merged into it, and mainly updates the intentions.
             Update::Plan(plan) => self.set_plan(self.plan.followed_by(*plan)),
             Update::Certificate(new) => self.set_certificate(new),
             Update::Instances(instances) => self.backends.follow(instances),
@@ -235,7 +238,9 @@ impl Sidecar {
         }
 
         let has_unused_files = self.options.public_tls.is_some() && !has_tls_ingress(&plan);
-        // If the previous plan had no TLS ingress either, it has already caused the warning.
+        // Certificate files were given to the proxy, but only an ingress gateway's TLS listener can
+        // use them. Warn if the new configuration has no such listener. Do not repeat the warning
+        // if the previous configuration had none either.
         let has_warned = self.plan.version != NO_VERSION && !has_tls_ingress(&self.plan);
         if has_unused_files && !has_warned {
             tracing::warn!(
@@ -292,16 +297,21 @@ impl Sidecar {
                 listener.is_draining = true;
             }
         }
-        // Only a terminating gateway has several identities, and it calls no service in the mesh.
-        // So the first identity is the one for such calls.
+        // Choose the certificate with which this proxy calls services in the mesh. Taking the first
+        // one is enough. Only a terminating gateway has more than one, and a terminating gateway
+        // never calls into the mesh.
         let identity = self.identities.values().next();
-        // Ports that already exist must follow the plan even if it has removed the last identity.
+        // Do not open any port before the proxy has received a certificate. But if it already has
+        // ports, go on even without a certificate, because those ports must still be updated or
+        // closed to match the new configuration.
         if identity.is_none() && self.ports.is_empty() {
             return;
         }
 
         let earlier_fault = self.fault();
-        // This resets `self.backends.fault`, to which `update_ports` may add a route's fault.
+        // `replace` overwrites `self.backends.fault`, the error that the proxy reports to its
+        // agent. `update_ports` may store the error of an unusable route in the same field, so it
+        // must run afterwards.
         let by_target = self.backends.replace(&self.plan, identity, &self.monitor);
         self.monitor.show(
             self.backends.all.clone(),

@@ -58,9 +58,10 @@ impl Handshake<'_> {
 
         let retirement = async move {
             sleep_until(began + USE_TIME_MIN).await;
-            // Stop taking new requests when half of `time_left` has passed, which is the time from
-            // the handshake until either side's certificate expires. Stop earlier if this proxy's
-            // certificate is renewed.
+            // When this future completes, the connection stops taking new HTTP requests. That
+            // happens halfway between the TLS handshake and the moment at which the first of the
+            // two peers' certificates expires. It happens earlier if this proxy's certificate is
+            // renewed.
             let _ = timeout_at(began + time_left / 2, wait_for_renewal(own_certificate)).await;
         };
         let peer_chain = self.peer_chain.to_vec();

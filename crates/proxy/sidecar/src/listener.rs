@@ -39,9 +39,12 @@ use crate::traces::{TracedSession, is_traced};
 /// How long the result of a test connection to the application is cached. Any client can ask for
 /// such a test, so without the cache a client could flood the application with connections.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(5);
-/// The timeout for a test connection from the proxy to its application. The command `tribune why
-/// connection` requests this test through a TLS handshake. The test must end before the command's
-/// handshake times out, or the command would get no result.
+/// The timeout for a test connection from the proxy to its application.
+///
+/// The command `tribune why connection` asks for this test by starting a TLS handshake with a
+/// special server name. The proxy completes that handshake only if the application accepts the test
+/// connection. So this timeout must be shorter than the command's own, or the command would get no
+/// result.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct Listener {
@@ -164,7 +167,9 @@ impl VirtualHosts {
     /// Returns the virtual host for a TLS server name. A caller that sends no server name gets
     /// the first virtual host, provided that all virtual hosts belong to the same service.
     pub fn find(&self, server_name: &str) -> Option<&Arc<VirtualHost>> {
-        // A virtual host stores only the start of its name. Callers append the trust domain.
+        // The TLS server name that a client sends ends with the mesh's trust domain.
+        // `host.server_name` holds only the part before the trust domain, so compare it as a
+        // prefix.
         let named = self
             .hosts
             .iter()
@@ -223,7 +228,8 @@ impl Listener {
         let is_http = false;
         let is_allowed = virtual_host.policy.of(caller).allows_connection(is_http);
         counters.add_request(is_allowed);
-        // A denied connection counts only as denied, because it would have failed anyway.
+        // If the intentions deny this connection, it was counted as denied above. Do not count it
+        // as an error too, because it would have been refused even without the connection limit.
         if is_allowed {
             counters.add_error();
             counters.note_cause(FailureCause::AtLimit);
@@ -327,7 +333,9 @@ impl Acceptor for Listener {
         let server_name = tls.and_then(ServerConnection::server_name);
         let virtual_host = virtual_hosts.find(server_name.unwrap_or_default())?;
         if self.is_at_limit(virtual_hosts.connections_max) {
-            // The counters of an HTTP service count requests, and this connection has sent none.
+            // Count the refused connection as a call only for a TCP service. For an HTTP service,
+            // the counters count requests rather than connections, and this connection has not sent
+            // a request.
             if !virtual_host.is_http
                 && let Some(caller) = caller
             {

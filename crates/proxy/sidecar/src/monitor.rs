@@ -25,9 +25,11 @@ use crate::tls::{Expected, Identity};
 /// How many pairs of source and destination are counted separately. Further callers are counted
 /// together, under the source `*`.
 const PAIRS_MAX: usize = 4096;
-/// The most pairs of calling and called service in one `Report::Traffic`. This many stay within the
-/// agent's limit on the size of a request, even with all their latencies. `Report::Calls` has only
-/// a few numbers for each pair, and is not split.
+/// A proxy counts its calls separately for each pair of a calling and a called service. This is the
+/// maximum number of received pairs, and also of sent pairs, in one `Report::Traffic`. It keeps the
+/// report below the agent's limit on the size of a request, even if every pair includes latencies.
+///
+/// `Report::Calls` needs no such limit, because it has only a few numbers for each pair.
 const REPORTED_PAIRS_MAX: usize = 100;
 /// The most warnings with the same message that are logged per period of `PERIOD_S`.
 const WARNINGS_MAX: usize = 20;
@@ -109,13 +111,19 @@ impl Monitor {
         };
         let mut state = self.state();
         let is_below_soft_limit = state.pairs.len() < PAIRS_MAX || state.pairs.contains_key(&key);
-        // Beyond the soft limit, new callers share the name `*`. Callers without a certificate keep
-        // their empty name, which keeps them out of the reports.
+        // The proxy keeps separate counters for at most `PAIRS_MAX` pairs of a calling and a called
+        // service. Beyond that, all new callers are counted together under the name `*`.
+        //
+        // A caller without a certificate has an empty name, and keeps it. Calls with an empty
+        // caller name are not reported to the agent, and renaming the caller to `*` would change
+        // that.
         if !is_below_soft_limit && !source.is_empty() {
             WILDCARD.clone_into(&mut key.source);
         }
-        // Each new destination still adds an entry, even under the name `*`. So there is also a
-        // hard limit, beyond which new pairs are not counted at all.
+        // Counting all new callers under the name `*` does not bound the size of `state.pairs`,
+        // because each new destination service still adds an entry. So once the map has twice
+        // `PAIRS_MAX` entries, add no more. Calls that would need a new entry get counters that
+        // nobody reads.
         let is_below_hard_limit =
             state.pairs.len() < 2 * PAIRS_MAX || state.pairs.contains_key(&key);
         let counters = if is_below_hard_limit {
@@ -290,11 +298,12 @@ impl State {
     }
 }
 
-/// Turns the calls of one service into reports of limited size.
+/// Turns the call statistics of one service into reports of limited size for the agent.
 ///
-/// If there are only numbers of received calls, without errors or latencies, this uses the older
-/// format `Report::Calls`. Older agents and servers refuse `Report::Traffic`, and the proxy would
-/// then have to send the numbers again.
+/// There are two formats. `Report::Calls` only says how many calls were received, while the newer
+/// `Report::Traffic` also has errors, latencies and sent calls. Older agents and servers refuse
+/// `Report::Traffic`, and the proxy must then send a second request with `Report::Calls`. To avoid
+/// that, this function uses `Report::Calls` whenever that format can hold all the data.
 fn split_into_reports(mut calls: CallReport) -> Vec<Report> {
     let has_only_counts =
         |received: &ReceivedCalls| received.latencies.is_empty() && received.calls.errors == 0;

@@ -94,8 +94,9 @@ impl Normalizer {
                 return redirect_to(head).map(Some);
             }
         }
-        // Otherwise the path stays as it is, unless an intention reads it. In that case,
-        // `Connection::authorize` normalizes it.
+        // Normalize the path here only if the settings ask for repeated slashes to be merged. If
+        // they do not, `Connection::authorize` may still normalize it later, when an intention has
+        // HTTP rules that must be matched against the request.
         if self.merges_slashes {
             self.normalize_path(head)?;
         }
@@ -106,7 +107,8 @@ impl Normalizer {
     /// slashes if the settings ask for that.
     pub fn normalize_path(&self, head: &mut Parts) -> Result<(), Refusal> {
         match path::normalized(head.uri.path()) {
-            // The path is already in its normal form. A path with `//` is never borrowed.
+            // The path is already in its normal form. There are no slashes to merge either, because
+            // `path::normalized` always returns `Cow::Owned` for a path that contains `//`.
             Cow::Borrowed(_) => Ok(()),
             Cow::Owned(path) if self.merges_slashes => set_path(head, path::merged(&path)),
             Cow::Owned(path) => set_path(head, path),

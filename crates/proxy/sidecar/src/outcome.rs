@@ -61,9 +61,13 @@ impl CallOutcome {
         if let Some(sent) = self.sent_counters.take() {
             sent.add_failure(cause);
         }
-        // Without a head, the balancer sends an error response next, and `count_error` counts that.
-        // If a response breaks off after its head, the calling proxy counts the failure too, and
-        // `add_late_error` tells the leader so. Only a destination's proxy reports late errors.
+        // If no response headers have arrived (`has_head` is false), the proxy will send its client
+        // an error response, and `count_error` will count the failure then.
+        //
+        // If the response broke off after its headers, there will be no error response, so count
+        // the failure here. The calling service's proxy sees the broken response and counts a
+        // failure too. `add_late_error` notes this, so that the leader, which gets reports from
+        // both proxies, counts the failure only once.
         if has_head {
             let was_counted = self.has_counted_error.replace(true);
             if !was_counted {
@@ -84,21 +88,26 @@ impl CallOutcome {
             return;
         }
         counters.add_error();
-        // The caller's proxy never sees this response. It has counted a timeout in `leave`, if its
-        // client waited long enough.
+        // The client has already given up, so the calling service's proxy never sees this error
+        // response. That proxy has counted the call as a timeout instead, provided that the client
+        // waited long enough. Mark the error as one that both proxies have counted, so that the
+        // leader counts it only once.
         if self.has_client_left.get() {
             counters.add_late_error();
             counters.note_cause(FailureCause::Timeout);
         }
     }
 
-    /// Records, in the calling proxy, that the destination's proxy closed a TCP connection before
-    /// sending a byte. TCP has no error responses, so this is how a proxy signals a failure.
+    /// Records, in the calling service's proxy, that the destination's proxy closed a TCP
+    /// connection before sending a byte. TCP has no error responses, so this is how a proxy signals
+    /// a failure.
     ///
-    /// The destination's proxy also counts this failure in its own statistics, if it has identified
-    /// the calling service.
+    /// The call is counted like one that got an error response. That is because the destination's
+    /// proxy reports the same failure to the leader, provided that it has identified the calling
+    /// service.
     pub fn reject(&self, counters: &Counters) {
-        // An earlier `fail` or `count_error` has taken the counters, so its error is not repeated.
+        // `sent_counters` is already `None` if `fail` or `count_error` has counted this call. The
+        // same call is therefore never counted as an error twice.
         if let Some(sent) = self.sent_counters.take() {
             sent.add_rejection();
             counters.add_error();

@@ -77,11 +77,12 @@ pub(crate) fn load(target: &Target) -> Result<Option<TargetTls>, FilesError> {
     Ok(Some(TargetTls { config, lifetimes }))
 }
 
-/// Computes how long a new TLS connection to an instance may be used. The connection is closed when
-/// the instance's or the gateway's certificate expires.
+/// Computes how long a terminating gateway may use a new TLS connection to an instance outside the
+/// mesh. The connection is closed when the instance's certificate expires, or when `own`, the
+/// gateway's client certificate, does.
 ///
-/// Some instances accept a gateway certificate that has already expired. In that case only the
-/// instance's certificate counts, because the connection would otherwise be closed at once.
+/// There is one exception. If `own` has already expired but the instance has accepted it anyway,
+/// its expiry is ignored. The connection would otherwise be closed at once.
 fn lifetime(own: &OwnCertificate, peer_chain: &[CertificateDer<'static>]) -> Lifetime {
     let own_leaf = own
         .0

@@ -74,14 +74,17 @@ impl Route {
                 why,
             })?;
         let retries = RetryPolicy {
-            // A route that lists statuses without a number of retries gets one retry.
+            // A route may list the HTTP statuses on which to retry a request, but not say how often
+            // to retry. It then gets one retry.
             count: route
                 .retries
                 .clamp(1, plan::RETRIES_MAX)
                 .try_into()
                 .unwrap_or(1),
             statuses: route.retry_statuses.clone(),
-            // The plan lists a request that ends without a response as a pseudo status.
+            // A route can also ask to retry a request that gets no response at all. The proxy's
+            // configuration encodes that as the made-up status code `RETRY_ON_RESET` in the list of
+            // statuses to retry.
             on_reset: route.retry_statuses.contains(&plan::RETRY_ON_RESET),
         };
         let has_retries = route.retries > 0 || !retries.statuses.is_empty();
@@ -111,7 +114,9 @@ impl Route {
                 return false;
             }
         }
-        // A rule that denies would match more broadly, for example a method in any case.
+        // `matches` is also used for intentions. For an intention that denies requests, it matches
+        // more loosely, for example by treating `get` as `GET`, so that a caller cannot evade the
+        // rule. A route needs the ordinary, exact matching.
         let is_deny_rule = false;
         with_request(head, |request| {
             self.condition
@@ -190,8 +195,9 @@ pub(crate) fn choose<'a>(
     let split = route.random_split().ok_or_else(unusable)?;
     let planned = match &*split.targets {
         [only] => only,
-        // Backends with a working instance all have the lowest rank. `min_by_key` returns the first
-        // of them, which keeps the failover order.
+        // Choose the first destination in failover order that has a working instance. A lower
+        // `rank` is better, and all backends with a working instance have the same, lowest rank.
+        // Among equal ranks, `min_by_key` returns the first.
         targets => targets
             .iter()
             .min_by_key(|target| target.backend.rank())

@@ -162,9 +162,12 @@ impl Connection {
             intention,
             is_host_planned,
         } = &*self.current.borrow();
-        // A request from another service is cleaned as the `mesh` entry says, which may ask for a
-        // redirect if the path has escaped slashes. Its path is also normalized in `authorize` if
-        // an intention reads it. An ingress gateway normalizes in `clean_outside_request`.
+        // If the request comes from another service in the mesh, normalize its headers and path as
+        // the `mesh` configuration entry specifies. Depending on that entry, a path with escaped
+        // slashes is answered with a redirect.
+        //
+        // Paths are normalized in two other places as well. `authorize` does it if an intention has
+        // HTTP rules, and `clean_outside_request` does it at an ingress gateway.
         if let Some(head) = request.as_deref_mut()
             && let Some(caller) = &self.caller_header
             && let Some(redirect) = virtual_host.normalizer.apply(head, caller)?
@@ -308,8 +311,10 @@ impl Connection {
                 is_host_planned: true,
             };
         }
-        // The connection's virtual host has been removed from the configuration. If another virtual
-        // host serves the same service, use its intentions, so that open requests can finish.
+        // The new configuration does not have the virtual host for which this connection was
+        // opened. If another virtual host serves the same service, check the connection against
+        // that host's intentions. The connection would otherwise count as denied and be closed,
+        // which would cut off the requests that are still running.
         match virtual_hosts.of_service(&earlier.service) {
             Some(other) => Current {
                 virtual_host: earlier,
@@ -337,8 +342,12 @@ impl Connection {
                 &intention.name,
             )
         };
-        // A connection that was never allowed forwards nothing, and `authorize` refuses it. An HTTP
-        // connection may stay open under an intention that checks each request.
+        // Close the connection if it was allowed earlier, but the new intention denies it. An
+        // intention with HTTP rules does not deny an HTTP connection as a whole, so its open
+        // requests are checked one by one below.
+        //
+        // A connection that has never been allowed need not be closed here. It has forwarded
+        // nothing, and `authorize` checks it before it does.
         if self.was_allowed.get() && !intention.allows_connection(self.is_http) {
             log_closing();
             return Verdict::Close;
@@ -381,7 +390,8 @@ impl Connection {
                 allows(intention, head)
             }
             _ => {
-                // Either the intention ignores requests, or this is TCP and has none to check.
+                // Decide for the connection as a whole. Either the intention has no HTTP rules, or
+                // this is a TCP connection, which has no requests to match against such rules.
                 let can_check_each_request = false;
                 intention.allows_connection(can_check_each_request)
             }
@@ -528,8 +538,12 @@ impl Exchange for OpenExchange {
         }
     }
 
-    /// Called with the response for the client. `problem` explains a failure, and is otherwise
-    /// empty.
+    /// Called just before the response is sent to the client. Counts the call as an error if the
+    /// response reports one, applies the route's changes to the response headers, and records the
+    /// latency of an inbound HTTP call.
+    ///
+    /// If the proxy could not reach the service, `problem` says why, and is logged as a warning.
+    /// Otherwise it is empty.
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
         let Connection {
             counters,

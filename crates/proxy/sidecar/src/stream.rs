@@ -107,10 +107,10 @@ async fn open(client: &Client, name: &ProxyName, is_running: bool) -> Result<Dow
             .contains(&unknown_local_service(proxy_value))
     };
     match raw::stream(client, ROUTE, &params).await {
-        // `format` asks for a newer encoding of the proxy's configuration. A proxy may reach its
-        // agent at the gRPC port, which also serves this route, but answers an unknown parameter
-        // with a 404. An older agent may know neither `format` nor `running`, so try again without
-        // both.
+        // An older agent may not know the query parameters `format` (which asks for a newer
+        // encoding of the configuration) and `running` (which says that the proxy is reconnecting).
+        // If the proxy connects to that agent's gRPC port, an unknown parameter causes a 404. So
+        // after a 404 that is not about an unknown proxy, try again without these two parameters.
         Err(error) if error.status() == Some(404) && !is_unknown_proxy(&error) => {
             raw::stream(client, ROUTE, &[(proxy_param, proxy_value)]).await
         }

@@ -51,7 +51,9 @@ pub struct Identity {
 
 /// Whose certificate a caller accepts. An empty datacenter stands for any.
 pub(crate) struct Expected {
-    /// The name can change, because only the result of a prepared query says which service it is.
+    /// The name of the service that the peer's certificate must be for. It is in a watch channel
+    /// because it can change: if the proxy calls a prepared query, each result of the query says
+    /// which service the instances belong to.
     pub service: watch::Sender<String>,
     pub datacenter: String,
 }
@@ -237,9 +239,12 @@ impl Identity {
         client_config(self.verifier(Some(expected)), self.own.clone(), needs_tls13)
     }
 
-    /// Verifies the certificate at an address as a caller of the service would. If `server_name` is
-    /// `APPLICATION_PROBE`, the result `Probe::Closed` means that the sidecar's application is
-    /// down.
+    /// Connects to the mesh proxy at `address`, and checks that it presents a valid certificate for
+    /// `service`, as a real client of that service would.
+    ///
+    /// If `server_name` is the special name `APPLICATION_PROBE`, the proxy completes the handshake
+    /// only if its application accepts connections. The result `Probe::Closed` then means that the
+    /// application is down.
     pub async fn probe(self: &Arc<Self>, address: &str, service: &str, server_name: &str) -> Probe {
         let expected = Expected {
             service: watch::Sender::new(service.to_owned()),
@@ -309,9 +314,11 @@ pub(crate) fn certified_from_pem(chain: &str, key: &Secret<String>) -> Result<Ce
     certified(&(chain, key))
 }
 
-/// Runs a TLS handshake until the server is verified, and then hangs up. A probing client usually
-/// has no certificate, since it comes from `Identity::trusting`. With TLS 1.3, the server has not
-/// learned that yet at this point, so it logs no warning.
+/// Runs a TLS handshake only until the server's certificate has been verified, and then hangs up.
+///
+/// This is used to test a proxy, usually without a client certificate. A proxy logs a warning when
+/// a client presents no certificate. But with TLS 1.3, we hang up before the point at which the
+/// client would send its certificate, so the test causes no warning.
 async fn begin_handshake(mut tls: ClientConnection, mut stream: TcpStream) -> io::Result<()> {
     while tls.is_handshaking() {
         let mut bytes = Vec::new();

@@ -123,7 +123,8 @@ impl TracedSession {
 
     /// Ends the span of a request that gets its response from the proxy itself.
     fn end_unforwarded(&self, record: &Record, status: StatusCode, problem: &str) {
-        // `answer` would add only a request id to the headers, and a mesh proxy assigns none.
+        // `record.answer` takes the response's headers only in order to add a request id to them. A
+        // mesh proxy assigns no request ids, so an empty header map is enough.
         record.answer(status, &mut HeaderMap::new(), problem);
         self.end(record);
     }
@@ -150,11 +151,15 @@ impl Handler for TracedSession {
             is_tls: matches!(self.role, Role::Inbound | Role::TlsIngress),
         };
         let record = Record::begin(self.recorder.clone(), client, Some(&mut *head));
-        // This does what `Connection::decide` does, which needs no `Dispatch` either.
+        // Let the wrapped `Connection` authorize and route the request, exactly as it would without
+        // tracing.
         let mut decision = self.inner.clone().route(Some(head), origin);
         match &mut decision {
             Ok(Decision::Forward(forward)) => {
-                // `route` sets an exchange for every request that it forwards, so the span ends.
+                // `forward.exchange` is the object that is notified of the forwarded request's
+                // progress. Wrap it in a `TracedExchange`, which ends the tracing span when it is
+                // dropped. `route` sets this field for every request that it forwards, so no span
+                // is left open.
                 if let Some(inner) = forward.exchange.take() {
                     forward.exchange = Some(Rc::new(TracedExchange {
                         inner,

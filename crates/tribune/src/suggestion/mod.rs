@@ -66,11 +66,13 @@ pub fn flag(command: &Command, unknown: &str) -> Option<&'static str> {
     by_habit.or_else(|| nearest(unknown, flag_names).first().copied())
 }
 
-/// Returns the command lines that the user probably meant by typing `words` after `parent`. The
-/// first of these that exists wins:
-/// - a match under `parent` without a misspelling, although it may use synonyms,
-/// - a single command that has exactly these words without `parent`,
-/// - a misspelled match under `parent`.
+/// Returns the command lines that the user probably meant by typing `words` after the command
+/// `parent`, such as `acl`. These candidates are tried in order, and the first that exists wins:
+///
+/// 1. A subcommand of `parent` that matches `words` without a misspelling. Synonyms are allowed.
+/// 2. The only command that matches `words` exactly if `parent` is left out. For example, `acl
+///    login` yields `login`.
+/// 3. A subcommand of `parent` that matches `words` with a misspelling.
 pub fn meant(parent: &str, words: &[String]) -> Vec<&'static str> {
     let under_parent = best_match(phrases(), parent, words);
     // The user is more likely to have put a real command under the wrong parent, as in `acl login`,

@@ -112,12 +112,16 @@ impl ScopeCopy<'_> {
                 }
                 () = until_outdated(POLL_INTERVAL), if is_interruptible => FollowInput::Woken,
             },
-            // "Earlier" means that the source runs an earlier version of Tribune, which cannot
-            // report only what has changed. So read all of its rows.
+            // A server in this datacenter or in the datacenter `source` runs an older version of
+            // Tribune, so we cannot ask `source` for only the rows that have changed. Read all the
+            // rows to be replicated instead.
             FollowStep::AskEarlier(waits_for_change) => {
                 let remote: Arc<dyn Cluster> = link(server, source).await.map_err(source_error)?;
                 let index = follower.status().index;
-                // Cutting this wait short is always harmless, because all rows are read afterwards.
+                // Wait until the rows to be replicated change in the datacenter `source`, or until
+                // a change in this datacenter makes waiting pointless. Ending the wait early cannot
+                // lose a change, because all of those rows are read from `source` afterwards in any
+                // case.
                 if waits_for_change {
                     tokio::select! {
                         changed = rolling_upgrade::change(&*remote, scope, &token, index) => {
@@ -153,8 +157,9 @@ impl ScopeCopy<'_> {
                         "cannot revoke the tokens of ended logins"
                     );
                 }
-                // Success and failure need not be told apart. A deletion that worked comes back
-                // through replication, and the others are sent again.
+                // We have asked the primary datacenter to delete some revoked tokens, and need not
+                // remember whether that worked. If the primary has deleted a token, replication
+                // will show us the deletion. If it has not, we will ask it again later.
                 FollowInput::RevocationsSent
             }
             FollowStep::Pause(time) => {

@@ -159,7 +159,9 @@ pub(super) async fn link(server: &Server, name: &str) -> Result<Arc<ClientAgent>
         .await
 }
 
-/// Waits while it is unclear which datacenter is the primary, the owner of the shared rows.
+/// Waits while it is unclear which datacenter is the primary, but no longer than `until`. Writes of
+/// global ACL data and of configuration entries must go to the primary, so they cannot be routed
+/// until that is decided.
 pub(super) async fn await_owner(server: &Server, until: Instant) {
     let is_moving = || {
         let current = CurrentContext::of(server);
@@ -186,7 +188,8 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
     let current = CurrentContext::of(server);
     let context = current.context();
     let token = current.context().token();
-    // These scopes are owned by the primary: ACL data and configuration entries.
+    // Check each kind of data that is replicated from the primary datacenter: ACL data and
+    // configuration entries.
     for scope in context.owned_scopes() {
         // The position in the primary's log up to which this datacenter has replicated `scope`.
         let cursor = context
@@ -210,8 +213,10 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
             // The first replication of the ACL data has not finished yet. Report it as up to date
             // anyway, because the mesh, which calls this function, can start without the tokens.
             None if scope == CopyScope::Access => true,
-            // Without a position to compare, rely on the replication task, which clears
-            // `behind_since` when it has caught up.
+            // This datacenter has not recorded how far it has replicated this data, so it cannot
+            // ask the primary whether there are newer changes. Use the status of the local
+            // replication task instead. That task clears `behind_since` when it has caught up with
+            // the primary.
             None => state(server)
                 .status(&scope)
                 .is_some_and(|status| status.behind_since.is_none()),

@@ -18,8 +18,10 @@ use tribune_state::{Caller, Key};
 use super::{COPY_WAIT_MAX, CurrentContext, link, reconcile, state, wait_briefly_while};
 use crate::Server;
 
-/// How long to wait for another datacenter to confirm that it has erased old KV values too. This
-/// covers connecting to it, and its own wait for the erasure to be replicated.
+/// After an operator has purged old values from the KV history, this server asks the other
+/// datacenters whether the purge has reached them. This is how long it waits for each answer. The
+/// other datacenter waits up to `COPY_WAIT_MAX` for replication before it answers, and connecting
+/// to it takes up to `DIAL_LONGEST`.
 const ASK_TIME_MAX: Duration = DIAL_LONGEST.saturating_add(COPY_WAIT_MAX);
 const EARLIER_VERSION: &str = "a server runs an earlier version. Repeat the command there";
 
@@ -33,7 +35,8 @@ pub(super) async fn unreached(server: &Server, keys: &Key, caller: &Caller) -> V
         )
         .await
         {
-            // The datacenter has none of the purged values.
+            // The other datacenter has none of the old KV values that were purged here, so leave it
+            // out of the list.
             Ok(Ok(None)) => return None,
             Ok(Ok(Some(reason))) => reason,
             _ => "it does not answer. If it has a copy, it erases them when it is back".to_owned(),
@@ -47,9 +50,9 @@ pub(super) async fn unreached(server: &Server, keys: &Key, caller: &Caller) -> V
     results.into_iter().flatten().collect()
 }
 
-/// After old values under the prefix `keys` were erased from the local KV history, checks whether
-/// the datacenter `name` has erased them too. Returns `None` if it has none of them, and otherwise
-/// the reason why it may still have some.
+/// An operator has purged the old values of the keys under the prefix `keys` from this datacenter's
+/// KV history. This function checks whether the datacenter `name` still has any of those values.
+/// Returns `None` if it has none, and otherwise the reason why it may still have some.
 async fn why_unreached(
     server: &Server,
     name: &str,
@@ -58,7 +61,9 @@ async fn why_unreached(
 ) -> Result<Option<String>, ClusterError> {
     let remote = link(server, name).await?;
     let view = server.view();
-    // The tracking of writes begins once all servers of this datacenter support it.
+    // To ask another datacenter whether it has replicated a certain write, this datacenter must
+    // keep a record of the writes that it has made. It starts that record once all its servers run
+    // a version of Tribune that supports it.
     let tracks_writes = view.copies().has_begun();
     if tracks_writes {
         let source = server.profile.datacenter.clone();
@@ -68,7 +73,8 @@ async fn why_unreached(
             keys,
             write: view.last_erasure(),
         };
-        // `AwaitWrite` needs no token, unlike the key prefixes in the `Report` below.
+        // Ask the other datacenter to wait until it has replicated the purge. The call `AwaitWrite`
+        // needs no ACL token, so it is sent anonymously.
         match remote
             .call(ServerCall::Copies(Box::new(call)), Caller::Anonymous)
             .await
@@ -81,9 +87,10 @@ async fn why_unreached(
         }
     }
 
-    // A server here or in the remote datacenter is too old to tell whether the erasure has been
-    // replicated. So assume that the remote datacenter still has the old values if it replicates
-    // any key under `keys`.
+    // A server here or in the remote datacenter runs an older version of Tribune, so we cannot find
+    // out whether our purge of the KV history has been replicated there. Ask the remote datacenter
+    // which key prefixes it replicates instead. If it replicates any key under `keys`, assume that
+    // it still has the purged values.
     let outcome = remote
         .call(ServerCall::Report(keys.to_string()), caller.clone())
         .await?;
@@ -134,15 +141,20 @@ fn is_any_copy_behind(
             continue;
         };
         let is_behind = if direct_source == source {
-            // `knows` uses the row id only to find the scope, so a prefix works like a key.
+            // The keys are replicated directly from the datacenter `source`, so check whether
+            // `write` has arrived here. `knows` expects the key that was written, but only checks
+            // which replicated prefix the key is under. Passing a prefix therefore works just as
+            // well.
             !copies.seen(&scope).knows(&RowId::Key(common_prefix), write)
         } else {
-            // This prefix is not replicated directly from the datacenter `source`, so there is no
-            // way to check whether `write` has arrived. The prefix may still come from `source`
-            // through a third datacenter. In that case, assume that `write` has arrived, unless
-            // replication is failing or has not started.
+            // We want to know whether `write`, which the datacenter `source` has made, has been
+            // replicated to this datacenter. But this prefix is replicated from a third datacenter,
+            // which may itself get the keys from `source`. There is no way to check for one
+            // particular write in that case. So report that `write` is missing only if replication
+            // of the prefix is failing or has not started.
             let stream = copies.streams().get(&scope);
-            // `upstream` lists the datacenters from which `direct_source` replicates in turn.
+            // We replicate the keys from the datacenter `direct_source`, which may itself replicate
+            // them from other datacenters. `upstream` lists those other datacenters.
             let comes_from_source =
                 stream.is_some_and(|stream| stream.upstream.iter().any(|name| name == source));
             comes_from_source

@@ -61,8 +61,11 @@ pub(super) async fn run(server: Server) {
             has_new_members,
         );
         logger.report(&server, current.context());
-        // `has_begun` is false until all servers support the tracking of writes. Nothing wakes this
-        // loop when they do, so it keeps polling until then.
+        // This loop may sleep for longer if there are no other datacenters. But it must first
+        // switch on the record of writes that replication relies on, and `has_begun` is false until
+        // then. That is possible only once all servers have been upgraded to support the record.
+        // Nothing wakes the loop after the last upgrade, so it keeps polling frequently in the
+        // meantime.
         let is_quiet = current.view.copies().has_begun() && is_alone(&server, current.context());
         drop(current);
         let has_changed_state = carry_out(&server, step).await;
@@ -70,7 +73,9 @@ pub(super) async fn run(server: Server) {
             continue;
         }
 
-        // A datacenter that is alone sleeps for longer, but wakes when the WAN gossip pool changes.
+        // While there are no other datacenters, this loop has little to do, so it sleeps for
+        // `ALONE_INTERVAL` instead of the short `POLL_INTERVAL`. A change in the WAN gossip pool
+        // ends that sleep early, because another datacenter may have joined.
         let pause = if is_quiet {
             ALONE_INTERVAL
         } else {
@@ -153,7 +158,8 @@ pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> boo
     let current = CurrentContext::of(server);
     let context = current.context();
     let has_primary_roots = context.view.mesh_ca().primary.is_some();
-    // A former primary already has roots of the trust domain: its own.
+    // If this datacenter was the primary before, it needs no copy of the mesh's CA roots. Its own
+    // roots already belong to the mesh's trust domain.
     let has_roots = !context.settings.has_mesh || context.was_primary() || has_primary_roots;
     has_roots && results.iter().all(Result::is_ok)
 }
@@ -221,8 +227,9 @@ pub(super) async fn federation_status(
     };
     match timeout(DIAL_LONGEST, ask).await {
         Ok(Ok(CallOutcome::Copies(CopyOutcome::FederationStatus(Some(status))))) => Ok(*status),
-        // The status is `None` while any server there is too old to track writes. An older server
-        // does not know the call at all.
+        // The other datacenter cannot report its status until all its servers have been upgraded.
+        // An upgraded server there answers without a status in the meantime, and a server that
+        // still runs an older version of Tribune fails with `UnknownRequest`.
         Ok(Ok(_) | Err(ClusterError::UnknownRequest)) => Err(NoStatus::EarlierVersion),
         _ => Err(NoStatus::Unanswered),
     }
@@ -289,8 +296,11 @@ fn announce(server: &Server, context: ServerContext<'_>) {
     let mut errors = statuses.values().filter_map(|status| status.error.as_ref());
     let has_bad_token = errors.any(CopyError::is_about_token);
     drop(statuses);
-    // Configuration entries count as shared once the state has recorded which datacenter is the
-    // primary (`ownership`). A datacenter that has always been alone has no such record.
+    // This server announces which datacenter is the primary only if some data is replicated between
+    // the primary and the other datacenters: ACL data, or the mesh's configuration entries. The
+    // entries count only once this datacenter has stored a record of which datacenter is the
+    // primary (`ownership`). A datacenter that has never known another datacenter has no such
+    // record.
     let shares_entries = context.settings.has_mesh && context.view.copies().ownership().is_some();
     let has_shared_rows = context.settings.has_acl || shares_entries;
     let announcement = Announcement {
@@ -387,8 +397,9 @@ impl ChangeLogger {
         let obstacle = lock(&state(server).reconciler)
             .obstacle()
             .map(str::to_owned);
-        // `ignored_setting` warns if `primary_datacenter` names this datacenter, but a later
-        // promotion has overridden it.
+        // The setting `primary_datacenter` may name this datacenter, but have no effect because
+        // another datacenter has since been promoted to primary. `ignored_setting` returns a
+        // warning for the operator in that case.
         let obstacle = obstacle.or_else(|| context.ignored_setting());
         if let Some(reason) = &obstacle
             && obstacle != self.obstacle

@@ -15,9 +15,11 @@ use tribune_state::{Caller, Index, Key, query};
 
 use super::source_error;
 
-/// The time limit of a blocking query to the datacenter that we replicate from. Each time it
-/// expires, the replication task checks whether all servers have been upgraded, so that it can stop
-/// reading all rows for every change.
+/// The time limit of a blocking query to the datacenter that we replicate from.
+///
+/// While some servers run an older version of Tribune, replication must read all rows again after
+/// every change. Each time this limit expires, the replication task checks whether all servers have
+/// been upgraded. If so, it switches to fetching only the changes.
 const QUIET_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Waits for a change to the rows of `scope` in the datacenter `source`, with a blocking query at
@@ -48,15 +50,16 @@ pub(super) async fn change(
     Ok(())
 }
 
-/// Reads all rows that `scope` selects from `source`, the datacenter that is being replicated. The
-/// result is named `EarlierRows` after the earlier versions of Tribune whose queries it uses.
+/// Reads all rows that `scope` selects from `source`, the datacenter that we replicate from. Uses
+/// only queries that older versions of Tribune also understand.
 pub(super) async fn rows(
     source: &dyn Cluster,
     scope: &CopyScope,
     token: &Caller,
 ) -> Result<EarlierRows, CopyError> {
     match scope {
-        // Tokens are always read. `tribune_federation` drops those that are not to be replicated.
+        // Read the ACL tokens even if token replication is turned off. The crate
+        // `tribune_federation` later drops the tokens that this datacenter should not store.
         CopyScope::Access | CopyScope::Policies => {
             read_acl_rows(source, token).await.map_err(source_error)
         }
@@ -68,8 +71,9 @@ pub(super) async fn rows(
 }
 
 async fn read_acl_rows(source: &dyn Cluster, token: &Caller) -> Result<EarlierRows, ClusterError> {
-    // Get the index for the next blocking query. `own_rules` is used because its index rises
-    // whenever any token, role or policy changes.
+    // Get the other datacenter's current ACL index, so that a later blocking query can wait for the
+    // next change there. The query `own_rules` reads the rules of our own token. Only its index
+    // matters here, which rises whenever any token, role or policy changes.
     let index = source
         .read(query::own_rules(), Read::of(token))
         .await?
@@ -87,8 +91,9 @@ async fn read_acl_rows(source: &dyn Cluster, token: &Caller) -> Result<EarlierRo
         let rows = source
             .read(query::acl(AclQuery::List(kind)), Read::of(token))
             .await?;
-        // Each cluster creates its own anonymous token. So record the token's creation time, which
-        // reveals if the cluster that we replicate from is replaced by another one.
+        // We must be able to notice if the cluster that we replicate from is replaced by a new one.
+        // Every new cluster creates its anonymous ACL token afresh, so that token's creation time
+        // identifies the cluster. Record the time in `origins`.
         let anonymous = rows.iter().filter(|row| row.id == ANONYMOUS_ID);
         collected
             .origins
@@ -107,7 +112,8 @@ async fn read_config_entries(
     let rows = source
         .read(query::entries(EntryQuery::Copies), Read::of(token))
         .await?;
-    // The ids of the CA roots identify the source, because a new cluster generates new roots.
+    // We must be able to notice if the cluster that we replicate from is replaced by a new one. A
+    // new cluster generates new CA roots, so read the roots and record their ids in `origins`.
     let trust = source.read(query::trust(), Read::of(token)).await?;
     Ok(EarlierRows {
         rows: rows.iter().cloned().map(CopiedRow::Entry).collect(),
@@ -132,10 +138,14 @@ async fn read_keys(
     let origin = source
         .read(query::keys_origin(prefix.clone()), Read::of(token))
         .await;
-    // `of` compares the first key of both reads. If they differ, the cluster may have been replaced
-    // in between, and `origin.cluster` is empty.
+    // `rows` holds the keys that were read from the other datacenter, and `origin` identifies its
+    // cluster. They come from two separate queries, and the cluster may have been rebuilt or
+    // restored between the two. Both answers include the first key under the prefix, so `of`
+    // compares that key and its `CreateIndex`. If they differ, `of` leaves `origin.cluster` empty.
     let origin = origin.map_err(source_error)?.of(&rows);
-    // The token may have had fewer permissions during the first read than during the second.
+    // An incomplete list of keys must never be replicated. The query `keys_origin` has just shown
+    // that the token may read the whole prefix, but the token may have gained that permission only
+    // after `rows` was read. So also check that ACLs have filtered nothing out of `rows`.
     if rows.shared().answer().is_filtered {
         return Err(CopyError::Denied(
             "it cannot read all keys of the prefix".to_owned(),

@@ -33,10 +33,13 @@ struct ScopeHeads {
     scope: CopyScope,
     source: String,
     source_head: SourceHead,
-    /// The name and report of every other datacenter, apart from the one that we replicate from. An
-    /// error in fetching the reports is ignored, unless a row of this data is about to be
-    /// overwritten. The list is empty if the operator has named the rows, because it is not checked
-    /// then.
+    /// The name and report of each datacenter other than this one and `source`. Before the local
+    /// rows overwrite those in `source`, these reports are checked for newer writes that would be
+    /// undone.
+    ///
+    /// An error in fetching the reports matters only if a row in `scope` is to be overwritten. The
+    /// list is empty if the operator has listed the rows to overwrite by name, because the check is
+    /// then skipped.
     peer_heads: Result<Vec<(String, SourceHead)>, SettleError>,
 }
 
@@ -66,12 +69,15 @@ pub(super) async fn settle(
     let (mut current, mut chosen) = choose(server, permissions, settlement)?;
     if settlement.keep == Side::Copy {
         let mut heads = Vec::new();
-        // By naming rows, the operator confirms that they may overwrite newer versions.
+        // Normally we check that no other datacenter has a newer write that the local rows would
+        // overwrite. An operator who lists the rows by name accepts that risk, so the check is
+        // skipped.
         let checks_heads = settlement.names.is_empty();
         for (scope, stream) in current.view.copies().streams() {
-            // `chosen` has the conflicting rows that the operator wants to resolve. Skip replicated
-            // data that contains none of them. But if `chosen` is empty, skip nothing: replication
-            // may not have detected the conflicts yet.
+            // `chosen` holds the conflicting rows that the operator wants to resolve. Skip each
+            // kind of replicated data (`scope`) to which none of those rows belongs. If `chosen` is
+            // empty, skip nothing, because conflicts may still appear while the code below waits
+            // for replication to catch up.
             if !chosen.is_empty() && !has_chosen_row(scope, &chosen) {
                 continue;
             }
@@ -98,12 +104,15 @@ pub(super) async fn settle(
                 check_heads(&current, &chosen, scope_heads)?;
             }
         }
-        // The source must also get the policies and roles that the chosen rows link to, and its
-        // configuration entries must remain valid.
+        // The local versions of the rows in `chosen` are about to be written to the datacenter that
+        // we replicate from. Check that it will also get the ACL policies and roles to which those
+        // rows refer. Also check that its configuration entries will still be valid afterwards.
         settle::check_links(current.context(), &chosen)?;
         settle::check_entries(current.context(), &chosen)?;
     } else {
-        // The local rows are replaced. That must not delete a policy or role that is still linked.
+        // The operator wants the rows in `chosen` to be reset to the other datacenter's versions.
+        // This deletes any of them that exists only here. Check that it deletes no ACL policy or
+        // role to which a remaining token or role refers.
         settle::check_users(current.context(), &chosen)?;
     }
 
@@ -137,9 +146,9 @@ pub(super) async fn settle(
     Ok(settled)
 }
 
-/// Checks that the local version of the rows in `chosen` can safely overwrite the version in other
-/// datacenters. Fails if `heads` shows that another datacenter may have a newer write to one of
-/// those rows.
+/// Checks that it is safe to overwrite the rows in `chosen` in other datacenters with the content
+/// that they have here. `heads` holds each other datacenter's report of the writes that it has
+/// seen. The check fails if one of those datacenters may have a newer write to a chosen row.
 fn check_heads(
     current: &CurrentContext,
     chosen: &BTreeSet<RowId>,
@@ -153,8 +162,9 @@ fn check_heads(
     Ok(())
 }
 
-/// Finds the rows that differ from the datacenter that we replicate from, and that the operator's
-/// request `settlement` asks to resolve. Returns the current state, and the ids of those rows.
+/// Finds the rows whose replication conflicts the operator's request `settlement` asks to resolve.
+/// A row has a conflict if it differs between this datacenter and the one that we replicate from.
+/// Returns the snapshot of this server's state that was searched, and the ids of the rows.
 fn choose(
     server: &Server,
     permissions: &Permissions,
@@ -178,11 +188,13 @@ impl From<SettleError> for CallError {
     }
 }
 
-/// Waits until this datacenter has replicated all changes to `scope` from the datacenter `source`.
-/// Returns the log position of `source`, and which writes it has seen.
+/// Waits until this datacenter has replicated all changes that the datacenter `source` has made to
+/// the data in `scope`. Returns the log position of `source`, and a summary of the writes that
+/// `source` has made or replicated.
 ///
-/// Without this wait, overwriting the rows in `source` with the local ones could undo a recent
-/// change there, such as the revocation of a token.
+/// An operator may resolve replication conflicts by overwriting rows in `source` with the local
+/// ones. Without this wait, that could undo a recent change in `source`, such as the revocation of
+/// a token.
 async fn await_changes(
     server: &Server,
     scope: &CopyScope,
@@ -212,13 +224,17 @@ async fn await_changes(
     };
     let answer = answer
         .map_err(|error| outdated_copy(source, &format!("{}{advice}", source_error(error))))?;
-    // There is no answer if the source does not track writes, as in an older version.
+    // `answer` is `None` if the datacenter `source` runs an older version of Tribune, which cannot
+    // report its changes. We then cannot tell whether replication has caught up, so fail.
     let answer = answer.ok_or_else(|| outdated_copy(source, &CopyError::NoLineage))?;
 
     let wanted = answer.head.position;
-    // Log positions are comparable only within one epoch of the source's log.
+    // Replication has caught up once it has reached `wanted`, the current position in the log of
+    // the datacenter `source`. That log is divided into epochs: each election, restore or recovery
+    // begins a new one. Two positions can be compared only if they are in the same epoch.
     let has_arrived = || cursor().is_some_and(|at| at.epoch == wanted.epoch && at >= wanted);
-    // `has_news` is false if nothing in `scope` has changed since the cursor.
+    // `has_news` is false if the datacenter `source` had no changes that we have not replicated
+    // yet. There is nothing to wait for in that case.
     let has_caught_up = wait_briefly_while(|| answer.has_news && !has_arrived()).await;
     if has_caught_up {
         Ok(answer.head)
@@ -237,8 +253,9 @@ fn outdated_copy(source: &str, reason: &dyn Display) -> String {
     )
 }
 
-/// Asks every other known datacenter except `source` how up to date its data in `scope` is. Leaves
-/// out a datacenter that has ACLs disabled, or whose version of Tribune is too old to answer.
+/// Asks every known datacenter, except this one and `source`, which writes to the data in `scope`
+/// it has seen. `scope` selects one kind of replicated data, such as the ACLs. The result leaves
+/// out a datacenter that has ACLs disabled, or whose version of Tribune does not support the query.
 async fn heads_of_other_copies(
     server: &Server,
     scope: &CopyScope,
@@ -256,7 +273,8 @@ async fn heads_of_other_copies(
         let wait_index = None;
         let request = follow::changes(server, &name, query, caller, wait_index);
         match timeout(DIAL_LONGEST, request).await {
-            // `answer` is `None` if the datacenter is too old to answer.
+            // `answer` is `None` if the datacenter runs an older version of Tribune, which does not
+            // support the query.
             Ok(Ok(answer)) => Ok(answer.map(|answer| (name, answer.head))),
             Ok(Err(ClusterError::Denied(Denial::Disabled))) => Ok(None),
             Ok(Err(ClusterError::Denied(denial))) => Err(SettleError::Token(name, denial)),
@@ -310,9 +328,11 @@ async fn overwrite_source(
     Ok(())
 }
 
-/// Applies the local part of resolving the replication conflicts of the rows in `chosen`. `keep`
-/// says whether the local version or that of the datacenter `source` wins. Retries if a concurrent
-/// write changes those rows.
+/// Makes the writes that are needed in this datacenter to resolve the replication conflicts of the
+/// rows in `chosen`. Retries if a concurrent write changes those rows.
+///
+/// `keep` says whether the local rows or those of the datacenter `source` win. If the local rows
+/// win, the caller must first write them to `source` with `overwrite_source`.
 async fn settle_here(
     server: &Server,
     scope: &CopyScope,

@@ -50,8 +50,10 @@ pub struct Announcement {
 
 impl CopiesState {
     pub fn new(settings: Settings) -> CopiesState {
-        // Whether configuration entries are shared depends on the state, which is not known yet.
-        // The replication loop updates the announcement once it runs.
+        // A server announces the primary datacenter's name by gossip if it has ACLs enabled, or if
+        // configuration entries are replicated between datacenters. Only the stored cluster state
+        // can tell whether entries are replicated, and that state is not available yet. So consider
+        // only ACLs here. The replication loop corrects the announced name once it runs.
         let primary = settings.has_acl.then(|| settings.primary.clone());
         CopiesState {
             settings: ArcSwap::from_pointee(settings),
@@ -85,8 +87,9 @@ impl CopiesState {
         if view.copies().is_only_here(id) {
             return true;
         }
-        // Replication with an older version records no conflicts in the state. It lists such rows
-        // in its error instead.
+        // While some servers run an older version of Tribune, replication does not store which rows
+        // exist only in this datacenter. It fails with the error `OwnRows` instead, which lists the
+        // local rows that it would have to delete or overwrite. So look for `id` in that list too.
         lock(&self.statuses)
             .values()
             .any(|status| match &status.error {

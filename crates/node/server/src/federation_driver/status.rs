@@ -57,7 +57,9 @@ fn condition(
     let follows_primary = !matches!(scope, CopyScope::Keys(_));
     let copy_error = status.and_then(|status| status.error).map(|error| {
         let text = error.text(permissions);
-        // There is advice if a promotion has overridden the setting `primary_datacenter`.
+        // The setting `primary_datacenter` may name this datacenter, but have no effect because
+        // another datacenter has since been promoted to primary. `ignored_setting` then returns a
+        // message that tells the operator what to do. Append it to the replication error.
         match current.context().ignored_setting() {
             Some(advice) if follows_primary => format!("{text}; {advice}"),
             _ => text,
@@ -84,9 +86,11 @@ fn condition(
     }
 }
 
-/// Summarises the replicated rows in `scope` that differ from those in the original datacenter.
-/// Names the rows only if the caller may read them. The summary covers both the rows to settle and
-/// the pending revocations.
+/// Returns a status message about the rows in `scope` that differ between this datacenter and the
+/// one that it replicates from. The message names the rows only if the caller may read them.
+///
+/// It covers the conflicts that an operator must resolve. It also covers the tokens that were
+/// revoked here, but that the primary datacenter has not deleted yet.
 fn differences_summary(
     current: &CurrentContext,
     scope: &CopyScope,
@@ -97,9 +101,9 @@ fn differences_summary(
     differences::summary(&current.view, scope, may_name)
 }
 
-/// Returns the value of the `Prefix` field that identifies this set of rows in a datacenter's
-/// replication status. Only keys have a real prefix. ACL data, with tokens (`Access`) or without
-/// (`Policies`), has an empty one, and configuration entries have a reserved name.
+/// A datacenter's replication status has one item for each kind of data that it replicates. This
+/// function returns the `Prefix` field of the item for `scope`. That is the key prefix for KV keys,
+/// an empty string for ACL data, and a reserved name for configuration entries.
 fn prefix(scope: &CopyScope) -> String {
     match scope {
         CopyScope::Access | CopyScope::Policies => String::new(),
@@ -158,8 +162,8 @@ pub fn report(
 
         let Condition { lag, failure } = condition(server, &current, &scope, &source, permissions);
         // `others_failure` is set if another server of this datacenter has a broken replication
-        // token. Report that only once, in the first entry of `replication` that has no error of
-        // its own.
+        // token. That problem should be reported only once. So `take` attaches it to the first kind
+        // of replicated data that has no error of its own.
         let failure = failure.or_else(|| others_failure.take());
         let problems: Vec<String> = failure
             .into_iter()
@@ -198,8 +202,10 @@ pub(crate) fn states(server: &Server) -> Vec<CopyState> {
     let mut states = Vec::new();
     for (scope, source) in current.context().sources() {
         let Condition { lag, failure } = condition(server, &current, &scope, &source, None);
-        // A diagnosis lists as differences only the rows that an operator must settle. Revocations
-        // need no such action, so they are reported as a failure.
+        // `revocations` describes the tokens that were revoked here, but that the primary
+        // datacenter has not deleted yet. It goes into the field `failure` rather than
+        // `differences`. That is because `differences` is only for conflicts that an operator must
+        // resolve, whereas these deletions are retried automatically.
         let revocations = differences::summary_of_revocations(&current.view, &scope);
         states.push(CopyState {
             subject: subject(&scope),
@@ -309,8 +315,9 @@ pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> Replicat
     response.role_index = status.index.0;
     response.token_index = if has_all_tokens { status.index.0 } else { 0 };
     response.last_success_ms = status.last_success_ms;
-    // The last error stays visible after replication has recovered. `set_error` below replaces its
-    // text only if there is a current failure or difference.
+    // Keep showing the last error even after replication has recovered. `set_error` below replaces
+    // the text only if replication is failing at the moment, or if some ACL rows here differ from
+    // the primary's.
     if let Some((at_ms, reason)) = status.last_error {
         response.last_error_ms = at_ms;
         response.error = reason.text(permissions);
@@ -324,8 +331,9 @@ pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> Replicat
         .get(&scope)
         .is_some_and(|stream| stream.is_foreign);
     let mut failure = condition(server, &current, &scope, &status.source, permissions).failure;
-    // Conflicts with the primary's ACL data normally do not mean that replication has failed. They
-    // do if the primary is an unrelated cluster, from which the local data never came.
+    // If some ACL rows here differ from the primary's, that is normally not reported as a failure
+    // of replication. But `is_foreign` means that the primary is an unrelated cluster, which has no
+    // history in common with this datacenter. In that case, report the differing rows as a failure.
     if failure.is_none() && is_foreign {
         failure = differences.clone();
     }

@@ -42,12 +42,16 @@ pub async fn prepare(
     let current = CurrentContext::of(server);
     let caller = &read.caller;
     let context = current.context();
-    // A read that another datacenter has forwarded is marked as `Source::Agent`. Do not forward it
-    // again, because it could travel in a loop. `Caller::Server` is not forwarded either, because
-    // the primary would treat it as anonymous.
+    // Two kinds of reads must not be forwarded to the primary datacenter:
+    //
+    // - A read with `Source::Agent`. Another datacenter may already have forwarded it, so it could
+    //   travel in a loop.
+    // - A read that this server makes on its own behalf (`Caller::Server`). It has no token, so the
+    //   primary would treat it as anonymous.
     let may_forward = read.source != Source::Agent && *caller != Caller::Server;
-    // Forward a read of a token that is missing here, if token replication is off (`lacks_tokens`)
-    // although this datacenter has copied the primary's other ACL data (`has_acl_copies`).
+    // A secondary datacenter may replicate the primary's policies and roles (`has_acl_copies`)
+    // while token replication is turned off (`lacks_tokens`). It then has only some of the tokens.
+    // So if the query asks for a token that is missing here, forward the query to the primary.
     if let Query::Acl(AclQuery::Get(AclKind::Token, id)) = query
         && may_forward
         && !context.is_primary()
@@ -89,7 +93,9 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
         detail: CopyDetail::OwnToken,
     };
     loop {
-        // The tracking of writes begins once all servers here support it. Each `?` below gives up.
+        // Ask the primary datacenter for the caller's token with a replication query. That query is
+        // usable only once all servers of this datacenter have been upgraded to support it, which
+        // `has_begun` tells us. If the query fails, return `None`.
         let tracks_writes = server.view().copies().has_begun();
         let answer = if tracks_writes {
             let no_wait = None;
@@ -117,7 +123,9 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
             let current = CurrentContext::of(server);
             let step = match &answer {
                 Some(answer) => token_lookup::step(current.context(), answer),
-                // `earlier_step` handles the token from an earlier version of Tribune.
+                // Some servers run an older version of Tribune, so the token was fetched with the
+                // plain ACL query instead of a replication query. `earlier_step` decides whether to
+                // store a token that was fetched in this way.
                 None => token_lookup::earlier_step(current.context(), legacy_token.as_ref()?),
             };
             match step {
@@ -129,7 +137,9 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
                     if is_stored {
                         return Some(());
                     }
-                    // A concurrent write has changed the state, so the answer may be outdated.
+                    // The token was not stored, because a concurrent write has changed the local
+                    // data. What the primary datacenter sent us may be outdated by now, so ask it
+                    // for the token again.
                     break;
                 }
             }

@@ -82,15 +82,19 @@ pub async fn write(
             return Ok(outcome);
         };
         match sender {
-            // The secondary that forwarded the write tries the named owner itself.
+            // A secondary datacenter has forwarded the write to us, but we are not the primary.
+            // Return the refusal, which names the primary. The secondary then sends the write there
+            // itself.
             WriteSender::Secondary => return Ok(outcome),
-            // The write was refused because it did not reach the primary datacenter. Other commands
-            // are retried below, but a change to configuration entries was computed from the
-            // entries as they were, and may be outdated. Return the refusal, so that the caller
-            // computes the change again.
+            // The datacenter that received the write has refused it, because it is not the primary.
+            // Most commands can simply be retried. But a command that changes configuration entries
+            // was computed from the entries that existed at the time, and those may have changed
+            // since. So return the refusal, which makes the caller compute the command again.
             _ if matches!(command, Command::Entries(_)) => return Ok(outcome),
             WriteSender::Client if Instant::now() < until => sleep(POLL_INTERVAL).await,
-            // The client has waited long enough, or the sender cannot decode `NotOwner`.
+            // Turn the `NotOwner` refusal into a plain error message in two cases. Either the time
+            // for retrying a client's write has run out, or the write was forwarded by an older
+            // version of Tribune, which cannot decode `NotOwner`.
             WriteSender::Client | WriteSender::EarlierSecondary => {
                 return Ok(refused(format!(
                     "the datacenters disagree about which is the primary, and {primary:?} was \
@@ -112,8 +116,11 @@ fn deleted_auth_method<'a>(command: &'a Command, outcome: &Outcome) -> Option<&'
 }
 
 /// Decides whether a write must be applied in this datacenter, in the primary or in both, and makes
-/// one attempt to apply it. `command` is mutable because routing makes a token local if a
-/// secondary's server creates it. That change persists across retries.
+/// one attempt to apply it.
+///
+/// `command` is mutable for one case. If a server of a secondary datacenter creates an ACL token
+/// itself, as for a login, this function marks the token as local. The mark stays in `command` for
+/// any retry.
 async fn attempt(
     server: &Server,
     command: &mut Command,
@@ -123,7 +130,8 @@ async fn attempt(
 ) -> Result<Outcome, ClusterError> {
     let (route, primary) = {
         let current = CurrentContext::of(server);
-        // A row is this datacenter's own if it exists here, but never existed in the source.
+        // `is_own` returns true for a row that exists in this datacenter, but never existed in the
+        // datacenter that we replicate from.
         let is_own = |id: &_| state(server).is_own(&current.view, id);
         (
             route(current.context(), command, &write.caller, &is_own),
@@ -151,11 +159,13 @@ async fn attempt(
         // A write that another datacenter has forwarded is never forwarded again.
         _ if sender != WriteSender::Client => Ok(Outcome::Refused(Refusal::NotOwner(primary))),
         Route::Primary => pass_on(server, primary, command, write, origin).await,
-        // The write deletes a row that the primary never had. Other secondaries may have it too.
+        // The write deletes a row that exists here, but that the primary datacenter never had.
+        // Replication would not remove the row here, so delete it locally first.
         Route::PrimaryAndHere => {
             let outcome = write_here().await?;
-            // Send the write to the primary too, but ignore an error or a timeout there. The client
-            // gets the result of the local write.
+            // Other secondary datacenters may have the same row. Send the deletion to the primary
+            // too, so that it reaches them by replication. Ignore an error or a timeout, because
+            // the client gets the result of the local deletion.
             let _ = timeout(
                 COPY_WAIT_MAX,
                 pass_on(server, primary, command, write, origin),
@@ -224,10 +234,11 @@ async fn await_copy(server: &Server, command: &Command, outcome: &Outcome) {
 }
 
 /// True if the local `tables` already reflect `change`, which the primary datacenter has applied
-/// with `outcome`.
+/// with `outcome`. The caller waits until this is true.
 ///
-/// `lacks_tokens` means that this datacenter fetches tokens only when they are used here. A token
-/// that is missing locally will then not arrive by itself, so the result is true for it too.
+/// `lacks_tokens` means that token replication is off, so this datacenter fetches a token only when
+/// a client uses it here. Waiting for a missing token would then be pointless, so the function
+/// returns true if the changed token is missing.
 fn is_copied(
     tables: &AclTables,
     change: &AclCommand,

@@ -81,7 +81,8 @@ pub(super) fn settings(server: &dyn MeshHost, view: &View) -> CaSettings {
         .unwrap_or_else(|_| CaSettings::of_files(file_lifetimes))
 }
 
-/// Bundles the state and the settings of the CA for the decisions of `tribune-mesh-ca-rotation`.
+/// Collects the CA's state, its settings and the current time. The crate `tribune-mesh-ca-rotation`
+/// takes these as input when it decides, for example, whether to replace or retire a CA root.
 pub(super) fn context<'a>(server: &dyn MeshHost, view: &'a View) -> CaContext<'a> {
     CaContext {
         view,
@@ -148,8 +149,9 @@ pub(super) async fn configure(
 
     let is_key_or_root_changed =
         new.private_key != old.private_key || new.root_cert != old.root_cert;
-    // Without a private key, the active root stays. `check` has refused a `RootCert` that lacks its
-    // key.
+    // Build a new CA root only if the operator has changed `PrivateKey` or `RootCert`, and the new
+    // configuration includes a private key. Otherwise keep the current root. A `RootCert` without a
+    // private key cannot get here, because the validation above has refused it.
     let root = if is_key_or_root_changed && !new.private_key.is_empty() {
         let active_root = rotation::active_root(&view)?;
         Some(new.new_root(active_root).map_err(|error| failed(&error))?)
@@ -327,7 +329,10 @@ pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshErro
     if !can_inherit {
         return Ok(view);
     }
-    // A new primary that still holds its predecessor's roots has no root of its own yet.
+    // `mesh_ca().primary` holds the CA roots that this datacenter copied from the primary while it
+    // was a secondary. If that field is still set, this datacenter has only just become the
+    // primary. It must then create its own root for the mesh before it signs anything, which
+    // `inherit` does below.
     let Some(trust) = &view.mesh_ca().primary else {
         return Ok(view);
     };
@@ -392,9 +397,14 @@ pub(super) async fn sign_leaf(
     let trust = view.trust();
     check_host_names(&view, service, host_names)?;
 
-    // The key is always that of `local_root`. A secondary pairs it with the intermediate
-    // certificate from the primary. A former primary that has none yet still uses its own root,
-    // which belongs to the trust domain.
+    // Choose the CA certificate under which to sign. The private key is that of `local_root` in
+    // every case.
+    //
+    // - A secondary datacenter uses the intermediate certificate that the primary has issued for
+    //   that key.
+    // - The primary uses its own root certificate.
+    // - A former primary also uses its own root certificate until it receives an intermediate,
+    //   because that root belongs to the mesh's trust domain.
     let current = server.context();
     let signing_certificate = match &view.mesh_ca().primary {
         Some(from_primary) => from_primary.chain.first(),
@@ -493,7 +503,9 @@ pub(super) async fn sign_intermediate(
     request: &[u8],
 ) -> Result<MeshOutcome, MeshError> {
     let view = signing_view(server).await?;
-    // This datacenter still depends on an earlier primary's roots.
+    // This datacenter has become the primary, but still holds the CA roots of the previous primary
+    // instead of a root of its own. It can create its own root only once all its servers have been
+    // upgraded. Until then, it cannot sign an intermediate certificate.
     if view.mesh_ca().primary.is_some() {
         return Err("the new primary has no root yet: all its servers need this version".into());
     }

@@ -25,8 +25,9 @@ const HOLD_WAIT_MAX: Duration = Duration::from_secs(2);
 /// signed has expired.
 ///
 /// A failure is only logged, because signing must work even while the cluster cannot write, as
-/// during a migration or with full disks. This is safe, since removing a root needs a write too.
-/// Once writes work again, the leader records the later time.
+/// during a migration or with full disks. The root cannot be removed in the meantime, since that
+/// needs a write too. Once writes work again, the leader itself extends the time for which the root
+/// stays trusted.
 pub(crate) async fn hold_root(server: &dyn MeshHost, view: &View, kind: LeafKind) {
     let Some(command) = holds::before_signing(ca::context(server, view), kind) else {
         return;
@@ -42,9 +43,12 @@ pub(crate) async fn hold_root(server: &dyn MeshHost, view: &View, kind: LeafKind
     );
 }
 
-/// Asks each datacenter in `names` which CA roots it trusts, and which ones are still needed to
-/// verify its certificates. Records which datacenters have received the current signing root, and
-/// returns their answers.
+/// Asks each datacenter in `names` for a report on the CA roots. The report says which roots that
+/// datacenter trusts, and which roots are still needed to verify the certificates that it has
+/// issued. Returns the reports.
+///
+/// In the primary datacenter, this also records which datacenters have received the current signing
+/// root.
 pub(super) async fn survey(
     server: &dyn MeshHost,
     names: Vec<String>,
@@ -58,7 +62,8 @@ pub(super) async fn survey(
         .into_iter()
         .flatten()
         .collect_map();
-    // In the primary, these commands record which datacenters have received the active root.
+    // If this datacenter is the primary, record which other datacenters have received the CA root
+    // with which it currently signs. In a secondary datacenter, `commands` is empty.
     let commands = datacenters::writes_to_confirm(ca::context(server, &server.state()), &reports);
     write(server, commands).await?;
     Ok(reports)
@@ -134,7 +139,10 @@ pub(crate) async fn forget(
     }
     let call = MeshCall::ForgetDatacenter(name.to_owned());
     match ask_datacenter(server, current.context().primary(), call, caller).await {
-        // A primary that is too old to know this call has no list of datacenters to update.
+        // We have asked the primary datacenter to stop keeping old CA roots for the removed
+        // datacenter. `UnknownRequest` means that the primary runs an older version of Tribune.
+        // That version keeps no list of the datacenters that need old roots, so it has nothing to
+        // remove.
         Ok(_) | Err(MeshError::Cluster(ClusterError::UnknownRequest)) => {}
         Err(error) => tracing::warn!(
             datacenter = name,
@@ -145,8 +153,9 @@ pub(crate) async fn forget(
     Ok(())
 }
 
-/// Removes the datacenter `name` from the CA's list of datacenters for which old roots are kept.
-/// This changes only the local list, not the primary's.
+/// The CA keeps a list of the other datacenters, so that it does not retire an old root that one of
+/// them still needs. This function removes the datacenter `name` from the list in this datacenter.
+/// It does not contact the primary datacenter.
 pub(super) async fn forget_here(server: &dyn MeshHost, name: &str) -> Result<(), ClusterError> {
     let is_listed = server
         .state()

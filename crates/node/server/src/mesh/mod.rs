@@ -57,8 +57,8 @@ pub(super) trait MeshHost: Cluster {
     /// Waits briefly until all servers support the mesh. Returns false if one still runs an earlier
     /// version.
     fn await_upgrade(&self) -> BoxFuture<'_, bool>;
-    /// This server's settings, state and role at this moment. The result owns that data, and its
-    /// own `context` method lends it out as a `ServerContext`.
+    /// Returns a snapshot of this server's settings, state and role. Call `CurrentContext::context`
+    /// on the snapshot to borrow the data as a `ServerContext`.
     fn context(&self) -> CurrentContext;
     /// The names of this datacenter and of all others that this server knows of.
     fn datacenter_names(&self) -> BTreeSet<String>;
@@ -140,12 +140,15 @@ pub(super) fn call(
     Box::pin(async move {
         let until = Instant::now() + MOVE_WAIT_MAX;
         loop {
-            // Forwarded calls and writes depend on which datacenter is the primary (the owner), so
-            // wait while that is unclear. Other calls are answered locally.
+            // Only the primary datacenter handles a write, or a call that another datacenter has
+            // forwarded. For these two kinds of calls, wait while it is unclear which datacenter is
+            // the primary.
             if is_passed_on || matches!(call, MeshCall::Write(_)) {
                 server.await_owner(until).await;
             }
-            // The secondary that forwarded the call gets this error, and retries in its own loop.
+            // A secondary datacenter has forwarded this call to us, but we are not the primary.
+            // Return a `NotPrimary` error. There is no need to retry here, because the secondary
+            // retries when it receives that error.
             if is_passed_on && !is_primary(server) {
                 return not_primary_error(server).into_outcome();
             }
@@ -258,12 +261,14 @@ fn require_secondary(permissions: &tribune_state::Permissions) -> Result<(), Den
         .or_else(|_| require_operator(permissions))
 }
 
-/// Applies a change to configuration entries in the primary datacenter.
+/// Applies a change to configuration entries in this datacenter, which the caller believes to be
+/// the primary.
 ///
-/// Another datacenter may have become the primary meanwhile. A write that changes something is then
-/// refused when it is proposed. A write that changes nothing here is never proposed, but could
-/// still change the new primary's entries. So this function fails with `NotPrimary` for it, and the
-/// caller retries there.
+/// Another datacenter may have become the primary meanwhile. If the write changes an entry, the
+/// state machine notices that and refuses it. But a write that changes nothing here may never reach
+/// the state machine, and the new primary may have different entries, which the write would change.
+/// So this function checks that case itself and fails with `NotPrimary`. The caller then sends the
+/// write to the new primary.
 async fn store_as_primary(
     server: &dyn MeshHost,
     permissions: &tribune_state::Permissions,
@@ -355,8 +360,10 @@ async fn check(
     };
     let domain = &server.mesh().settings.domain;
     let datacenters = server.datacenter_names();
-    // `entries` has moved into the blocking task. The current state serves here only to exempt the
-    // hosts that a gateway already has.
+    // Refuse the write if it gives an ingress gateway a host name that belongs to the cluster's
+    // servers. `check_hosts` accepts host names that the gateway already has, so it needs the
+    // existing configuration entries. They are read from the state again, because the variable
+    // `entries` was moved into the closure above.
     for row in command.iter().flat_map(|command| &command.put) {
         gateway::check_hosts(server.state().entries(), row, domain, &datacenters)
             .map_err(|error| error.to_string())?;
@@ -373,9 +380,10 @@ fn changed_keys(command: &EntryCommand) -> Vec<EntryKey> {
         .collect()
 }
 
-/// Forwards a call to the datacenter `primary`, which refuses it if it is not the primary. Unlike
-/// `ask_datacenter`, this sets no time limit of its own: a forwarded write may have to wait for the
-/// primary's lock.
+/// Forwards a call to the datacenter `primary`, which refuses it if it is not the primary.
+///
+/// Unlike `ask_datacenter`, this sets no time limit of its own. The primary handles writes of
+/// configuration entries one at a time, so a forwarded write may have to wait there for its turn.
 async fn ask_primary(
     server: &dyn MeshHost,
     primary: &str,

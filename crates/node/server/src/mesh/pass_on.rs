@@ -24,9 +24,10 @@ const UNMATCHABLE_INDEX: u64 = u64::MAX;
 
 /// Forwards a write of configuration entries from this secondary datacenter to the primary.
 ///
-/// Replication normally brings the result back. It may not do so for the deletion of an entry that
-/// exists only here, or that conflicts with the primary's version. So such a deletion is also
-/// applied locally.
+/// Normally the primary applies the write, and replication then copies the change to this
+/// datacenter. But replication may fail to delete an entry that exists only here, or whose content
+/// here conflicts with the primary's. So a write that deletes such an entry is also applied
+/// locally.
 pub(super) async fn write(
     server: &dyn MeshHost,
     write: &EntryWrite,
@@ -48,19 +49,23 @@ pub(super) async fn write(
         EntryRoute::PrimaryAndHere => {
             let _ = timeout(COPY_WAIT_MAX, write_at_primary).await;
         }
-        // The write deletes an entry that has different content here and in the primary. Delete it
-        // in the primary first, and keep the local entry if the primary cannot be asked.
+        // The client is deleting a configuration entry whose content differs between this
+        // datacenter and the primary. The entry must be deleted in both. Start with the primary,
+        // and if the primary is unreachable, fail without deleting the local entry.
         EntryRoute::PrimaryThenHere => match write_at_primary.await {
-            // The primary refuses to delete an intention (a part of a `service-intentions` entry)
-            // that it does not have. The intention may exist here, so go on. A refusal is only a
-            // message, so other refusals are ignored too.
+            // Go on to the local deletion even if the primary has refused the write. The primary
+            // refuses to delete an intention that it does not have, but that intention may exist
+            // here. `Refused` carries only a text, so this case cannot be told apart from other
+            // refusals, and all of them are ignored.
             Ok(_) | Err(MeshError::Refused(_)) => {}
             Err(error) => return Err(error),
         },
     }
 
-    // While we waited for the primary, replication may have removed the local entry. The route then
-    // changes to `Primary`, which means that nothing is left to delete here.
+    // While we waited for the primary's answer, replication may already have removed the
+    // configuration entry that the client wants to delete. `current_route` then returns `Primary`,
+    // which means that the write concerns only the primary datacenter. Nothing is left to delete
+    // here in that case.
     if current_route() == EntryRoute::Primary {
         return Ok(MeshOutcome::Written(Vec::new()));
     }
@@ -100,10 +105,15 @@ async fn send_to_primary(
     Ok(outcome)
 }
 
-/// Translates the `cas` index of a write, because each datacenter has its own indexes. If `cas`
-/// matches the local entry, it is replaced by the primary's index of that entry, or by an index
-/// that cannot match if the primary's entry differs. A `cas` that does not match locally is
-/// forwarded unchanged, and the primary compares it with its own index.
+/// Translates the check-and-set index (`cas`) of a write before the write is forwarded to the
+/// primary datacenter. The client has read that index from this datacenter, but the same
+/// configuration entry has a different index in the primary. There are three cases:
+///
+/// - `cas` matches the local entry, and the entry has the same content in the primary. `cas` is
+///   replaced by the primary's index of the entry.
+/// - `cas` matches the local entry, but the primary does not have the same content. `cas` is
+///   replaced by an index that never matches, so that the write fails.
+/// - `cas` does not match the local entry. It is forwarded unchanged.
 async fn with_primary_index(
     server: &dyn MeshHost,
     primary: &str,

@@ -94,10 +94,14 @@ pub(crate) async fn obstacles(
         Ok(after) => after,
         Err(error) => return vec![error.to_string()],
     };
-    // A promotion inherits only from `stored_copy`, which the fetch above has just updated. The two
-    // still differ if a server in either datacenter is too old to replicate the settings.
+    // When this datacenter becomes the primary, it takes over the CA settings in `stored_copy`, its
+    // stored copy of the current primary's settings. Fetching `primary_settings` above normally
+    // updates that copy. But if a server in either datacenter runs an older version of Tribune, the
+    // copy cannot be updated, and the primary's real settings would be lost.
     let cannot_be_inherited = primary_settings != stored_copy;
-    // Nothing is lost if this datacenter already has the same lifetimes and signing rate.
+    // Warn the operator if the primary's CA settings cannot be taken over when this datacenter
+    // becomes the primary. No warning is needed if this datacenter already uses the same
+    // certificate lifetimes and the same signing rate as the primary.
     if cannot_be_inherited && !settings.has_values_of(&ca::settings(server, &view)) {
         conflicts.push(format!(
             "the CA of {primary} has other settings, such as LeafCertTTL, and an earlier \
@@ -119,8 +123,10 @@ async fn ask_primary_for_settings(
     if let Ok(shared) = fetch_and_store_settings(server, primary, caller).await {
         return Some(shared);
     }
-    // Try the call that older versions know too, whatever the error was. If the primary is
-    // unreachable, this call fails as well.
+    // Fetching the primary's CA settings has failed, perhaps because the primary runs an older
+    // version of Tribune. Fall back to `MeshCall::CaConfig`, which every version understands. There
+    // is no need to inspect the error first: if the primary is unreachable, the fallback simply
+    // fails too.
     let outcome = ask_datacenter(server, primary, MeshCall::CaConfig, caller.clone()).await;
     let Ok(MeshOutcome::CaConfig(json)) = outcome else {
         return None;
@@ -132,7 +138,9 @@ async fn ask_primary_for_settings(
     Some(SharedSettings {
         has_own_key: !settings.private_key.is_empty(),
         has_own_root: !settings.root_cert.is_empty(),
-        // `shared` needs a root. The primary has not sent its own, so the local one stands in.
+        // `CaSettings::shared` fills in the remaining fields. It takes a CA root only to compute
+        // `has_own_key` and `has_own_root`, which are already set above. So it does not matter that
+        // we pass this datacenter's root instead of the primary's.
         ..settings.shared(config, view.connect().active()?)
     })
 }
@@ -208,8 +216,10 @@ pub(super) async fn inherit(
     if let Some(config) = config {
         mesh_ca.config = Some(Secret::new(Value::from(config).to_string()));
     }
-    // Record a time by which all service certificates from before the promotion will have expired,
-    // so that their roots are not retired too early. Twice their lifetime leaves a safety margin.
+    // Service certificates that were issued before this datacenter became the primary still depend
+    // on the old CA roots. Record a time by which all those certificates will have expired, so that
+    // the old roots stay trusted until then. For a safety margin, use twice the lifetime of a
+    // service certificate.
     let leaves_end_s = context
         .now_s
         .saturating_add_unsigned(2 * context.service_life.as_secs());
@@ -241,8 +251,9 @@ pub(super) async fn inherit(
         change.into(),
         our_trust.roots.clone(),
     ));
-    // Nothing is stored if a concurrent write has changed the CA. If the roots then still have to
-    // be inherited, the next call of `ca::signing_view` tries again.
+    // The command makes this datacenter, as the new primary, take over the CA roots and settings of
+    // the previous primary. It has no effect if a concurrent write has changed the CA. If it is
+    // still needed after that, the next call of `ca::signing_view` tries again.
     let is_stored = propose(server, command).await?;
     if is_stored {
         tracing::info!("this datacenter is now the primary, so its root signs for the mesh");

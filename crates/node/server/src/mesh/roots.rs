@@ -62,8 +62,9 @@ pub fn run(server: Server) -> Task {
             };
             let failing_since = mesh.set_root_error(failure.clone());
             let (Some(reason), Some(failing_since)) = (failure, failing_since) else {
-                // The update succeeded. In a secondary datacenter, `update_roots_and_wait` itself
-                // waits until the roots may have changed, so only the primary needs to wait here.
+                // The CA roots were updated successfully. In a secondary datacenter,
+                // `update_roots_and_wait` has already waited for the next change. In the primary it
+                // returns at once, so wait here to avoid a busy loop.
                 last_logged.clear();
                 if is_primary {
                     let _ = tokio::time::timeout(QUIET_TIME_MAX, primary_changes.changed()).await;
@@ -86,8 +87,10 @@ pub fn run(server: Server) -> Task {
 /// the CA changes here or in the primary.
 async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     if is_primary {
-        // A datacenter that still stores a former primary's CA roots has just been promoted, and
-        // may need a root of its own. `signing_view` creates that root as a side effect.
+        // `mesh_ca().primary` holds the CA roots that a secondary datacenter has copied from the
+        // primary. This datacenter is the primary, so if that field is still set, it has only just
+        // been promoted. It may then need a CA root of its own, which `signing_view` creates as a
+        // side effect.
         let was_promoted = server.view().mesh_ca().primary.is_some();
         if was_promoted {
             ca::signing_view(server).await?;
@@ -112,8 +115,8 @@ async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), 
     } else {
         None
     };
-    // `report` says which datacenters have not received the primary's active CA root yet. Without a
-    // report, assume that there are some.
+    // `report` says which datacenters have not received the primary's active CA root yet. If there
+    // is no report, play it safe and assume that at least one datacenter still lacks that root.
     let may_be_lagging = report.is_none_or(|report| {
         !report
             .lagging_except(&server.mesh().settings.datacenter)
@@ -130,7 +133,9 @@ async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), 
         let new_own_root = None;
         ca::store(server, &view, ca, new_own_root).await?;
     }
-    // Clear an earlier error now, because the wait below can delay the return by a minute.
+    // The CA roots are up to date, so clear any error that an earlier attempt to update them has
+    // left in the status. The caller would clear it too, but only after this function returns, and
+    // the code below can wait for up to a minute.
     server.mesh().set_root_error(None);
 
     let inputs = UpdateInputs {
@@ -211,8 +216,10 @@ async fn wanted_trust(
         return Err("the primary datacenter has no root yet".into());
     }
 
-    // `reusable` pairs the primary's roots with a chain that this datacenter already has. It is
-    // `None` if no such chain fits those roots.
+    // A secondary datacenter signs with a certificate chain that must lead to one of the primary's
+    // CA roots. If its existing chain is still usable with the primary's current roots, `reusable`
+    // holds that chain and those roots. Otherwise `reusable` is `None`, and a new intermediate
+    // certificate is needed.
     let reusable_chain =
         chains::reusable_chain(ca::context(server, view), primary_trust, may_be_lagging);
     let reusable = reusable_chain.map(|chain| Trust {
@@ -236,13 +243,15 @@ async fn wanted_trust(
         return Ok(reusable);
     }
 
-    // Only the leader gets here: either no chain is reusable, or the stored intermediate
-    // certificate is not valid yet. Ask the primary to sign this datacenter's key.
+    // This datacenter needs a new intermediate certificate. Either it has none that works with the
+    // primary's current CA roots, or the validity period of the stored one has not begun yet. Ask
+    // the primary to sign this datacenter's key. Only the leader reaches this point.
     let request = signing::signing_request(rotation::active_root(view)?);
     let call =
         MeshCall::SignIntermediate(request.ok_or("this datacenter's root has no usable key")?);
-    // This datacenter is about to become the primary, but lacks the mesh's roots: it has stored no
-    // copy of them, and has never been the primary that created them.
+    // `is_promoted_without_roots` is true if this datacenter is about to become the primary, but
+    // does not have the mesh's CA roots. It would have them if it had copied them from the current
+    // primary, or if it had been the primary itself at some earlier time.
     let is_promoted_without_roots = view
         .copies()
         .ownership()
@@ -250,8 +259,10 @@ async fn wanted_trust(
         && view.mesh_ca().primary.is_none()
         && !current.context().was_primary();
     match ask_primary(server, primary_name, call, token.clone()).await {
-        // We asked for a new intermediate certificate because the stored one is not valid yet. The
-        // new one has the same problem, so keep the stored one.
+        // The stored intermediate certificate has a start date in the future, which happens if the
+        // primary's clock was ahead when it signed. That is why we asked the primary for a new
+        // certificate. But the new one starts in the future too, so it is no better. Keep the
+        // stored one.
         Ok(MeshOutcome::Signed { pem, .. })
             if is_stored && ca::context(server, view).is_early(&pem) =>
         {
@@ -265,9 +276,10 @@ async fn wanted_trust(
             }))
         }
         Ok(_) => Err(ClusterError::UnknownRequest.into()),
-        // The old primary has already stepped down, and so refuses to sign an intermediate
-        // certificate. Store its roots without one, so that the mesh keeps its trust domain. This
-        // happens if, for example, the promoted datacenter has lost its data.
+        // This datacenter is about to become the primary, but does not have the mesh's CA roots,
+        // for example because it has lost its data. The old primary has already stepped down, so it
+        // refuses to sign an intermediate certificate for us. Store the old primary's roots anyway,
+        // with an empty chain. Without those roots, this datacenter would start a new trust domain.
         Err(MeshError::NotPrimary(_)) if is_promoted_without_roots => Ok(Some(Trust {
             chain: Vec::new(),
             roots: primary_trust.roots.clone(),

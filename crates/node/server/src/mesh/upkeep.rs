@@ -62,7 +62,8 @@ pub(crate) fn awaited_datacenters(server: &Server) -> Vec<String> {
 impl RootMaintenance {
     /// Runs one round of CA maintenance:
     ///
-    /// 1. Records new datacenters, and how much longer each root must stay trusted.
+    /// 1. Adds newly discovered datacenters to the CA's list of datacenters, so that no root is
+    ///    retired while they need it. Also updates how much longer each root must stay trusted.
     /// 2. Retires the roots that no certificate needs anymore.
     /// 3. Replaces the active root if it is old enough to be renewed.
     async fn step(&mut self, server: &Server, clock: Clock) -> Result<(), ClusterError> {
@@ -103,9 +104,10 @@ impl RootMaintenance {
         let asked = retirement::datacenters_to_ask(ca::context(server, &server.view()), &wan);
         let reports = ledger::survey(server, asked.clone()).await?;
         let mut decision = retirement::decide(ca::context(server, &server.view()), &wan, &reports);
-        // `decision.silent` lists the datacenters that have not reported which roots they use. A
-        // datacenter may have become relevant only after `asked` was computed. It had no chance to
-        // report, so do not warn about it.
+        // `decision.silent` lists the datacenters that have not reported which CA roots they use,
+        // and a warning about them is logged below. The state may have changed while we waited for
+        // the reports, so the list may include a datacenter that we never asked. Leave such a
+        // datacenter out of the warning.
         decision.silent.retain(|name| asked.contains(name));
         if !decision.silent.is_empty() && decision.silent != self.reported_silent {
             tracing::warn!(

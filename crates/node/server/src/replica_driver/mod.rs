@@ -270,8 +270,10 @@ impl<D: Disk + Clone + 'static> Driver<D> {
     /// Makes a new state visible to readers, and wakes the queries that wait for its changes.
     fn publish(&mut self, published: StateUpdate) {
         let previous = self.shared.view();
-        // A running restore collects a whole second state. When the restore's id changes,
-        // `previous` may hold the last reference to that state.
+        // Freeing a complete copy of the cluster's state is slow, so find out whether dropping
+        // `previous` might do that. One such case is the restore of a backup, which builds up a
+        // second complete state while it runs. When that restore ends or is replaced by another,
+        // `previous` may hold the last reference to the state that it built.
         let restore_id = |view: &View| view.restore_progress().map(|progress| progress.id);
         let may_free_whole_state = published.events.contains(&Event::Reset)
             || restore_id(&previous) != restore_id(&published.view);
@@ -355,7 +357,8 @@ impl<D: Disk + Clone + 'static> Driver<D> {
                     tracing::info!(index, "wrote a snapshot");
                     ReplicaJob::Input(input)
                 }
-                // The write has failed, but can be retried. `input` tells the replica so.
+                // Writing the snapshot has failed, but can be retried. `input` is the message that
+                // reports the failure to the server's Raft core, which tries again later.
                 Ok((input, Some(error))) => {
                     tracing::warn!(%error, index, "could not write a snapshot; trying again later");
                     ReplicaJob::Input(input)

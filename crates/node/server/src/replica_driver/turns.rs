@@ -16,9 +16,12 @@ use crate::fatal_errors::ServerFailure;
 
 /// How long the disk thread may be busy with one job before it counts as stalled.
 ///
-/// Normally the disk thread also processes new writes. While it is stalled, each new write wakes
-/// the replica's own thread too, so that replication is not delayed. Writes that arrived before
-/// this limit was reached wait for the next message or timer tick.
+/// When a client's write is queued, the disk thread is normally the one that is woken to pass it to
+/// Raft. If the disk thread is stalled, that would delay sending the write to the followers. So
+/// during a stall, each new write also wakes the server's main Raft thread.
+///
+/// No timer detects the stall. A write that was queued before the limit was reached waits until the
+/// next message or Raft tick wakes a thread.
 const DISK_WAIT_MAX: Duration = Duration::from_millis(5);
 
 pub(crate) const REPLICA_THREAD: &str = "replica";
@@ -71,9 +74,9 @@ impl Turns {
         end.unwrap_or(Err(ServerFailure::Thread(REPLICA_THREAD)))
     }
 
-    /// Waits for the lock, and processes the replica's queued jobs. Returns the time until this
-    /// must be done again. Returns `None` if the replica has stopped, or if a thread has panicked
-    /// while holding the lock.
+    /// Waits for the mutex `state`, and then processes the jobs that are queued for the replica
+    /// (the server's Raft core). Returns the time until this method must be called again. Returns
+    /// `None` if the replica has stopped, or if a thread has panicked while holding the mutex.
     fn wait_and_take_turn(&self) -> Option<Duration> {
         let mut state = self.state.lock().ok()?;
         state.turn()
@@ -96,8 +99,10 @@ impl Turns {
     /// doing so, this does not wait. It wakes the replica's own thread instead, which processes the
     /// jobs afterwards.
     pub fn take(&self) {
-        // Whatever has prevented the turn, the replica's own thread deals with it. A nonzero wait
-        // needs no wake-up: it ends at the next regular tick, for which that thread already waits.
+        // `try_take_turn` processes the queued jobs on this thread, and returns the time until they
+        // must be processed again. If it could not run at all, or if that time is zero, wake the
+        // main Raft thread to do the remaining work. Any longer time ends at the next regular Raft
+        // tick, at which that thread wakes up anyway.
         let is_work_left = self.try_take_turn().is_none_or(|wait| wait.is_zero());
         if is_work_left {
             self.wake();

@@ -40,7 +40,9 @@ pub(crate) async fn open(
                 .await?
             {
                 Some(found) => break found,
-                // This balancer or another one creates the account, and the loop reads it again.
+                // The KV store has no ACME account yet. Create one, or pause briefly if another
+                // load balancer is already creating it. Either way, the next iteration reads the KV
+                // store again.
                 None => create_or_pause(shared, transport, session).await?,
             }
         }
@@ -76,8 +78,10 @@ pub(crate) async fn open(
             }
         }
     }
-    // If the email address was just stored, `index` is outdated, and `forget` does nothing with it.
-    // The next attempt reads the current index.
+    // The caller passes `index`, the modify index of the account's KV key, to `forget` if the CA
+    // turns out not to know the account. If a new email address was stored above, `index` is
+    // already outdated, and `forget` will then not delete the account. That is harmless, because
+    // the next attempt to order a certificate reads the current index.
     Ok(Versioned {
         value: account,
         index,

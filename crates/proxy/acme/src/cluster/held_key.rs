@@ -48,8 +48,9 @@ pub(crate) struct KeyStatus {
     /// True if the most recent attempt to renew the session and to check or write its KV key
     /// succeeded.
     is_current: bool,
-    /// Why the `HeldKey` is failing to maintain its KV key. This is set only after several failures
-    /// in a row, or at once if an operator must fix the error.
+    /// The error that keeps the background task from renewing its session or writing its KV key.
+    /// This is set only after several failures in a row, or at once if an operator must fix the
+    /// error.
     pub error: Option<AcmeError>,
 }
 
@@ -139,7 +140,8 @@ struct Holder {
 impl Holder {
     async fn run(self, mut values: watch::Receiver<Option<Vec<u8>>>) {
         let mut session = None;
-        // The value that the last round has confirmed in the KV store, or `None` after a failure.
+        // The value that the previous iteration of the loop has written to the KV key, or found to
+        // be still there. It is `None` if that iteration failed.
         let mut written_value = None;
         let mut failures = 0_u32;
         loop {
@@ -200,8 +202,11 @@ impl Holder {
     }
 
     /// Makes sure that this task has a live Consul session, and that a KV key locked by that
-    /// session contains `value`. `is_written` is true if `value` has already been written with the
-    /// current session. The key is then written again only if the session or the key is lost.
+    /// session contains `value`.
+    ///
+    /// Pass true for `is_written` if `value` has already been written with the current session. In
+    /// that case the function skips the write, unless the session has expired or the key has been
+    /// deleted.
     async fn hold(
         &self,
         session: &mut Option<String>,
@@ -211,16 +216,19 @@ impl Holder {
         let id = match session.clone() {
             Some(id) if self.renew(&id).await? => id,
             _ => {
-                // Forget the lost session first, in case no new one can be created. The key is
-                // named after its session, so a new session needs a new write.
+                // There is no session, or it has expired, so create a new one. Clear `session`
+                // first, so that an expired id is not kept if the creation fails. The name of our
+                // KV key contains the session id, so the value must be written again under the new
+                // name.
                 *session = None;
                 is_written = false;
                 session.insert(self.create().await?).clone()
             }
         };
         let key = format!("{}{id}", self.folder);
-        // Somebody may have deleted the key since it was written. Verify it with a read, and write
-        // it again only if necessary, because every write adds to the Raft log.
+        // The value has already been written to the KV key `key`, but somebody may have deleted
+        // that key since. Check that the key still exists and is locked by our session. Write it
+        // again only if the check fails, because every write adds an entry to the Raft log.
         if is_written {
             let checked = self.cluster.commit(&[txn::check_session(&key, &id)]).await;
             if checked.is_ok() {

@@ -79,8 +79,11 @@ impl NameRecord {
     /// `age_ms` is how long this `NameRecord` is known to have been unchanged. With it, the pause
     /// after a failure ends on time even if `retry_ms` was set by a machine whose clock was ahead.
     pub fn due_ms(&self, age_ms: u64, now_ms: u64) -> u64 {
-        // Both times come from the same clock, so their difference is right even if that clock was
-        // wrong. The pause ends at `retry_ms`, or once it has been seen to last that long.
+        // After a failed attempt to order a certificate, the next attempt must wait until
+        // `retry_ms`. But the machine that stored `retry_ms` may have had a clock that was far
+        // ahead. It stored `last_attempt_ms` with the same clock, so the difference between the two
+        // is still the right length of the pause. End the pause at `retry_ms`, or once this record
+        // has been unchanged for that length of time (`age_ms`), whichever comes first.
         let pause_length_ms = self.retry_ms.saturating_sub(self.last_attempt_ms);
         let remaining_ms = pause_length_ms.saturating_sub(age_ms);
         let pause_end_ms = self.retry_ms.min(now_ms.saturating_add(remaining_ms));
@@ -120,15 +123,16 @@ impl NameRecord {
                 self.outages = 0;
                 pause_after_ms(REFUSAL_PAUSES_MS, earlier_refusals)
             }
-            // Any other error counts as an outage of the CA. `begin` has already incremented
-            // `outages` when the attempt started, so subtract 1 to get the number of earlier
-            // outages.
+            // Any other error counts as an outage of the CA. The pause depends on the number of
+            // outages before this one. The method `begin` counts every attempt in `outages` as soon
+            // as the attempt starts, so subtract 1.
             _ => pause_after_ms(OUTAGE_PAUSES_MS, self.outages.saturating_sub(1)),
         };
         let mut pause_ms = backoff_ms.max(attempt.retry_after_ms);
         if let AcmeError::Validation { challenge, .. } = error {
             let allowed_at_ms = self.validations.add(&attempt, self.refusals, now_ms);
-            // `add` never returns a time before `now_ms`.
+            // Pause at least until the CA's rate limit allows another validation. The subtraction
+            // cannot underflow, because `allowed_at_ms` is never before `now_ms`.
             pause_ms = pause_ms.max(allowed_at_ms - now_ms);
             self.challenge = Some(match challenge {
                 ChallengeKind::Http01 => ChallengeKind::TlsAlpn01,

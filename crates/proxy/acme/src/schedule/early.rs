@@ -18,23 +18,25 @@ use crate::records::ChallengeKind;
 /// the debt here. The debt is measured as the time that the bucket needs to drain, and each failure
 /// adds this much.
 const DEBT_PER_FAILURE_MS: u64 = 12 * MINUTE_MS;
-/// The CA allows a burst of five failed validations for each host name. This is that allowance,
-/// expressed as the time until the CA has forgiven all five.
+/// The capacity of the leaky bucket with which the CA limits the failed validations of one host
+/// name. The bucket holds five failures. Its level is measured as the time that it needs to drain,
+/// so the capacity is a time too.
 const DEBT_MS_MAX: u64 = 5 * DEBT_PER_FAILURE_MS;
 /// After a failed validation, a client's TLS handshake for the host name may trigger a new
 /// certificate order, but only after one of these pauses. The pause grows with the number of recent
 /// failures that still count against the CA's rate limit.
 const VISIT_PAUSES_MS: [u64; 4] = [3 * SECOND_MS, 3 * SECOND_MS, 20 * SECOND_MS, MINUTE_MS];
-/// Once the CA has refused more certificate orders than this for a host name, retries slow down: a
-/// client's TLS handshake triggers one only after `LATE_VISIT_PAUSE_MS`. If clients connect
-/// constantly, it takes about a day to get this many refusals.
+/// After a failed certificate order, a client's TLS handshake for the host name can trigger a new
+/// order within seconds. Once the CA has refused more orders than this for the name, a handshake
+/// triggers a new order only if `LATE_VISIT_PAUSE_MS` has passed since the last failure. If clients
+/// connect constantly, it takes about a day to get this many refusals.
 const FREQUENT_REFUSALS_MAX: usize = 120;
 const LATE_VISIT_PAUSE_MS: u64 = HOUR_MS;
 /// Once the CA has refused more certificate orders than this for a host name, clients' TLS
-/// handshakes stop triggering retries. At one retry per hour, that happens after about a month.
+/// handshakes stop triggering new orders. At one retry per hour, that happens after about a month.
 ///
-/// This keeps the name well below a second limit of the CA, which blocks a name after 1,152
-/// consecutive failures. Unlike the hourly limit, that one forgives only one failure per day.
+/// The reason is that the CA blocks a host name after 1,152 consecutive failed validations, and
+/// lowers its count by only one per day. Stopping here keeps the name well below that limit.
 const VISIT_REFUSALS_MAX: usize = 840;
 /// The ports at which the CA validates, each with its challenge.
 const VALIDATION_PORTS: [(u16, ChallengeKind); 2] =
@@ -82,9 +84,10 @@ pub(crate) struct ReachabilityHints<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EarlyRetry {
     pub at_ms: u64,
-    /// The challenge type for the repeated order. It is set if there are signs that the CA can
-    /// reach the port for that type (80 or 443). With `None`, the order uses the type that did not
-    /// fail last time.
+    /// The ACME challenge type with which to order the certificate again. It is set if the CA can
+    /// probably reach the port for that type (80 or 443), because the load balancer has started
+    /// listening on it, or because a client has connected to it. With `None`, the order uses the
+    /// type that did not fail last time.
     pub challenge: Option<ChallengeKind>,
     /// The retry is rate-limited as an order of this kind, which has a higher limit than
     /// [`OrderKind::Retry`].
@@ -106,9 +109,11 @@ impl FailedValidations {
         self.last = None;
     }
 
-    /// Records a failed validation, and returns the time at which the CA allows the next one.
-    /// `refusals` is `NameRecord::refusals`: the name's failed validations, including this one,
-    /// plus the orders that the CA has refused for other reasons.
+    /// Records that the CA has failed to validate a host name, and returns the time at which the CA
+    /// allows the next validation.
+    ///
+    /// `refusals` is the number of orders for this host name that the CA has refused for any
+    /// reason, including the order that has just failed.
     pub fn add(&mut self, attempt: &AttemptContext<'_>, refusals: usize, now_ms: u64) -> u64 {
         // Compute how long the earlier failures still count against the CA's rate limit. Cap that
         // time, because a machine whose clock was far ahead may have set `forgiven_at_ms`.
@@ -121,15 +126,19 @@ impl FailedValidations {
         let next_failure = 1;
         let rate_limit_wait_ms = wait_for_room_ms(debt_ms, next_failure);
         let allowed_at_ms = now_ms + rate_limit_wait_ms.max(attempt.retry_after_ms);
-        // If one of the ports 80 and 443 has not been tried yet, the operator may still fix the
-        // problem by opening it. Reserve one validation in the CA's rate limit for that moment, so
-        // that retries triggered by clients cannot use them all up.
+        // The CA validates a host name by connecting to port 80 or 443. If the load balancer has
+        // listened on only one of them so far, the operator may fix the failure by adding a
+        // listener on the other. We then want to order again at once, but the CA allows only a few
+        // failed validations per hour. So reserve one of them, which the retries that clients' TLS
+        // handshakes trigger may not use.
         let has_untried_port = self.ports.len() < VALIDATION_PORTS.len();
         let reserved_failures = u64::from(has_untried_port);
         let reserve_kept_at_ms =
             now_ms + wait_for_room_ms(debt_ms, next_failure + reserved_failures);
-        // A retry after a port has opened waits only for `allowed_at_ms`. A retry that a client
-        // triggers must also keep the reserve, and wait for its own pause.
+        // Compute the earliest time at which a client's TLS handshake may trigger a new certificate
+        // order. Three conditions must hold by then. The minimum pause for such retries has passed,
+        // and the CA allows another validation (`allowed_at_ms`). Also, another failure would not
+        // use up the validation that was reserved above (`reserve_kept_at_ms`).
         let visit_at_ms = visit_pause_ms(debt_ms, refusals).map(|pause_ms| {
             (now_ms + pause_ms)
                 .max(allowed_at_ms)
@@ -161,7 +170,9 @@ impl FailedValidations {
             return Some(EarlyRetry {
                 at_ms: last.allowed_at_ms,
                 challenge: Some(challenge),
-                // The CA has never tried this port, so the retry gets a first order's quota.
+                // The load balancer has started listening on port 80 or 443, and the CA has never
+                // tried to validate the host name on that port. This retry is as likely to succeed
+                // as a first order, so it gets the same, higher rate limit.
                 order_kind: OrderKind::First,
             });
         }
@@ -169,8 +180,11 @@ impl FailedValidations {
             return None;
         }
         // A client has reached the HTTPS port, so the CA probably can too. Therefore prefer the
-        // TLS-ALPN-01 challenge, which uses that port. If an early retry has just failed, such a
-        // hint has proved wrong. `None` then alternates between the challenge types.
+        // TLS-ALPN-01 challenge, which uses that port.
+        //
+        // But if the attempt that just failed was itself a retry ahead of the normal backoff, this
+        // kind of guess has already proved wrong. Choose `None` then, which makes the order use the
+        // challenge type that did not fail last time.
         let challenge = if last.was_early {
             None
         } else {

@@ -21,8 +21,8 @@ pub(super) const ORDERS_MAX: usize = 250;
 /// Retries stop at lower limits, so that failing names cannot block new ones.
 pub(super) const FIRST_ORDERS_MAX: usize = 200;
 /// A client's TLS handshake can trigger a retry of a failed certificate order, but only while the
-/// account has placed fewer orders than this in the last three hours. That leaves room for the more
-/// promising retry after port 80 or 443 has opened, which counts as `OrderKind::First`.
+/// account has placed fewer orders than this in the last three hours. The limit is below
+/// `FIRST_ORDERS_MAX`, so that these retries leave room for orders that are more likely to succeed.
 pub(super) const CLIENT_RETRY_ORDERS_MAX: usize = 150;
 /// A refused certificate order is retried on its regular schedule only while the account has placed
 /// fewer orders than this in the last three hours. These retries are the least important orders, so
@@ -37,7 +37,9 @@ const PAUSE_MS_MAX: u64 = HOUR_MS;
 pub(crate) enum OrderKind {
     /// An order that replaces an existing or lost certificate.
     Renewal,
-    /// The order for a host name's first certificate, or a retry after port 80 or 443 has opened.
+    /// The order for a host name's first certificate. A retry also has this kind if the load
+    /// balancer has started listening on port 80 or 443 since the last failure, because the CA has
+    /// never tried to validate the name on that port.
     First,
     /// A repeated order for a host name whose earlier orders the CA has all refused.
     Retry,
@@ -46,10 +48,12 @@ pub(crate) enum OrderKind {
 }
 
 impl OrderKind {
-    /// Upgrades a plain `Retry` to the kind given in `early`, and leaves other kinds unchanged.
+    /// Returns the kind under which a certificate order is rate-limited, given that it may be a
+    /// retry ahead of the normal backoff.
     ///
-    /// `early` is set if there are signs that the CA can now reach the host name. The retry is then
-    /// likely to succeed, so it may use more of the account's quota of certificate orders.
+    /// `early` is set if there are signs that the CA can now reach the host name. A retry is then
+    /// likely to succeed. So `Retry`, which has the lowest rate limit, is replaced by
+    /// `early.order_kind`, which has a higher one. Other kinds are returned unchanged.
     pub fn with_early_retry(self, early: Option<EarlyRetry>) -> OrderKind {
         match early {
             Some(early) if self == OrderKind::Retry => early.order_kind,

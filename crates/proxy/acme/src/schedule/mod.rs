@@ -34,9 +34,12 @@ use crate::snapshot::Snapshot;
 /// time counts from the expiry of its certificate or from the last attempt to order one, whichever
 /// is later.
 const KEPT_DAYS: u64 = 30;
-/// How long the KV keys of an unneeded host name are kept if it never got a certificate. This is
-/// much shorter than `KEPT_DAYS`, because the weekly quota for new host names does not count failed
-/// names, so they could pile up.
+/// How long the KV keys of a host name are kept if the name never got a certificate and does not
+/// need one anymore.
+///
+/// This is much shorter than `KEPT_DAYS`. The setting `acme.max_new_certificates` limits how many
+/// new host names get a certificate per week, but names that the CA has refused do not count
+/// against it. The keys of those names could therefore pile up without limit.
 const FAILED_KEPT_DAYS: u64 = 1;
 /// A load balancer deletes the KV keys of a host name only after it has watched the name's record
 /// stay unchanged for this long. This keeps a wrong wall clock from causing an early deletion.
@@ -160,10 +163,13 @@ fn plan_orders<'a>(plan: &mut Plan<'a>, input: &PlanInput<'a>, now_ms: u64) {
     }
 }
 
-/// Adds the deletion of the KV keys of host names that need no certificate anymore.
+/// Adds a step to `plan` for each host name that needs no certificate anymore. The step deletes the
+/// name's KV keys.
 ///
-/// The wall clock sets the time of a deletion, but it may be wrong. So the certificate must also
-/// have expired by the CA's clock, and the record must have been seen unchanged for a day.
+/// The time of the deletion is computed with the local wall clock, which may be wrong. Two more
+/// conditions therefore guard against deleting too early. The certificate must have expired by the
+/// CA's clock, and this load balancer must have seen the name's `NameRecord` stay unchanged for a
+/// day.
 fn plan_deletions<'a>(plan: &mut Plan<'a>, input: &PlanInput<'a>, now_ms: u64) {
     let PlanInput {
         wanted,
@@ -178,7 +184,8 @@ fn plan_deletions<'a>(plan: &mut Plan<'a>, input: &PlanInput<'a>, now_ms: u64) {
         let is_abandoned =
             has_expired && observations.ages.age_ms(name) >= UNCHANGED_BEFORE_DELETION_MS;
         let is_in_use = wanted.contains(name) || snapshot.orders.contains_key(name);
-        // Certificates are ordered only for DNS names, so a record with another name is left alone.
+        // Load balancers order certificates only for valid DNS names. So if `name` is not a valid
+        // DNS name, its KV keys were not written for one of our orders, and are left alone.
         if is_abandoned && !is_in_use && is_dns_name(name) {
             plan.add(Step::Forget, name, deletion_time_ms(&record.value), now_ms);
         }

@@ -52,8 +52,10 @@ impl IssuedCertificate {
             start: not_before_ms,
             end: not_after_ms,
         } = validity_ms;
-        // Some CAs backdate even a short-lived certificate by an hour. So the lifetime of a fresh
-        // certificate counts from now, and not from its stated start.
+        // The renewal is scheduled at a fraction of the certificate's lifetime. Some CAs backdate
+        // the start of the validity period by an hour, which would make a short-lived certificate
+        // seem much older than it is. So if the certificate has just been issued, measure its
+        // lifetime from now instead of from `not_before_ms`.
         let remaining_ms = not_after_ms.saturating_sub(now_ms);
         let stated_life_ms = not_after_ms.saturating_sub(not_before_ms);
         let elapsed_ms = stated_life_ms.saturating_sub(remaining_ms);
@@ -83,7 +85,9 @@ impl IssuedCertificate {
         if self.received_ms <= now_ms {
             return self.renew_ms;
         }
-        // `received_ms` is wrong here, so only the stated lifetime is known.
+        // `received_ms` is in the future, so it was recorded by a machine whose clock was ahead.
+        // `renew_ms` was computed with that clock, and may be too late. Renew at the latest when
+        // two thirds of the certificate's validity period have passed.
         let life_ms = self.not_after_ms.saturating_sub(self.not_before_ms);
         self.renew_ms.min(self.not_after_ms - life_ms / 3)
     }
@@ -91,7 +95,9 @@ impl IssuedCertificate {
     /// Returns true once half of the time between the planned renewal and the expiry has passed.
     pub fn is_overdue(&self, now_ms: u64) -> bool {
         let halfway_ms = self.renew_ms.midpoint(self.not_after_ms);
-        // A wrong clock can have put `renew_ms` after the expiry, which is overdue in any case.
+        // If `renew_ms` was computed with a wrong clock, it can be later than the expiry, and then
+        // so is `halfway_ms`. The renewal of an expired certificate must always count as overdue,
+        // so cap the time at the expiry.
         now_ms >= halfway_ms.min(self.not_after_ms)
     }
 
@@ -107,7 +113,9 @@ impl IssuedCertificate {
             return;
         }
         let offset_ms = u64::from(short_hash(&self.serial)) % window_length_ms;
-        // The stated lifetime includes any backdating, which is precise enough for these bounds.
+        // Compute the earliest and the latest time that we accept for the renewal. Both depend on
+        // the certificate's lifetime. The lifetime here includes any time by which the CA has
+        // backdated the certificate, but these limits need not be exact.
         let tenth_of_life_ms = self.not_after_ms.saturating_sub(self.not_before_ms) / 10;
         let latest_ms = self.not_after_ms - tenth_of_life_ms;
         let earliest_ms = self

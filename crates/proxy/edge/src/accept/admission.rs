@@ -136,7 +136,9 @@ impl NewConnection<'_> {
                 .unwrap_or(self.addresses);
         }
         let listener = &self.port.listener;
-        // `has_tls` requires TLS, and `is_tcp` rules out HTTP. All four combinations exist.
+        // A listener has two independent settings. `has_tls` means that clients must use TLS, and
+        // `is_tcp` means that the listener serves only TCP routes and no HTTP. The first branch
+        // therefore handles both HTTPS listeners and TCP listeners that require TLS.
         if listener.has_tls {
             // The future is boxed, so that plain connections do not need the memory of a handshake.
             Box::pin(self.admit_with_tls(NO_PLAIN_ROUTE)).await
@@ -172,9 +174,13 @@ impl NewConnection<'_> {
         let has_plain_route = plain.is_some();
         let listener_name = &self.port.listener.name;
         let routing = &self.port.shared.routing;
-        // To detect TLS, we must wait for the client's first byte. That delays protocols in which
-        // the server speaks first. So if a plain TCP route matches, only the listener's *own* TLS
-        // routes count: all except those that come from service tags and name no listener.
+        // Decide whether to wait for the client's first byte, which shows whether the client uses
+        // TLS. The wait delays protocols in which the server speaks first.
+        //
+        // If no plain TCP route matches, wait if any TLS route could apply to this listener. If a
+        // plain route does match, ignore the TLS routes that come from service tags and name no
+        // listener. They apply to every listener, so a single service's tag would otherwise delay
+        // all plain routes.
         let expects_tls = if has_plain_route {
             routing.load().table.has_own_tls_routes(listener_name)
         } else {
@@ -245,7 +251,9 @@ impl NewConnection<'_> {
                 self.start.refuse(&UNRECOGNIZED_NAME).await?;
                 Err(Rejection::NoRoute)
             }
-            // What remains is a TCP route that the balancer decrypts, or HTTPS without a TCP route.
+            // In the remaining cases, the load balancer terminates TLS itself. Either `entry` is a
+            // TCP route that forwards the decrypted data, or no TCP route matches and the
+            // connection carries HTTPS.
             entry => self.terminate_tls(hello, &server_name, entry).await,
         }
     }
@@ -283,13 +291,17 @@ impl NewConnection<'_> {
         let from_settings =
             find().filter(|entry| matches!(entry.route.origin, Origin::Settings { .. }));
         let is_tls_host = |name| shared.routing.load().table.tls_host(name).is_some();
-        // The handshake for a known HTTPS host need not wait, because each request on the
-        // connection waits for its own route.
+        // The routes in service tags have not all been read from the catalog yet, so this
+        // connection may have to wait for them. It need not wait if it is for a host that is
+        // already known to serve HTTPS. Each HTTP request on the connection is routed separately,
+        // and waits for the missing routes then if necessary.
         let is_for_https = !listener.is_tcp && server_name.is_some_and(is_tls_host);
         if from_settings.is_some() || is_for_https {
             return from_settings;
         }
-        // This is false if the wait times out, or if an earlier wait has.
+        // Wait until the routes in service tags have been read from the catalog. `completion`
+        // returns false if that takes too long. Once one wait has timed out, later calls do not
+        // wait at all.
         let is_complete = shared.completion().await;
         if is_complete { find() } else { None }
     }

@@ -24,8 +24,8 @@ pub struct CatalogWatch {
 
 /// Where the results of the query go.
 enum Recipient {
-    /// The results go to the load balancer's backends (the sets of instances to which routes send
-    /// traffic), which are stored in `state`.
+    /// The instances that the catalog query returns go to the load balancer's backends, which are
+    /// stored in `state`. A backend is the set of instances to which a route sends its traffic.
     Backends {
         /// Only the closing of this channel matters: it means that no backend needs the query.
         needed: watch::Receiver<()>,

@@ -176,8 +176,12 @@ impl Families {
         ok_or_log(BY_HOST, self.create_by_host())
     }
 
-    /// Builds a family outside the cache, because the caller needs the receiver that only
-    /// `Family::new` returns.
+    /// Creates the backend for the setting `service = "*"`, with which each request's host name
+    /// selects the service. Also returns a channel that yields each service that requests select.
+    ///
+    /// Only `Family::new` returns that channel. So this function always creates a new `Family` (a
+    /// set of connection settings and pools), whereas other backends reuse an existing one if they
+    /// can.
     fn create_by_host(&self) -> Result<(Arc<Backend>, mpsc::Receiver<Instances>), BackendError> {
         let Config {
             balancer,
@@ -318,8 +322,9 @@ impl FamilyKey {
         }
     }
 
-    /// Returns the settings for the backends that have this key. They combine the key's connection
-    /// options with `balancer`, the settings of the whole load balancer.
+    /// Returns the settings for connecting to the instances of the backends that share this
+    /// `FamilyKey`. The result combines the connection options in `self` with `balancer`, the
+    /// settings of the whole load balancer.
     fn settings(&self, balancer: &LoadBalancer) -> LoadBalancer {
         if self.is_external {
             return LoadBalancer {
@@ -356,8 +361,9 @@ impl FamilyKey {
 /// Returns the TLS server name from Fabio's tag option `host=NAME`, which sets both the `Host`
 /// header and the name that the instance must have in TLS.
 fn tagged_name(key: &BackendKey) -> Option<String> {
-    // Only a route from service tags has a `Declared` subset. In a route from the configuration
-    // file, a fixed `Host` header does not change the TLS name.
+    // A fixed `Host` header sets the TLS server name only for a route that is defined in service
+    // tags, which is what `Subset::Declared` indicates. For a route from the configuration file, a
+    // fixed `Host` header has no effect on TLS.
     let (Subset::Declared(_), HostHeader::Fixed(fixed)) = (&key.subset, &key.host) else {
         return None;
     };
@@ -390,8 +396,9 @@ fn build_tls(
         // A resumed session would rely on an earlier certificate, which may have expired.
         tls.resumption = Resumption::disabled();
     }
-    // If the system's roots are unreadable, `client_config` returns the error together with
-    // settings that trust no server. Those are of no use to a backend.
+    // If the operating system's CA certificates cannot be read, `client_config` returns an error
+    // together with TLS settings that trust no server. Every connection to an instance would fail
+    // with those settings, so return the error instead.
     match roots_error {
         Some(error) => Err(error.into()),
         None => Ok(Some(InstanceTrust {

@@ -91,7 +91,8 @@ struct Followed {
 }
 
 impl Followed {
-    /// True while a `CatalogWatch` runs the query, and so holds a receiver of `needed`.
+    /// True while a task is running this catalog query. The task's `CatalogWatch` holds a receiver
+    /// of the channel `needed`, so the channel is open for exactly that long.
     fn is_running(&self) -> bool {
         !self.needed.is_closed()
     }
@@ -129,9 +130,10 @@ impl Backends {
         }
         for ((key, is_tcp), slot) in &self.slots {
             let backend = self.families.backend(key, *is_tcp);
-            // The new backend starts with the old one's instances, so that requests need not wait.
-            // There are none before the first catalog result, and another datacenter's are of no
-            // use.
+            // The settings have changed, so each backend (the set of instances behind a route) is
+            // rebuilt. Copy the instances from the old backend to the new one, so that requests
+            // need not wait for the catalog to be read again. Skip this if the old backend has not
+            // received its instances yet, or if the new settings select another datacenter.
             if !is_new_datacenter
                 && let Some(backend) = &backend
                 && let Some(old_selection) = slot.selection()
@@ -172,7 +174,10 @@ impl Backends {
     }
 
     pub fn remove(&mut self, key: &BackendKey) {
-        // This marks the service as stale, and keeps the removed backends until the next `fill`.
+        // Add the service to `self.stale`, so that the next call of `fill` updates its backends.
+        // Also keep the removed backends there until that call. The service's other backends can
+        // then take over what the removed ones know about each instance, such as its counters of
+        // failures.
         let removed = self.stale.entry(key.service.clone()).or_default();
         for is_tcp in [FOR_HTTP, FOR_TCP] {
             if let Some(slot) = self.slots.remove(&(key.clone(), is_tcp)) {
@@ -251,9 +256,9 @@ impl Backends {
         ends.max().map(|until| until.saturating_sub(now))
     }
 
-    /// Returns the nodes whose instances are still in use, but are missing from `rows`. `rows` is a
-    /// new result of the catalog query `source`, and only the backends that use this query are
-    /// examined.
+    /// `rows` is a new result of the catalog query `source`. Returns the nodes that do not appear
+    /// in `rows`, although a backend that uses this query still sends requests to an instance on
+    /// them. The caller then checks whether those nodes have left the cluster.
     pub fn missing_nodes(&self, source: &Source, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         let slots = self.slots_of(&source.service);
         let slots = slots.filter(|slot| self.source_of(slot).as_ref() == Some(source));
@@ -379,8 +384,13 @@ impl Backends {
             None => HashMap::new(),
         };
         for slot in self.slots_of(service) {
-            // A mesh backend from tags has both kinds of rows: its own query lists the sidecar
-            // proxies, and the tags say whose proxies it uses.
+            // Find the catalog entries from which this backend gets its instances. They come from
+            // the backend's own catalog query if it has one, and otherwise from `declared_rows`,
+            // the instances whose service tags define routes.
+            //
+            // A backend needs both if a service tag defines its route and it calls the service
+            // through the mesh. Its own query then lists the sidecar proxies. `tagged` below
+            // selects the proxies of the instances that carry the tag.
             let rows = match self.source_of(slot) {
                 Some(source) => self
                     .followed
@@ -401,9 +411,10 @@ impl Backends {
                 }),
                 _ => None,
             };
-            // `follow` applies the new rows, and keeps what this backend has learned about each
-            // instance. `share` then joins each instance's counters with those of the other
-            // backends.
+            // `follow` builds the backend's new list of instances from the catalog entries in
+            // `rows`. An instance that was already in the list keeps its state, such as its count
+            // of failures. Several backends may contain the same instance, and `share` makes them
+            // all use the same counters for it.
             let mut selection = rows.follow(&backend.selection(), &slot.key, tagged);
             selection.share(
                 shared_targets
@@ -418,7 +429,8 @@ impl Backends {
     /// `service = "*"`, where the host name of each request selects the service.
     fn renew_by_host(&mut self) {
         let (backend, named) = self.families.by_host().unzip();
-        // Keep using the known instances of each requested service until the catalog is read again.
+        // Copy the instances of each service from the old backend to the new one. Requests can then
+        // be served while the catalog is being read again with the new configuration.
         if let Some((new, earlier)) = backend.as_ref().zip(self.by_host.backend.load_full()) {
             new.family().inherit(earlier.family());
         }

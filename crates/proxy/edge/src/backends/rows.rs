@@ -32,7 +32,8 @@ pub(crate) struct Rows {
 #[derive(Clone, Debug, PartialEq)]
 pub struct SharedRow(Arc<TaggedRow>);
 
-/// The content of a `SharedRow`: the catalog's row, and its tags.
+/// One service instance from the catalog, with its service tags stored separately. `SharedRow`
+/// wraps this in an `Arc`.
 #[derive(Debug, PartialEq)]
 struct TaggedRow {
     row: CheckServiceNode,
@@ -88,8 +89,9 @@ impl SharedRow {
             } else {
                 "…".to_owned()
             };
-            // The balancer only asks whether the check has changed since its creation. So any later
-            // index becomes `create_index + 1`.
+            // The load balancer uses `modify_index` only to tell whether the check has ever changed
+            // since its creation. Cap the index at `create_index + 1`, which preserves that fact.
+            // Further updates of the check then do not make this catalog entry look changed.
             check.modify_index = check.modify_index.min(check.create_index.saturating_add(1));
         }
         SharedRow(Arc::new(TaggedRow { row, tags }))
@@ -100,7 +102,9 @@ impl SharedRow {
         &self.0.row
     }
 
-    /// `new` keeps no service metadata except the panic threshold.
+    /// True if this instance's service metadata sets a panic threshold: the share of healthy
+    /// instances below which unhealthy ones get requests too. `SharedRow::new` discards all other
+    /// metadata, so it is enough to check whether any is left.
     fn has_panic_threshold(&self) -> bool {
         self.row().service.meta.is_some()
     }
@@ -180,10 +184,11 @@ impl Rows {
     /// Groups the instances by the backends to which their route tags assign them. `declarations`
     /// is the result of [`Rows::declarations`].
     ///
-    /// A critical instance can still get requests when too few instances are healthy (the panic
-    /// threshold). But the routes follow the tags of the healthy instances, so access restrictions
-    /// that only the critical instance declares would be bypassed. It is therefore left out of a
-    /// backend that has healthy instances, unless a healthy instance declares the same routes.
+    /// Some critical instances are left out. If a backend has healthy instances, its routes are
+    /// built from their tags alone. A critical instance may have other tags, which restrict who may
+    /// access it. It can still get requests if too few instances are healthy (the panic threshold),
+    /// and those requests would bypass its restrictions. So it is included only if a healthy
+    /// instance's tags define the same routes as its own.
     pub fn by_backend<'a>(
         &'a self,
         service: &str,
@@ -192,17 +197,19 @@ impl Rows {
     ) -> HashMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
         let rows = self.tagged_rows().zip(declarations);
         let mut healthy_backends: HashSet<&BackendKey> = HashSet::new();
-        // `is_down` judges a set of tags, not one instance. It is true only if no healthy instance
-        // declares the same routes, with these tags or with others.
+        // Find the backends that have at least one healthy instance. `is_down` takes an instance's
+        // service tags, and returns true if no healthy instance defines the same routes as those
+        // tags do. The healthy instance may spell its tags differently.
         for (tagged, keys) in rows.clone() {
             if !table.is_down(service, &tagged.tags) {
                 healthy_backends.extend(keys.iter());
             }
         }
         let has_threshold = self.rows.iter().any(SharedRow::has_panic_threshold);
-        // With a panic threshold, even critical instances may get requests. A mesh backend can get
-        // its threshold from the registrations of sidecar proxies, which are not available here. To
-        // be safe, assume that it has one.
+        // A service can set a panic threshold: if the share of healthy instances falls below it,
+        // critical instances get requests too. For a service that is called through the mesh, the
+        // threshold may be set in the registrations of its sidecar proxies. `self` does not include
+        // those registrations, so assume that such a service has a threshold.
         let may_panic = |key: &BackendKey| has_threshold || key.is_mesh;
         let mut rows_by_backend = HashMap::<_, Vec<_>>::new();
         for (TaggedRow { row, tags }, keys) in rows {
@@ -254,15 +261,19 @@ impl Rows {
         selection
     }
 
-    /// Returns the catalog entries to which the backend `key` sends its requests. Without `tagged`,
-    /// these are all entries in `self`. Otherwise they are the instances in `tagged` or, in the
-    /// mesh, their sidecar proxies. An instance that supports the mesh natively stands for itself.
+    /// Returns the catalog entries to which the backend `key` sends its requests.
+    ///
+    /// If service tags define the backend's route, `tagged` lists the instances that carry those
+    /// tags, and the result is those instances. For a backend that calls them through the mesh,
+    /// each instance is replaced by its sidecar proxy, unless the instance supports the mesh
+    /// natively. If `tagged` is `None`, the result is all entries in `self`.
     fn members_of<'a>(
         &'a self,
         key: &BackendKey,
         tagged: Option<TaggedInstances<'a>>,
     ) -> Vec<&'a CheckServiceNode> {
-        // For a mesh backend, these rows are the sidecar proxies.
+        // If the backend calls its service through the mesh, the catalog entries in `self.rows` are
+        // the service's sidecar proxies rather than its instances.
         let own_rows = self.rows.iter().map(SharedRow::row);
         let Some(TaggedInstances { instances, .. }) = tagged else {
             return own_rows.collect();

@@ -183,7 +183,9 @@ impl ForwardAuth {
         if PER_MESSAGE_HEADERS.contains(&name) {
             return false;
         }
-        // A listed name may itself contain `_`, so `are_alike` tries `is_spelling_of` both ways.
+        // Check whether the setting `response_headers` lists this header. Applications may confuse
+        // names that differ only in punctuation, such as `X-User` and `X_User`. So `are_alike`
+        // treats those names as equal, whichever of the two the setting uses.
         if response_headers
             .iter()
             .any(|listed| are_alike(name, listed))
@@ -191,13 +193,18 @@ impl ForwardAuth {
             return true;
         }
         let matches_pattern = response_headers_pattern.as_ref().is_some_and(|pattern| {
-            // An application may read `x_user` as `X-User` or `x-user`, so try those spellings too.
+            // An application may treat the header `x_user` as if it were `X-User` or `x-user`. So
+            // match the configured pattern against those two spellings of the name as well.
+            // Otherwise a client could forge the header by spelling it with `_`.
             let conventional = capitalized(name);
             pattern.is_match(name)
                 || pattern.is_match(&conventional)
                 || pattern.is_match(conventional.to_lowercase())
         });
-        // A broad pattern must not remove the balancer's own headers. Only naming one does that.
+        // A broad `response_headers_pattern` could also match the headers that the load balancer
+        // sets itself, such as `X-Forwarded-For`, which would remove them from the request. So the
+        // pattern never applies to those headers. An operator who wants the authentication server
+        // to set one must list it in `response_headers`.
         matches_pattern && !BALANCER_HEADERS.contains(&name)
     }
 

@@ -26,13 +26,18 @@ pub(crate) struct RateLimit {
     /// Identifies this limit's token buckets in the shared table. It is a hash of the rate, the
     /// burst and `_counter.id`, so the buckets survive changes to the rest of the route.
     id: u64,
-    /// Keeps the counter alive, so that the next version of the route finds it and gets its id.
+    /// Keeps this limit's `Counter` alive, because the table of counters holds only weak
+    /// references. When the route's configuration changes, the rebuilt `RateLimit` then finds the
+    /// same `Counter`. Its id identifies the token buckets, so clients do not get fresh buckets
+    /// with each change.
     _counter: Arc<Counter>,
     per: LimitKey,
     /// The time in which a bucket gains one token, which pays for one request.
     interval_ns: u64,
-    /// The time that it takes to refill a bucket from one remaining token to its full capacity. A
-    /// bucket therefore has a token whenever it will be full within this time.
+    /// The time that a token bucket needs to refill from one token to its full capacity.
+    ///
+    /// A bucket stores only the time at which it will be full again. If that time is at most
+    /// `tolerance_ns` away, the bucket has at least one token, and a request is allowed.
     tolerance_ns: u64,
 }
 
@@ -88,12 +93,15 @@ impl RateLimit {
     /// until it has a token again.
     fn take(&self, buckets: &Buckets, key: u64, now: Duration) -> Result<(), Duration> {
         let now_ns = whole_ns(now);
-        // Every key has a set, and no set is empty, so neither `else` below is ever taken.
+        // The table of token buckets is divided into small groups, and `set_of` returns the group
+        // that holds the bucket for `key`. It always finds a group, and no group is empty. So the
+        // two `else` branches below are never taken.
         let Some(mut set) = buckets.set_of(key).map(lock) else {
             return Ok(());
         };
-        // Find the bucket for `key`, which sorts first because `false < true`. If there is none,
-        // reuse the fullest bucket, because its client gains the least from being forgotten.
+        // Find the token bucket for `key`, which sorts first because `false < true`. If there is
+        // none, overwrite another client's bucket. That client will start again with a full bucket,
+        // so choose the bucket that is closest to full already.
         let own_or_fullest = set
             .iter_mut()
             .min_by_key(|other| (other.key != key, other.full_at_ns));

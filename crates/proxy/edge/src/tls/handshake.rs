@@ -41,17 +41,22 @@ impl Handshake {
         }
     }
 
-    /// Checks that a request may use this connection although its host differs from the TLS server
-    /// name. This happens because a browser reuses a connection for all names in the server's
-    /// certificate. `wanted` describes a new connection to the request's host.
+    /// Checks that a request may use this TLS connection, even if the request's host differs from
+    /// the server name in the handshake. The two can differ because a browser reuses one connection
+    /// for all names in the server's certificate.
+    ///
+    /// `wanted` describes the connection that the client would have opened for the request's host,
+    /// if it had not reused this one.
     ///
     /// # Errors
-    /// Fails with status 421 if that new connection would match a TCP route. The browser then
-    /// reconnects, and reaches that route.
+    /// Fails with status 421 if a connection for the request's host would match a TCP route. The
+    /// browser then opens a new connection, and reaches that route.
     pub fn check_host(&self, table: &Table, wanted: Connection<'_>) -> Result<(), Refusal> {
         let name = host::name(wanted.server_name.unwrap_or_default());
-        // A client that sends no server name would send none on a new connection either, so
-        // reconnecting could not lead it to another route.
+        // If the request is for another host than the TLS handshake was, we may tell the client to
+        // reconnect, so that it reaches that host's TCP route. Skip this for a client that sent no
+        // server name in its handshake. It would send none on a new connection either, and so would
+        // end up here again.
         let is_other_host = !self.server_name.is_empty()
             && !host::name(&self.server_name).eq_ignore_ascii_case(name);
         if !is_other_host {
@@ -94,8 +99,10 @@ pub(crate) fn check_client(
         return Ok(());
     }
     match handshake {
-        // Status 421 makes the client open a new connection, whose handshake will ask for a
-        // certificate. The server name decides that, so a client without one would gain nothing.
+        // The route needs a client certificate, but this connection's TLS handshake did not ask for
+        // one, because it was made for another host. Status 421 makes the client open a new
+        // connection for the right host, whose handshake will ask. That does not help a client that
+        // sends no server name in its handshakes, so such a client gets a 403.
         Some(handshake)
             if !handshake.was_certificate_requested && !handshake.server_name.is_empty() =>
         {

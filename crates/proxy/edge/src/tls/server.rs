@@ -119,13 +119,18 @@ impl ServerTls {
             return None;
         };
         store.use_files(files);
-        // Sessions without a client certificate depend on no client CA, so they always carry over.
+        // When the configuration is reloaded, clients should still be able to resume their TLS
+        // sessions. A session without a client certificate does not depend on which client CAs are
+        // trusted. So always take over the state for resuming those sessions from the previous
+        // settings, `earlier`.
         if let Some(earlier) = earlier {
             without_client_auth.resumption = earlier.without_client_auth.resumption.clone();
         }
         let with_client_auth = with_client_auth.map(|(verifier, template)| {
-            // Sessions with a client certificate carry over only if the client CAs are unchanged.
-            // The earlier configurations, which hold those sessions, are then reused as a whole.
+            // After a reload of the configuration, a TLS session with a client certificate may be
+            // resumed only if the trusted client CAs are unchanged. In that case, reuse the rustls
+            // configurations from before the reload, which hold the state for resuming sessions.
+            // Otherwise build new ones.
             match earlier.and_then(|earlier| earlier.with_client_auth.clone()) {
                 Some((earlier_verifier, configs)) if earlier_verifier.is_like(&verifier) => {
                     (earlier_verifier, configs)

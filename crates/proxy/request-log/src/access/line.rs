@@ -21,9 +21,11 @@ pub(super) struct Line {
     bytes: Vec<u8>,
     /// The second and the format for which `time` was rendered, so that it can be reused.
     time_key: Option<(u64, Format)>,
-    /// The formatted time, together with the fixed text that surrounds it in a line. That text ends
-    /// inside a quoted string, which `combined` or `json` closes. In JSON it also opens the object,
-    /// which `format` closes.
+    /// The formatted time, together with the fixed text that surrounds it in a log line.
+    ///
+    /// In the text format, this ends with the opening quote of the request line. In JSON, it starts
+    /// with the object's opening brace, and leaves the time string open so that milliseconds can be
+    /// appended. The code that writes the rest of the line must close what is left open.
     time: String,
 }
 
@@ -198,8 +200,9 @@ impl Output<'_> {
 
     /// Appends a URL like `text`, but hides the values of parameters that look like secrets.
     fn url(&mut self, url: &[u8]) {
-        // Truncate first, so that the limit applies to the whole URL. Each piece is then short
-        // enough already, and `text` only escapes it.
+        // `redact` passes the URL to the closure in several pieces, with secret values replaced.
+        // `self.text` would apply the length limit to each piece separately. So truncate the URL
+        // first, which applies the limit to the URL as a whole.
         redact(truncate(url), &mut |piece| self.text(piece));
     }
 

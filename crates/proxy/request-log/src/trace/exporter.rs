@@ -28,9 +28,11 @@ pub(super) struct Exporter {
     settings: TraceSettings,
     /// The `service.name` of the spans, unless the settings contain one.
     default_name: Arc<Mutex<String>>,
-    /// The spans that are being sent to the collector. Between attempts to send, the batch is empty
-    /// unless it awaits a retry. A `count` of 0 marks it as empty, and `Shard::take` clears the
-    /// rest.
+    /// The spans that are being sent to the collector. After a temporary failure, they stay here
+    /// until the next attempt.
+    ///
+    /// Once the spans have been sent or given up, only `count` is set to 0 to mark the batch as
+    /// empty. `Shard::take` resets the other fields before it refills the batch.
     batch: Batch,
     /// The number of failed attempts since the collector last accepted or rejected a batch.
     failures: u32,
@@ -85,7 +87,9 @@ impl Exporter {
         match backoff {
             Some(time) => NextRound::AfterBackoff(time),
             None if self.losses.is_empty() => NextRound::OnDemand,
-            // The warning about these losses is not due yet, and only a later round can log it.
+            // Some spans were lost, but the warning about them is being held back, because another
+            // one was logged recently. Run again soon even if no new spans arrive, so that the
+            // warning is eventually logged.
             None => NextRound::Soon,
         }
     }

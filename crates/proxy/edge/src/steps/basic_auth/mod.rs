@@ -113,8 +113,10 @@ impl BasicAuth {
             }
         };
         let too_many_logins = || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "too many logins");
-        // The quick check decides only for a cheap hash, or for the password that was last
-        // accepted.
+        // Computing a password hash such as bcrypt is slow, so try to avoid it. `verify_quickly`
+        // gives an answer if the stored hash is a fast one (SHA-1), or if this is the same password
+        // that was last accepted. Otherwise it returns `None`, and the full hash is computed on
+        // another thread.
         let is_valid = match hash.verify_quickly(&password) {
             Some(is_valid) => is_valid,
             None => timeout(LOGIN_TIME_MAX, self.verify_slowly(hash, password, hashers))
@@ -181,8 +183,9 @@ fn challenge_header(realm: &str) -> HeaderValue {
 }
 
 impl Hashers {
-    /// Returns the semaphore that limits the routes of `service` to one password hash at a time,
-    /// and creates it if necessary.
+    /// Returns the semaphore for `service`, and creates it if necessary. A request acquires it
+    /// before its password is hashed, if the tags of `service` define the request's route. It has a
+    /// single permit, so one service cannot occupy all hashing threads, however many routes it has.
     fn turn_of(&self, service: &str) -> Arc<Semaphore> {
         let mut turns = lock(&self.service_turns);
         if let Some(turn) = turns.get(service).and_then(Weak::upgrade) {
