@@ -140,8 +140,9 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
         );
         let mut page = Bundle::new(ui, prelude, main.modules.clone());
         page.add_entry(&ui.join("src").join(path))?;
-        // `page.modules` starts with those of the main script. The page's entry module comes last,
-        // so `page.exports` and `modules.at(-1)` below refer to it.
+        // `page.modules` lists the modules of the main script first, and then the ones that this
+        // page adds. Keep only the added ones as `sources`. The last of them is the page's entry
+        // module, so `page.exports` and `modules.at(-1)` below refer to it.
         let sources = page.modules.split_off(main.modules.len());
         let shares_module = scripts
             .iter()

@@ -91,8 +91,8 @@ fn log_warnings(entries: &[Entry]) {
 }
 
 /// Returns the configuration entries that a new cluster gets automatically, without any user
-/// writing them. This only lists them, so that they are not mistaken for user data. `run` writes
-/// them.
+/// writing them. Callers use the list to tell these entries apart from user data. This function
+/// writes nothing to the cluster; `run` does that.
 pub fn automatic(config: &RuntimeConfig) -> AutomaticEntries {
     let mut bootstrap = EntryTables::default();
     // If two entries have the same kind and name, only the first is written. Iterating in

@@ -34,9 +34,13 @@ pub struct Data {
 }
 
 impl Data {
-    /// Opens the configured data directory, if there is one. If the directory belongs to a Consul
-    /// client agent, this takes it over and adapts the configuration. `accepted` lists the files
-    /// that the operator has allowed to be missing.
+    /// Opens the configured data directory, if there is one. `accepted` lists the files that the
+    /// operator has allowed to be missing.
+    ///
+    /// The directory may belong to a Consul client agent that Tribune replaces. In that case, this
+    /// imports Consul's files into a `tribune` subdirectory, and points `config` at that
+    /// subdirectory. It also empties the default gossip label in `config`, because Consul's agents
+    /// use none.
     ///
     /// # Errors
     /// If the directory is in use, or lacks a file that is not listed in `accepted`.

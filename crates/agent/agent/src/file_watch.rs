@@ -48,15 +48,19 @@ impl FileWatch {
         }
     }
 
-    /// Starts watching the files that a reloaded configuration names. If they include a certificate
-    /// file that was not watched before, `changed` reports that file as changed. Call this after a
-    /// successful reload, which has called `start` before reading the files.
+    /// Updates the list of watched files, for example to add a certificate file that the new
+    /// configuration names. Call this after a successful reload.
+    ///
+    /// The files are still compared with the scan that `FileWatch::start` made at the beginning of
+    /// the reload. A newly added file is not in that scan, so `FileWatch::changed` reports it as
+    /// changed.
     pub fn follow(&mut self, args: &AgentArgs, config: &RuntimeConfig) {
         self.files = ConfigFiles::new(args, config);
     }
 
-    /// Waits for a change, and returns one of the changed files. The same change is reported again
-    /// until a reload replaces this value by calling `start`.
+    /// Waits until a watched file differs from how it was when this `FileWatch` was created, and
+    /// returns the file's path. Further calls report the same change again, so each reload must
+    /// create a new `FileWatch` with `FileWatch::start`.
     pub async fn changed(&mut self) -> PathBuf {
         loop {
             sleep(SCAN_INTERVAL).await;

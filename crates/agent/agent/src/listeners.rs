@@ -223,8 +223,12 @@ impl Listeners {
         }
     }
 
-    /// Reads the HTTPS certificate again for a reload. Returns `None` if HTTPS is off. `replace`
-    /// reads the gRPC certificate, because a mistake there must not fail the reload.
+    /// Reads the HTTPS certificate from disk again, as an early step of a configuration reload. The
+    /// listeners start to use the result only when it is passed to `Listeners::replace`. Returns
+    /// `None` if HTTPS is off.
+    ///
+    /// The gRPC certificate is not read here, because an error from this function aborts the whole
+    /// reload. `Listeners::replace` reads that certificate, and only logs an error.
     ///
     /// # Errors
     /// If the files are unusable. The listeners then keep the old certificate.

@@ -245,8 +245,9 @@ struct SidecarMemory {
     /// The bytes reserved for the proxy's current routes and listeners. An update that contains
     /// only intentions leaves these in place, so their memory must stay reserved.
     route_bytes: usize,
-    /// The memory that the proxy's newest complete configuration needs. It is set when a
-    /// configuration exceeds the mesh's memory budget, and is cleared once that memory is reserved.
+    /// `Some` while the proxy is waiting for memory, because a configuration exceeded the mesh's
+    /// memory budget and was only partly applied. The value is the number of bytes that the proxy's
+    /// latest full configuration needs. `recovers_now` clears it after reserving that many bytes.
     wanted_bytes: Option<usize>,
 }
 
@@ -263,8 +264,10 @@ impl SidecarMemory {
             let route_bytes = route_regex_bytes(plan) + thread_bytes;
             let plan_bytes = route_bytes + intention_bytes;
             result = self.reservation.resize(plan_bytes);
-            // A proxy that has missed a configuration must subscribe anew even if this one fits.
-            // `wanted_bytes` therefore stays set, with the newest size.
+            // `wanted_bytes` is already set if an earlier configuration exceeded the memory budget,
+            // so that the proxy received only part of it. The proxy must then subscribe again to
+            // get what it missed, even if `plan` is within the budget. `wanted_bytes` triggers that
+            // new subscription, so keep it set, and only update its size.
             let awaits_recovery = self.wanted_bytes.is_some();
             if result.is_err() || awaits_recovery {
                 self.wanted_bytes = Some(plan_bytes);
@@ -279,8 +282,10 @@ impl SidecarMemory {
             // configuration.
             plan.version = 0;
         }
-        // Intentions protect the service, so they may exceed the budget by a quarter. Beyond that,
-        // the plan is changed to deny, which is not reported as an error here.
+        // Reserve the memory for the intentions. They decide who may call the service, so they are
+        // allowed to exceed the mesh's memory budget by a quarter. If even that is not enough,
+        // change `plan` so that the proxy denies all callers. That fallback does not affect this
+        // function's result.
         let intentions_fit = self
             .reservation
             .overdraw(self.route_bytes + intention_bytes);

@@ -35,7 +35,9 @@ pub fn preflight(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     warnings.extend(bootstrap_entries::warnings(config));
     tribune_log::check_syslog_facility(&config.log)?;
     check_gossip_names(config)?;
-    // After a takeover from Consul, the default gossip label is always empty, so it cannot change.
+    // Check that the default gossip label has not changed since the last start, which would cut
+    // this agent off from the others. An agent that has replaced a Consul agent needs no check,
+    // because its default label is always empty.
     if !tribune_takeover::has_taken_over(config) {
         pool_marks::check_label(config)?;
     }
@@ -105,7 +107,8 @@ fn check_balancer_ports(config: &RuntimeConfig) -> Result<(), Failure> {
     let mut taken: Vec<_> = agent_addresses.map(PortClaim::of_agent).collect();
 
     let mut balancers = config.balancers();
-    // An optional balancer does not stop the agent if its port is taken.
+    // A load balancer with `is_optional` is simply not started if its port is already in use, and
+    // the agent runs without it. So leave those balancers out of the check for port collisions.
     balancers.retain(|balancer_config| !balancer_config.balancer().is_optional);
     for address in balancers.iter().flat_map(BalancerConfig::addresses) {
         let has_both_families = load_balancers::ports::serves_both_families(address, config);

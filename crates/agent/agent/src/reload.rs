@@ -79,8 +79,10 @@ impl Reloader {
     async fn apply(&mut self) -> Result<(), Failure> {
         let args = self.args.clone();
         let running = self.loaded.clone();
-        // Restart the watch before reading, so that a change during the reload is noticed, and a
-        // failed reload is not repeated for the same change.
+        // Record the current state of the configuration files. From here on, only changes against
+        // this state trigger an automatic reload. Doing this before the files are read means that
+        // an edit during this reload is not missed. It also means that, if this reload fails, the
+        // same edit does not trigger it again and again.
         self.files = FileWatch::start(&self.args, &self.loaded.config).await;
         let read_files = move || tribune_config::reload(&args, &Machine, &running);
         let Reloaded {

@@ -168,9 +168,10 @@ async fn serve(
     let node_id = data.identity.node_id.to_string();
     let long_work = LongWork(threads.long_work.handle().clone());
 
-    // `keep_label` refuses to start if a changed setting has altered the default of `gossip_label`,
-    // which would cut this agent off from the others. An agent that has replaced a Consul agent
-    // needs no check, because for it the default is always empty.
+    // Changing `serve_consul_agents` also changes the default of `gossip_label`, and agents with
+    // different labels cannot talk to each other. `keep_label` returns an error if this agent would
+    // be cut off in that way. An agent that has replaced a Consul agent needs no check, because its
+    // default label is always empty.
     if !tribune_takeover::has_taken_over(&config) {
         tribune_membership::pool_marks::keep_label(&config)?;
     }
@@ -466,8 +467,8 @@ impl Agent {
             .prepare(Owner::Agent(&config), ENDING_TIME_MAX)
             .await?;
         load_balancers.replace(prepared)?;
-        // Open gRPC last, so that its default port cannot take a port configured for something
-        // else.
+        // Open the gRPC ports last. If the operator has given gRPC's default port number to another
+        // listener, that listener must get the port.
         listeners.open_grpc(&handle, &mut self.tasks).await;
         Ok(Reloader {
             args,

@@ -67,7 +67,10 @@ async fn sample_cluster(server: &Server, registry: &Registry, data_dir: Option<P
             has_leader: status.leader.is_some(),
             disk_used_percent: disk.map(|disk| rounded(disk.used_percent)),
         });
-        // Before a leader is known, the server may still be catching up, so no baseline is taken.
+        // Remember the current term and log position, so that the next sample can count the
+        // elections and writes since now. After a start, do this for the first time only once a
+        // leader is known. Until then, the server may still be replaying old log entries, which
+        // must not count as new writes.
         if has_baseline || status.leader.is_some() {
             previous_term = status.term;
             previous_applied = status.applied;

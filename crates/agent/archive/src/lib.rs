@@ -90,7 +90,8 @@ pub fn read(
             read_rows(state, &mut contents, visit)
         }
     })?;
-    // Tribune's format has a version number that Consul does not use.
+    // The version number in `meta.json` says whether the archive is in Tribune's format or in
+    // Consul's. Check that it agrees with the format of the rows that were just read.
     let has_tribune_version = meta.version == VERSION;
     let has_tribune_rows = !contents.report.is_from_consul;
     if has_tribune_version != has_tribune_rows {

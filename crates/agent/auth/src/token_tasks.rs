@@ -48,8 +48,9 @@ pub async fn run(
         let config = configs.borrow().clone();
         allow_bootstrap(&config, &*cluster).await;
 
-        // The report to the leader says when this agent began to count the uses of permissions.
-        // Update that time whenever the counts have been reset.
+        // This loop regularly tells the leader which ACL permissions were used on this agent, and
+        // since when the agent has been counting. If the counters have been reset, move that start
+        // time to now.
         let (resets, used_permission_count) = access.resolver.usage.version();
         if resets != known_resets {
             known_resets = resets;
@@ -121,8 +122,9 @@ pub async fn allow_bootstrap(config: &RuntimeConfig, cluster: &dyn Cluster) {
     };
 
     let command = Command::Acl(AclCommand::AllowBootstrap(Index(index)));
-    // Another ACL bootstrap is allowed only if the number in the file equals the cluster's
-    // bootstrap reset index. `Flag(true)` means that it did.
+    // `index` is the number that the operator wrote into the file `acl-bootstrap-reset`. The
+    // cluster allows another ACL bootstrap only if this number equals its bootstrap reset index.
+    // The outcome is `Flag(true)` if the two were equal.
     match cluster.propose(command, Write::of_server()).await {
         Ok(Outcome::Flag(true)) => {
             tracing::warn!("anybody can now create a management token: run `tribune acl bootstrap`")

@@ -61,14 +61,17 @@ pub(crate) async fn keep(
         Some(primary) => primary.copied_token_ids(tables),
         None => BTreeSet::new(),
     };
-    // `copied` holds accessor ids. The other fields hold fingerprints of secrets.
+    // `usage` collects facts that decide which ACL tokens the restore keeps. `of_caller` is a hash
+    // of the secret of the token that requested the restore. `copied` holds the accessor ids of the
+    // tokens that this datacenter replicates from the primary.
     let mut usage = TokenUse {
         of_caller: fingerprint(caller.expose()),
         copied: copied_ids(&current),
         ..TokenUse::default()
     };
 
-    // These tokens survive the restore only if an agent reports that it uses them.
+    // Find the current ACL tokens that the restore would remove or weaken, unless an agent reports
+    // that it uses them. If there are any, ask the agents which tokens they use.
     let tokens_at_risk = at_risk(&current, restored, &usage);
     let mut unreported = Unreported::Agents(Vec::new());
     if !tokens_at_risk.is_empty() {
@@ -107,14 +110,17 @@ pub(crate) async fn keep(
     Ok(Some(changes))
 }
 
-/// True if the restore may lock out an agent that has not said which tokens it uses. That can
-/// happen if the restore removes a token, or reduces its permissions, only because no agent is
-/// known to use it.
+/// Returns true if the restore could lock out an agent that has not reported which ACL tokens it
+/// uses.
 ///
-/// Tokens that are replicated from the primary datacenter do not count, because replication brings
-/// them back.
+/// The restore keeps some tokens only if an agent is known to use them, and otherwise removes them
+/// or reduces their permissions. If that happens to any token, it may be one that a silent agent
+/// depends on. Tokens that are replicated from the primary datacenter do not count, because
+/// replication brings them back.
 fn endangers_tokens(current: &AclTables, restored: &AclTables, usage: &TokenUse) -> bool {
-    // `at_risk` omits the tokens that agents have reported, but not those in `usage.copied`.
+    // `at_risk` returns the ACL tokens that the restore would remove or weaken. Take out the tokens
+    // that are replicated from the primary datacenter (`usage.copied`), because replication brings
+    // them back.
     let mut tokens_still_at_risk = at_risk(current, restored, usage);
     let copied = usage
         .copied
@@ -126,8 +132,9 @@ fn endangers_tokens(current: &AclTables, restored: &AclTables, usage: &TokenUse)
     !tokens_still_at_risk.is_empty()
 }
 
-/// Logs the token problems of a restore. A client that did not ask for the restore's result can
-/// learn of them only from the log.
+/// Logs warnings about ACL tokens after a restore: which agents did not report the tokens that they
+/// use, and which tokens have lost their auth method. The same facts are in the restore's result,
+/// but not every HTTP client asks for that result.
 pub(crate) fn log_warnings(changes: &TokenChanges) {
     const NAMED_MAX: usize = 20;
     if !changes.unreported_agents.is_empty() {
@@ -173,8 +180,8 @@ async fn read_tables(cluster: &dyn Cluster, caller: &Caller) -> Result<AclTables
 /// The agents that were asked which ACL tokens they use, but have not answered.
 enum Unreported {
     Agents(Vec<UnreportedAgent>),
-    /// It is unknown which agents have said which tokens they use, because the servers run an older
-    /// version of Tribune that does not track this.
+    /// The list of agents that have not answered is unavailable. The servers run an older version
+    /// of Tribune, which does not keep track of the agents' answers.
     Unknown,
 }
 

@@ -159,9 +159,10 @@ impl CheckedArchive {
     /// restore are above that value.
     ///
     /// # Errors
-    /// If the index would have to rise, and the backup comes from a datacenter that replicates rows
-    /// with others. Those datacenters compare indexes to find out which writes the restore has
-    /// undone. With a raised index, writes made after the backup would appear to be included in it.
+    /// If the index would have to rise, but the backup comes from a datacenter that takes part in
+    /// replication between datacenters. After a restore, the other datacenters use the backup's
+    /// index to work out which writes were lost. If the index were raised, they would wrongly
+    /// conclude that the backup includes writes that were made after it.
     pub fn continue_above(&mut self, lowest: Index) -> Result<(), RestoreError> {
         let RestoreScope::All(index) = &mut self.scope else {
             return Ok(());
@@ -275,8 +276,10 @@ impl CheckedArchive {
     }
 }
 
-/// Joins the temporary files of rows into one reader, in the order of their keys. Each key is a
-/// `Row::rank`, so every row comes after the rows that it refers to.
+/// Joins the temporary files that hold a backup's rows into one reader.
+///
+/// `files_by_rank` has one file for each value of `Row::rank`. The files are read in ascending
+/// order of rank, which ensures that every row comes after the rows that it refers to.
 fn concatenate(
     files_by_rank: SortedMap<usize, BufWriter<SpooledTempFile>>,
     directory: &Path,
@@ -445,7 +448,9 @@ async fn write(
     loop {
         // Each arm either returns, or yields the reason for another attempt.
         let retry_reason = match cluster.propose(command.clone(), options.clone()).await {
-            // A server may be too old for this command. Retry for a while, and then give up.
+            // The cluster refuses the command until all servers have announced that they support
+            // its data format. That announcement can lag a little behind an upgrade, so keep
+            // retrying for `LEVEL_TIME_MAX`.
             Ok(Outcome::Refused(refusal @ Refusal::Level { .. }))
                 if began.elapsed() < LEVEL_TIME_MAX =>
             {

@@ -84,9 +84,13 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
         }
         let stored = server.view().backup_schedule();
         let interval_ms = whole_ms(config.interval);
-        // The backup schedule is stored in the replicated state, and only an explicit interval of
-        // "0s" deletes it. Without a `backup` block, the interval has its default of one hour,
-        // so the leader keeps the schedule and warns that the backup is late.
+        // The cluster stores a backup schedule, from which the leader can tell that a backup is
+        // overdue. Delete that schedule only if the operator has explicitly set the interval to
+        // "0s".
+        //
+        // If this server merely lacks a `backup` block, it makes no backups, but the interval has
+        // its default of one hour. The stored schedule then stays, and the leader warns when it
+        // becomes overdue.
         let must_delete_schedule = interval_ms == 0 && is_leader_with_schedule(server);
         if !needs_timer(config, must_delete_schedule) {
             await_change(configs, config, &mut leader_changes).await;
@@ -98,12 +102,13 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
             .is_none_or(|schedule| schedule.is_due(wall_ms(), interval_ms));
         // The schedule that the cluster should store from now on. `None` deletes it.
         let updated = if !server.status().is_leader {
-            // Only the leader changes the schedule.
+            // This server is not the leader, so it leaves the stored backup schedule as it is.
             stored.clone()
         } else if interval_ms == 0 {
             None
         } else if Instant::now() < not_before {
-            // The pause after this server's last attempt is not over yet.
+            // This server has recently attempted a backup, and it is too early for the next one.
+            // Leave the stored backup schedule as it is.
             stored.clone()
         } else if is_due {
             let began = Instant::now();
@@ -187,8 +192,12 @@ fn is_leader_with_schedule(server: &Server) -> bool {
     server.status().is_leader && server.view().backup_schedule().is_some()
 }
 
-/// Returns true if a task has periodic work to do. Even with backups disabled, the leader may have
-/// to handle the schedule of an earlier configuration, by deleting it or warning that it is late.
+/// Returns true if a background loop for backups must keep waking up on a timer. If this is false,
+/// the loop can sleep until the configuration or the leader changes.
+///
+/// A timer is needed while backups are enabled. It is also needed if `must_handle_schedule` is
+/// true. That means that the cluster still stores a backup schedule, and this server, as the
+/// leader, must delete it or warn when a backup is overdue.
 fn needs_timer(config: &BackupConfig, must_handle_schedule: bool) -> bool {
     is_on(config) || must_handle_schedule
 }
@@ -224,7 +233,9 @@ async fn attempt(
 ) -> Schedule {
     let config = &runtime_config.backup;
     let interval_ms = whole_ms(config.interval);
-    // The stored schedule takes this time after a success, or after the very first attempt.
+    // The time at which this backup attempt starts. It is stored in the backup schedule if the
+    // attempt succeeds, or if there was no earlier attempt. Otherwise the schedule keeps its old
+    // time.
     let since_ms = wall_ms();
     let fresh = Schedule {
         interval_ms,

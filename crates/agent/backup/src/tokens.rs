@@ -19,9 +19,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// If the servers keep refusing the agent's list of the tokens that it uses, the agent slows its
 /// retries from `CHECK_INTERVAL` to this interval.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// If the agent cannot tell the leader which tokens it uses, it retries every `CHECK_INTERVAL` for
-/// this long, and then less often. The cluster may recover from an outage at any moment, and the
-/// leader should then get the list quickly.
+/// The agent tells the leader which ACL tokens it uses, so that a restore does not remove them. If
+/// sending that list fails, the agent retries every `CHECK_INTERVAL`, so that the leader gets the
+/// list soon after an outage ends. Once the failures have lasted this long, the agent retries less
+/// often.
 const RECOVERY_TIME: Duration = Duration::from_secs(3600);
 
 /// Keeps the leader informed of the ACL tokens that this agent uses, so that a restore does not

@@ -188,8 +188,9 @@ impl AutoEncrypt {
         let received_pem = self.agent.request_certificate(&request).await? + &key;
         let damaged = || NoCertificate::Other("a server sent a damaged certificate".to_owned());
         let (_, info) = parse(received_pem.as_bytes()).ok_or_else(damaged)?;
-        // The new certificate may not be valid yet by this machine's clock. In that case, `choose`
-        // falls back to a certificate that also arrived too early but has since become valid.
+        // If this machine's clock is behind, a freshly signed certificate is not valid yet. `early`
+        // stores such a certificate from an earlier request. If the new certificate is not valid
+        // yet but the stored one has become valid, `choose` returns the stored one.
         let pem = early
             .choose(
                 received_pem,

@@ -146,8 +146,8 @@ impl AgentTls {
             verifies_incoming: rpc.files.verify_incoming,
             verifies_outgoing: rpc.verify_outgoing,
             verifies_server_name: rpc.verify_server_hostname,
-            // Both sides take part in `auto_encrypt`: the client that asks, and the server that
-            // signs.
+            // This flag is set in two cases: on a client agent that requests its certificate
+            // through `auto_encrypt`, and on a server that signs those certificates.
             has_auto_encrypt: uses_auto_encrypt || signs_certificates,
         })?)
     }
@@ -173,8 +173,10 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
     }
 
     if !rpc.is_required(is_server) {
-        // TLS between agents is optional here, and the certificates may be meant for HTTPS alone.
-        // Files that do not load are ignored, and a failed handshake between servers is a warning.
+        // This configuration does not require TLS between agents, and its certificates may be meant
+        // only for HTTPS. So it is no error if they cannot be loaded for the server port. If they
+        // can be loaded on a server, `trial` simulates a TLS handshake between two servers with
+        // these settings. A failure of that handshake is only a warning.
         let fault = match tls.load_port_tls(config) {
             Ok(port) if is_server => trial(&port, is_server),
             _ => None,
@@ -188,7 +190,9 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
     }
 
     let is_only_server = config.role.bootstrap || config.role.bootstrap_expect == 1;
-    // A single entry of `retry_join` may be this server's own address, so only two prove a peer.
+    // A server that bootstraps a cluster by itself may still have peers, which `retry_join` would
+    // list. One entry there could be the server's own address, so it takes at least two entries to
+    // be sure that there is another agent.
     let has_peers = !is_only_server || config.join.agents.len() > 1;
     let port = tls.load_port_tls(config)?;
     // `trial` simulates a handshake with an agent that has the same settings.

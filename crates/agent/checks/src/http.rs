@@ -192,7 +192,9 @@ async fn exchange(
     limits: BodyLimits,
 ) -> Result<Answer, RequestError> {
     let is_h2 = false;
-    // The webhooks of watches share this code, but use a client that supports proxies.
+    // This function also sends the HTTP requests of watches that have an HTTP handler (webhooks).
+    // Those requests go through a different HTTP client, `outside`, which can use an HTTP proxy.
+    // That client needs the full URL in the request, and not only the path.
     if prober.is_for_webhooks {
         *request.uri_mut() =
             format!("{}://{}{}", target.scheme(), target.authority, target.path).parse()?;

@@ -120,7 +120,9 @@ impl SocketProber {
                 )
             }
             ProbeSpec::Udp(address) => {
-                // The name lookup must fail before the whole probe times out, which would pass.
+                // Give the DNS lookup only half of the check's timeout. A UDP check passes when it
+                // times out, so a hanging lookup must fail earlier, or the check would wrongly
+                // pass.
                 let lookup_time_max = request.timeout / 2;
                 // A UDP service need not reply, so a timeout counts as a success.
                 let on_timeout = udp::success(address);
@@ -147,7 +149,8 @@ impl SocketProber {
                     Box::pin(h2::ping(probe, self)),
                 )
             }
-            // A script has no address, and so no password to hide.
+            // The first value is the check's address. It is only used below, to remove any password
+            // in the address from the check's output. A script has no address.
             ProbeSpec::Script(args) => ("", timed_out(), Box::pin(script::probe(args, bytes_max))),
             ProbeSpec::Docker(probe) => {
                 let probing = docker::probe(probe, self, bytes_max);

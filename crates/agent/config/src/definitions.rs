@@ -37,9 +37,11 @@ pub fn check(path: &str, value: &Value, complaints: &mut ErrorCollector) -> Json
 
 // The names of the API's types in a `Schema`.
 const SERVICE: &str = "ServiceDefinition";
-/// The name of the API type for a check that is defined by itself.
+/// The name under which `Schema` lists the fields of a standalone check, one that is not nested in
+/// a service definition.
 const CHECK: &str = "CheckRegistration";
-/// The name of the API type for a check inside the definition of a service.
+/// The name under which `Schema` lists the fields of a check that is nested in a service
+/// definition.
 const CHECK_OF_SERVICE: &str = "CheckDefinition";
 
 /// The API's field for a service's check. It holds only one check, but a configuration file may

@@ -121,7 +121,9 @@ fn apply_table_flag(parsed: &mut AgentArgs, flag: String, value: String) -> Resu
     };
     let key = row.key;
     let origin = format!("-{flag}");
-    // A secret or a list of networks in a security setting decides who gets in.
+    // Some flags restrict access to the agent or the cluster, through a secret or a list of allowed
+    // networks. An empty value would let everybody in, so it is rejected below. `Guard::Obeyed`
+    // marks the security settings that the agent implements.
     let restricts_access =
         row.guard == Guard::Obeyed && matches!(row.kind, KeyType::Secret | KeyType::Cidrs);
     // `Ok(None)` means that the value is empty.

@@ -163,7 +163,8 @@ pub fn reload(
         running: Some(&running.config.network),
     };
     let mut loaded = load_for(args, host)?;
-    // Put back the running values of the settings that need a restart, and build again with them.
+    // Some settings cannot change without a restart. Reset those to the values that the agent is
+    // currently running with, and then rebuild `loaded.config` from the resulting settings.
     let need_restart = loaded.settings.keep_what_needs_a_restart(&running.settings);
     let mut findings = Findings::default();
     loaded.config = build::build(&loaded.settings, host, &mut findings);

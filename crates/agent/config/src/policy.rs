@@ -95,7 +95,9 @@ fn add_named_rules<'a>(
     for block in members(blocks)? {
         let name = block.key.as_str();
         for body in items(&block.value) {
-            // The read access is a placeholder, which `rules_of` replaces by that of the block.
+            // `base_rule` only carries the resource, the name and the prefix flag. Its access
+            // level, `read`, is a dummy value. `rules_of` takes the real access level from the
+            // policy text in `body`.
             let base_rule = Rule {
                 is_prefix: key.ends_with(PREFIX_SUFFIX),
                 ..resource.read(name).rule()

@@ -257,12 +257,15 @@ impl Sources<'_> {
     /// conflicting settings are dropped. Its `data_dir` is dropped only if the data directory
     /// chosen by `setup` already exists.
     fn prefer_setup_over_sample(&mut self, file: &Path, file_settings: &mut Settings) {
-        // The sample is recognised by its name, and by two values that it sets.
+        // Tribune's package installs a sample configuration file, `tribune.hcl`. Recognise that
+        // file by its name, and by two of the values that it sets.
         let is_sample = file.ends_with("tribune.hcl")
             && file_settings.get::<i64>("bootstrap_expect") == 1
             && file_settings.get::<String>("bind_addr") == "127.0.0.1";
         let setup_data_dir = file.with_file_name("data");
-        // The files of `setup` are recognised by their relative paths and their `data_dir`.
+        // Check whether the configuration files that `tribune setup` generates have already been
+        // read. Those files turn on `paths_relative_to_file`, and set `data_dir` to the `data`
+        // directory next to them.
         let is_read_after_setup = self.settings.get("paths_relative_to_file")
             && self.settings.get::<Option<PathBuf>>("data_dir").as_ref() == Some(&setup_data_dir);
         if !is_sample || !is_read_after_setup {

@@ -97,7 +97,8 @@ impl Context {
         rows: &Rows<T>,
         encode: fn(&T) -> Result<Bytes, CodecError>,
     ) -> Result<Reply, RpcError> {
-        // `share` makes an owned handle to the rows, and `shared` borrows the answer behind them.
+        // The encoding closure must own its data, so give it a second handle to the query result.
+        // `share` does not copy the rows.
         let shared_rows = rows.share();
         let work: Encode = Box::new(move || Ok(encode(&shared_rows)?));
         let fields = self

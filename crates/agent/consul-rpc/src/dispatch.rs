@@ -95,7 +95,8 @@ impl Request {
         } = self;
 
         let mut context = context(home, peer.clone(), method.name, options).await?;
-        // Arguments above this size count as expensive, both for memory and for decoding.
+        // Decoding large arguments costs time and memory. So if the arguments are large, first
+        // check that the caller's ACL token is valid.
         let has_large_arguments = arguments.len() > BODY_BYTES_FREE;
         if has_large_arguments {
             Box::pin(check_token(&context)).await?;
@@ -188,8 +189,9 @@ async fn decode_and_run(
     } else {
         (&context.home.budgets.bodies, BODY_BYTES_FREE)
     };
-    // The encoded arguments are already in a budget, but their decoded lists and maps take further
-    // memory. If that is much, reserve it until the reply is ready.
+    // The raw bytes of the call's arguments have already been charged to a memory budget. The lists
+    // and maps decoded from them take another `items_bytes`. If that exceeds `bytes_free`, charge
+    // it to the budget too, until the reply is ready.
     let _reservation = if items_bytes > bytes_free {
         Some(count_arguments(budget, context.peer.address, items_bytes)?)
     } else {
@@ -230,8 +232,10 @@ async fn run_blocking(
     tokio::select! {
         biased;
         result = run(method, context, arguments) => match result {
-            // This cluster is superseded if Consul's servers may have taken over from it during a
-            // migration. Do not return the error then, but fall through to the stale read below.
+            // There is no leader, and Consul's servers may have taken over from this cluster during
+            // a migration. Do not return the error, because after a long wait the Consul agent
+            // would pass it on to its application. Continue below, where the call is answered from
+            // this server's possibly stale data.
             Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
             result => return result,
         },
@@ -239,12 +243,13 @@ async fn run_blocking(
         true = async { serving.wait_for(|is_serving| !is_serving).await.is_ok() } => {}
     }
 
-    // This server has stopped serving Consul's agents while the call was waiting. Answer with an
-    // immediate stale read rather than a "no leader" error. After a long wait, a Consul agent would
-    // not retry, and would pass the error on to the application.
+    // While this blocking call was waiting, this server stopped serving Consul's agents. The agent
+    // should move to another server, which a "no leader" error normally makes it do. But a Consul
+    // agent does not retry a call that has already taken a long time, and would pass the error on
+    // to its application. So answer this call at once, with a stale read.
     //
-    // The agent's next call is refused at once, and the agent does retry that one on another
-    // server.
+    // When the agent sends its next call, that call gets the error without a long wait, and the
+    // agent retries it on another server.
     context.options.max_query_time = SHORTEST_WAIT;
     context.options.allow_stale = true;
     context.options.require_consistent = false;

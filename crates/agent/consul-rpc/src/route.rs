@@ -71,7 +71,9 @@ impl<'a> RouteRequest<'a> {
             query,
             body,
         };
-        // `send` always calls this server's own API, which forwards a request that has `dc`.
+        // The request is always handed to this server's own HTTP API. If the RPC call is meant for
+        // another datacenter, add the `dc` parameter, so that the HTTP API forwards the request
+        // there.
         if context.api.membership.is_remote {
             request.param("dc", &context.options.datacenter)
         } else {

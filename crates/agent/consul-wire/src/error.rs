@@ -28,9 +28,10 @@ pub enum RpcError {
     Standby,
     #[error("leadership lost while committing log: the write may still have been applied")]
     LeadershipLost,
-    /// The RPC method was handled internally by an HTTP handler, which reported that there is no
-    /// leader. The handler may have written something before the leader was lost, so the agent must
-    /// not retry the call.
+    /// The server implements some RPC methods by calling its own HTTP API, and that API has
+    /// reported that there is no leader. It may have written something before the leader was lost.
+    /// So this text differs from that of `NoLeader`, to keep the calling Consul agent from
+    /// retrying.
     #[error("the cluster has no leader: the write may still have been applied")]
     Unconfirmed,
     #[error("the server is stopping: the write may still have been applied")]

@@ -87,10 +87,13 @@ pub fn reply(permissions: &Permissions, ttl: Duration) -> Result<Reply, RpcError
     })
 }
 
-/// Translates a token's rules to the legacy format, which has only prefix rules.
+/// Translates a token's ACL rules to Consul's legacy format, which has only prefix rules.
 ///
-/// An exact rule for `web` must become a prefix rule, and `by_all_rules` gives its access. Extra
-/// rules must then undo it for longer names such as `weba`, and `by_prefixes` gives their access.
+/// A rule for exactly the name `web` has to become a rule for the prefix `web`. Its access level is
+/// computed from all of the token's rules (`by_all_rules`). But that prefix also matches longer
+/// names, which the original rule did not. So further rules are added for the prefixes `weba`,
+/// `webb` and so on. Their access level is computed from the token's prefix rules alone
+/// (`by_prefixes`).
 struct Verdicts<'a> {
     policies: &'a [NamedRules],
     by_all_rules: Authorizer,
@@ -138,8 +141,10 @@ impl<'a> Verdicts<'a> {
 
         let mut rules = Vec::with_capacity(prefixes.len());
         for prefix in prefixes {
-            // A rule for a single name counts only for exactly that name. The prefixes that are one
-            // byte longer restore the access that the prefix rules alone give.
+            // Choose the rules that decide the access level of this prefix. If the token has a rule
+            // for exactly this name, such as `web`, use all of its rules. For any other prefix,
+            // such as `weba`, use only its prefix rules, so that the rule for `web` does not affect
+            // longer names.
             let authorizer = if exact_names.contains(prefix.as_slice()) {
                 &self.by_all_rules
             } else {

@@ -52,13 +52,19 @@ impl<'a> Host<'a> {
         }
     }
 
-    /// Returns the first of these that has the family that the question asks for:
+    /// Returns the address with which to answer a question of type `qtype`.
+    ///
+    /// An A question needs an IPv4 address, and an AAAA question an IPv6 address. The first
+    /// suitable one of these is returned:
     /// 1. the instance's own address,
     /// 2. a tagged address of the instance,
     /// 3. if the instance has no address, the node's address, and then its tagged addresses.
     ///
-    /// A host name, or the address for a type other than A and AAAA, is returned as it is. If
-    /// `is_wan` returns true, the `wan_` tags, which are for other datacenters, are preferred.
+    /// If `is_wan` returns true, the tagged addresses named `wan_*`, which are for other
+    /// datacenters, are preferred.
+    ///
+    /// For any other `qtype`, or if the registered address is a host name, the registered address
+    /// is returned unchanged.
     pub fn data(self, qtype: u16, is_wan: impl FnOnce() -> bool) -> Option<Data> {
         let own_address = self
             .service
@@ -83,8 +89,9 @@ impl<'a> Host<'a> {
         let tags: &[&str] = if !is_wan() {
             &[lan_tag]
         } else if has_right_family {
-            // Rows from another datacenter are translated when they are fetched, so `main_ip` may
-            // already be a WAN address. A `lan_` tag must not replace it.
+            // The answer should use a WAN address. `main_ip` may already be one, because WAN
+            // addresses are substituted when an instance is fetched from another datacenter. So do
+            // not fall back to the tagged LAN address, which would override `main_ip`.
             &[wan_tag]
         } else {
             &[wan_tag, lan_tag]

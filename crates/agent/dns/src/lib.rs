@@ -108,7 +108,7 @@ fn respond(
     let request = match request::parse(packet) {
         Ok(request) => request,
         Err(Some(refusal)) => return (None, Response::Answer(refusal)),
-        // The packet does not deserve even a refusal.
+        // The packet is shorter than a DNS header, or is itself a response, so send no reply.
         Err(None) => return (None, Response::Silence),
     };
     let qtype = request.qtype;

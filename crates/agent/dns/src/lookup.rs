@@ -52,8 +52,10 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Look
     if is_zone_transfer {
         return LookupResult::Reply(Reply::empty(Code::NotImp));
     }
-    // A lookup in another datacenter does not use the agent's own data, which may be outdated. SOA
-    // and NS questions are always answered from this datacenter, whatever their name.
+    // If the agent's catalog data may be outdated, fail the question. A question about another
+    // datacenter is exempt, because it is answered with data fetched from that datacenter. SOA and
+    // NS questions are never exempt: they are answered from the local catalog even if the DNS name
+    // names another datacenter.
     let is_remote = matches!(local.lookup, Lookup::Elsewhere(..))
         && ![TYPE_SOA, TYPE_NS].contains(&request.qtype);
     if !is_remote && let Some(outdated) = source.outdated {

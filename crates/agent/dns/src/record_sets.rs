@@ -121,7 +121,9 @@ impl RecordSets {
         let mut hosts: Vec<Vec<Vec<u8>>> = Vec::new();
         let mut host_positions = BTreeMap::new();
         for (record, additional) in &reply.answers {
-            // Only SRV records have additional records here, so all others share one empty entry.
+            // `hosts` stores the additional records once for each distinct SRV target, and
+            // `host_positions` maps a target to its index in `hosts`. Answers of other types have
+            // no additional records. They all use the key `None`, which leads to an empty list.
             let target = match &record.data {
                 Data::Srv { target, .. } => Some(target),
                 _ => None,

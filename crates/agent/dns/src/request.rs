@@ -91,8 +91,10 @@ pub fn parse(bytes: &[u8]) -> Result<Request, Option<Vec<u8>>> {
     read_request(id, flags, bytes).ok_or_else(|| refusal(id, flags, Code::FormErr))
 }
 
-/// Encodes a response that has the error `code`, and consists of only a header. The result is
-/// always `Some`, because an error of `None` in `parse` means no response.
+/// Encodes a response that has the error `code`, and consists of only a header.
+///
+/// The result is always `Some`. It is an `Option` only to match the error type of `parse`, where
+/// `None` means that no response should be sent.
 fn refusal(id: u16, flags: u16, code: Code) -> Option<Vec<u8>> {
     let copied_flags = flags & (OPCODE_MASK | FLAG_RECURSION_DESIRED);
     let response_flags = FLAG_RESPONSE | copied_flags | code as u16;

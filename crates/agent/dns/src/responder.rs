@@ -103,8 +103,10 @@ impl Responder {
         let age = Duration::from_millis(contact.last_contact_ms);
         let allows_age = config.dns.allow_stale && age <= config.dns.stale_max;
         let is_too_old = is_stale && !allows_age;
-        // Outdated data must not be used. A cluster is superseded if Consul's servers may be in
-        // charge instead of it, during a migration.
+        // Decide whether the agent's catalog data is too unreliable for DNS answers. That is so if,
+        // during a migration, Consul's servers may have taken over from this cluster
+        // (`is_superseded`). It is also so if there is no leader, and the data is older than the
+        // DNS settings allow.
         let outdated = if self.cluster.is_superseded() {
             Some(Outdated::Superseded)
         } else {
@@ -145,8 +147,10 @@ impl Responder {
                 &self.domain_query_times
             };
             times.record_time(began.elapsed());
-            // `is_stale` is about this datacenter's leader, so names with a datacenter label that
-            // had to be resolved are not counted.
+            // Count the answer as stale if this datacenter has no leader. Skip the count if the
+            // lookup had to ask the servers about a datacenter in the DNS name, such as `dc2` in
+            // `web.service.dc2.consul`. That answer may come from another datacenter, about which
+            // `is_stale` says nothing.
             if source.is_stale && source.fetched.datacenters.is_empty() {
                 self.stale_answers.incr();
             }
@@ -170,8 +174,10 @@ impl Responder {
     }
 
     /// Fetches the data that a DNS request needs from the servers, and repeats the lookup. This can
-    /// take several rounds, because new data, such as a CNAME, may show that more is missing. The
-    /// rounds end because a failed fetch is recorded too, and is never requested again.
+    /// take several rounds, because new data, such as a CNAME, may show that more is missing.
+    ///
+    /// A failed fetch does not cause an endless loop. The failure is stored like any other result,
+    /// so the next lookup does not ask for the same data again.
     async fn ask_servers(&self, request: UnansweredRequest) -> Option<Response> {
         let UnansweredRequest {
             bytes,
@@ -197,7 +203,9 @@ impl Responder {
                 &self.local_waiters
             };
             let slot = slots.take(client, CancellationToken::new());
-            // Optional data only adds the addresses of SRV targets, so it gets a shorter wait.
+            // `is_optional` means that the answer is already usable, and the missing data would
+            // only add the addresses of SRV targets. In that case, wait less long for the servers
+            // than for data that the answer requires.
             let wait_max = if is_optional {
                 ALL_WAIT_MAX
             } else {
@@ -259,7 +267,8 @@ impl Responder {
             // The label `all` means every datacenter, unless a real one has that name.
             Err(_) if label == all_datacenters::LABEL => Some(Scope::All),
             Err(ClusterError::NoPathToDatacenter) => None,
-            // After any other error the datacenter may exist, so its name must not get NXDOMAIN.
+            // The datacenter exists, or the attempt to reach it failed in a way that leaves this
+            // open. Treat it as existing, so that a temporary failure does not produce NXDOMAIN.
             _ => Some(Scope::Remote(label.to_owned())),
         }
     }
@@ -341,7 +350,10 @@ impl Responder {
             _ => or_anonymous(&caller, ask).await,
         };
         match outcome {
-            // `ExecuteForDns` has this reply, which also shows the datacenters that did not answer.
+            // A server answers `ServerCall::ExecuteForDns` with the variant `ExecutedForWatch`,
+            // despite its name. `dependencies.targets` lists the datacenters that the prepared
+            // query tried, with no index for those that did not respond. If one did not respond and
+            // no instances were found, report a failure instead of an empty result.
             Ok(CallOutcome::ExecutedForWatch(Ok((found, dependencies)))) => {
                 let has_unanswered_target = dependencies
                     .targets

@@ -238,7 +238,9 @@ async fn serve_connection(
                 &mut shuffler,
                 record_cache,
             );
-            // Do not hold on to the captured data and configuration during the waits below.
+            // `source` refers to the catalog data and the configuration as they were for this
+            // request. Drop it before the waits below, so that it does not keep old versions of
+            // them in memory.
             drop(source);
             match response {
                 Response::Silence => break,

@@ -339,8 +339,9 @@ fn build(request: &Request, reply: &Reply, count: usize, limits: Limits) -> Vec<
     let of_answers = kept.iter().flat_map(|(_, extras)| extras);
     let mut candidates = of_answers.chain(&reply.additional).peekable();
     let mut seen: BTreeSet<&Record> = BTreeSet::new();
-    // `seen` filters out additional records that are already in the message. Add the answers to it
-    // only if there are any additional records to filter.
+    // An additional record is left out if the message already contains it, and `seen` tracks the
+    // records in the message. Inserting the answer records into `seen` is wasted work if there are
+    // no additional records, so skip it in that case.
     if candidates.peek().is_some() {
         seen.extend(kept.iter().map(|(record, _)| record));
     }

@@ -65,7 +65,8 @@ impl CallerZones {
         };
         let zone = match body.as_ref().and_then(typed.rows) {
             Some(Some((node, _services))) => node.locality.as_deref().cloned(),
-            // No node in the catalog has the DNS client's address, so the client's zone is unknown.
+            // No node in the catalog has the DNS client's address, so the client's region and
+            // availability zone are unknown.
             Some(None) => None,
             None => cached_locality,
         };
@@ -103,9 +104,10 @@ pub fn keep_nearest(
     if !source.config.dns.prefers_zone {
         return Ok(());
     }
-    // Normally `live` has only healthy instances. If it has failing ones, so many have failed that
-    // health checks are being ignored. The client's whole availability zone may be down, so keep
-    // the instances of all zones.
+    // `live` holds the instances chosen for the answer, and normally they are all healthy. It
+    // includes unhealthy ones only if so many instances are failing that the service has reached
+    // its panic threshold, and health checks are ignored. In that case, do not narrow the answer to
+    // the client's availability zone, because that whole zone may be down.
     let consumer = Consumer::Dns {
         only_passing: source.config.dns.only_passing,
     };

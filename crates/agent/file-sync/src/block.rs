@@ -86,9 +86,11 @@ impl Block {
     pub fn error_without_values(&self) -> String {
         match &self.last_error {
             UpdateError { cause, output, .. } if output.is_empty() => cause.clone(),
-            // Error details are normally kept out of the log, because they may contain KV values. A
-            // template without a KV prefix reads no values, so its details are safe to log. They
-            // are also needed there, because `tribune kv applied` does not show them.
+            // The details of an error may contain KV values, so they are normally not logged, and
+            // `tribune kv applied` shows them instead. But this `sync` block has no KV prefix, so
+            // its template reads no KV values and the details are safe to log. The log is also the
+            // only place to find them, because `tribune kv applied` does not show them for such a
+            // block.
             error if self.settings.prefix.is_none() => error.to_string(),
             UpdateError { cause, .. } => format!("{cause}; `tribune kv applied` shows the details"),
         }
@@ -197,8 +199,10 @@ impl Block {
                 };
                 (Some(keys.version.clone()), error)
             };
-            // `output` is itself a `Result`. Its error is checked last, because the template may
-            // have failed only for lack of a service that is not watched yet.
+            // Render the template. `output` is itself a `Result`, but do not return its error yet.
+            // The template may have failed only because it uses a service whose instances have not
+            // been fetched. The code below first starts to watch any such services, and renders
+            // again.
             let (output, used_services) = render_process::render(&job).await.map_err(failed)?;
 
             let followed = self.inputs.followed_services();
@@ -212,7 +216,9 @@ impl Block {
             }
             self.inputs.follow_services(&used_services);
             if let Some(error) = self.inputs.error(&used_services) {
-                // A refused read is permanent, and any other failure is temporary.
+                // The instances of a service could not be read. If the agent refused the read,
+                // retrying will not help, so report the current version of the KV keys as failed.
+                // Any other error is temporary, and is reported without a version.
                 let failed_version = error.is_refusal.then_some(keys.version);
                 return Err((failed_version, error.text.clone().into()));
             }
@@ -257,7 +263,9 @@ impl Block {
             let outcome = result.as_ref().copied().map_err(ToString::to_string);
             next_step = self.updater.next(step, outcome);
             match result {
-                // `next` has blamed this version of the keys. `fail(None, ..)` withdraws that.
+                // `self.updater.next` has just recorded the current version of the KV keys as
+                // failed. A temporary error is not the fault of those keys, so record the error
+                // again, this time without a version.
                 Err(error) if error.is_transient => self.fail(None, error),
                 Err(error) => self.last_error = error,
                 Ok(_) => self.last_error = UpdateError::default(),
@@ -319,8 +327,10 @@ impl Staged {
             return Ok(());
         }
 
-        // Until the directory is locked, another process may change the files, so compare again.
-        // The second call already holds the lock, so it does not recurse.
+        // The wanted files were compared with those on disk above, possibly without the directory's
+        // lock. Another process may have changed the files since then. So if the lock has only now
+        // been acquired, start `prepare` again. That nested call already holds the lock, so it
+        // recurses no further.
         let is_newly_locked = folder.lock()?;
         if is_newly_locked {
             return self.prepare(settings, wanted);
@@ -348,11 +358,11 @@ impl Staged {
         Ok(true)
     }
 
-    /// Removes the temporary files of an update.
+    /// Cleans up the hidden staging directory in which an update of the files was prepared.
     ///
-    /// If `owes_reload` is true, the application has not reloaded the changed files yet, and the
-    /// staging directory is left in place. If this process restarts, it finds that directory and
-    /// knows that it must still run the reload.
+    /// `owes_reload` is true if the files have changed, but the user's reload command has not
+    /// succeeded yet. The staging directory is then emptied but not removed. If this process
+    /// restarts, it finds the directory, and knows that it must still run the reload command.
     fn clean_up(&self, owes_reload: bool) {
         if owes_reload {
             self.folder.drop_copy()

@@ -78,17 +78,17 @@ impl Keys {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadError {
     pub text: String,
-    /// True if a retry is unlikely to help: the agent refused the read, lacks the route, or sent an
-    /// unusable answer. Any other error is assumed to be temporary.
+    /// True if a retry is unlikely to help: the agent refused the read, is too old to have the HTTP
+    /// endpoint, or sent an unusable answer. Any other error is assumed to be temporary.
     pub is_refusal: bool,
 }
 
 impl ReadError {
-    /// Returns the version of the KV keys to blame for this error in
-    /// [`tribune_api::push::SyncStatus::failed`].
+    /// Returns the value to report in [`tribune_api::push::SyncStatus::failed`], the field that
+    /// says which version of the KV keys could not be written to files.
     ///
-    /// A temporary error is not the fault of any version, so the result is `None`. If the agent
-    /// refused the read, no version can be synced. The default version, with index 0, says that.
+    /// For a temporary error, the result is `None`. If the agent refused the read, the result is a
+    /// version with index 0, a special value which means that every version would fail.
     pub fn version(&self) -> Option<KeysVersion> {
         self.is_refusal.then(KeysVersion::default)
     }
@@ -263,9 +263,11 @@ impl Inputs {
 struct Reader {
     fetch: Fetch,
     source: Source,
-    /// The result of the last read: either the query parameters that make the next read wait for a
-    /// change, or the error. The parameters contain the indexes of the data, so equal parameters
-    /// mean unchanged data. `None` before the first read.
+    /// The outcome of the last read, or `None` before the first read.
+    ///
+    /// After a success, this does not hold the data. It holds the URL parameters, such as
+    /// `&index=42`, that make the next read block until the data changes. They contain the data's
+    /// index, so comparing them also shows whether the data has changed.
     last: Option<Result<String, ReadError>>,
 }
 
@@ -299,7 +301,8 @@ impl Reader {
             Some(Ok(wait_params)) => wait_params.as_str(),
             Some(Err(_)) | None => "",
         };
-        // `passing` selects the healthy instances of a service. The route for keys ignores it.
+        // The same parameters are sent for a service and for a KV prefix. `passing` selects the
+        // healthy instances of a service, and the KV endpoint ignores it.
         let target = format!(
             "{path}{}?stale&passing{wait_params}",
             utf8_percent_encode(name, ESCAPED)
@@ -346,8 +349,10 @@ impl Reader {
             keys: pairs,
         } = node_keys;
 
-        // `start_index` is the index of the last restore, or 1 if there was none. The range is
-        // empty in that case, and also if the origin is unknown.
+        // Find out whether any key came from a restored backup, which is so if it was created
+        // before the cluster's last restore. `start_index` is the index of that restore. The range
+        // below is empty if the cluster was never restored (`start_index` is 1), or if the agent
+        // did not send `origin`.
         let restore_index = origin.as_ref().map_or(0, |origin| origin.start_index);
         let indexes_before_restore = 1..restore_index;
         let has_restored_key = pairs
@@ -366,7 +371,9 @@ impl Reader {
             Some("") => "&wait=1s".to_owned(),
             Some(cluster) => format!("&cluster={}", utf8_percent_encode(cluster, ESCAPED)),
         };
-        // `steps` makes the query also end when a staged rollout gives this node new values.
+        // Build the parameters for the next blocking query. New KV values can be rolled out to the
+        // nodes in several steps. The `steps` parameter makes the query return when such a step
+        // reaches this node, in addition to the ordinary changes that `index` covers.
         let wait_params = format!(
             "&index={}&steps={steps_index}{origin_params}",
             version.index

@@ -18,9 +18,9 @@ const NESTING_MAX: usize = 1000;
 /// for undefined values.
 #[derive(Clone, Copy)]
 enum Depth {
-    /// Checks each argument of a template filter or test, but does not look inside lists and maps.
-    /// For example, `[typo] | first` passes the check. The error comes later, when the template
-    /// uses the undefined result.
+    /// Each argument of the template filter or test must be defined, but the items inside a list or
+    /// map need not be. For example, `[typo] | first` is accepted even if `typo` is undefined. The
+    /// error comes later, when the template uses the undefined result.
     Arguments,
     /// The items inside list and map arguments must be defined too. This is for filters that
     /// compare the items or turn them into text, such as `tojson`.
@@ -213,8 +213,9 @@ fn checked_arguments(
                 require_items(state, value)?;
             }
         }
-        // `groupby` and `map` have a default for the items that lack the attribute. So the arms
-        // below, which all check attributes, are skipped.
+        // The template has passed a `default=` argument, as the Jinja filters `groupby` and `map`
+        // allow. Items that lack the named attribute then get that default, which is no error. So
+        // skip the arms below, which check that the attribute exists.
         _ if named.has("default") => {}
         Depth::EachItem(position) => {
             let path = paths(position)?;

@@ -106,8 +106,9 @@ impl AgentApi for RemoteAgent {
     }
 
     fn tokens(&self) -> watch::Receiver<AgentTokens> {
-        // The token for a remote agent never changes. The sender is dropped, so `changed` fails at
-        // once, which callers must take to mean "never".
+        // This load balancer reaches its agent over HTTP, with an ACL token that never changes. So
+        // return a channel whose sender is already dropped. `Receiver::changed` then returns an
+        // error at once, which callers must take to mean that the token will never change.
         let (_, receiver) = watch::channel(AgentTokens::default());
         receiver
     }

@@ -100,8 +100,9 @@ impl CertificateWork {
 
 impl Drop for CertificateWork {
     fn drop(&mut self) {
-        // This removes whichever client is in the shared slot. So the old work must be dropped
-        // before new work is started.
+        // Drop the ACME client. `self.acme` is shared with any `CertificateWork` that replaces this
+        // one. So drop the old `CertificateWork` before starting a new one, or this line would
+        // remove the new ACME client.
         self.acme.lock().take();
     }
 }

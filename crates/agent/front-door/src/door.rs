@@ -63,8 +63,8 @@ struct Port {
 /// Where a balancer runs, as far as that is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Location {
-    /// The name, region and zone of the node on which the load balancer runs. The `Instance` type
-    /// normally describes a service instance, and is reused here.
+    /// The name, region and availability zone of the node on which the load balancer runs. Despite
+    /// the name of the type, this does not describe a service instance.
     pub instance: Instance,
     pub datacenter: String,
     /// The agent's data directory. `None` for `tribune lb` and for a development agent.
@@ -98,8 +98,10 @@ impl Ready {
         let balancer = config.balancer.clone();
         let instance = location.instance.clone();
         let mut settings = Settings::clone(&config.settings);
-        // An empty name stands for the agent's own datacenter. Catalog requests then omit `dc`, so
-        // the scope keeps the name empty. Only the settings for tags get the actual name.
+        // The configured datacenter is empty if the balancer should use the agent's own. It stays
+        // empty in `CatalogScope`, so that catalog requests omit the `dc` parameter. But
+        // `settings.tags.datacenter` needs the real name, because it replaces `$DC` in the routing
+        // tags of services.
         let configured_datacenter = balancer.datacenter.clone();
         let tags_datacenter = if configured_datacenter.is_empty() {
             &location.datacenter
@@ -314,8 +316,9 @@ impl FrontDoor {
         result
     }
 
-    /// Restarts the tasks in `CertificateWork`. Besides those for certificates, it holds the task
-    /// that reports broken routes to the cluster.
+    /// Restarts the load balancer's background tasks that order and monitor TLS certificates. Also
+    /// restarts the task that reports broken routes to the cluster, because it is stored in
+    /// `CertificateWork` too.
     fn start_certificate_work(&mut self) -> Result<(), Failure> {
         drop(self.take_certificate_work());
         let settings = self.scope.borrow().settings.clone();

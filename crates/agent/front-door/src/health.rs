@@ -69,9 +69,11 @@ impl HealthInspector {
             }
         }
 
-        // A balancer outside the mesh has no identity, and needs none. `refusal` is set only while
-        // certificates are missing. `problem` also covers a failed renewal, which stops no request
-        // yet.
+        // Check the certificates with which the load balancer calls services in the mesh.
+        // `identity` holds them, and is `None` if the balancer does not use the mesh.
+        //
+        // Missing certificates count as a failure, because requests are refused. A failed renewal
+        // only counts as a delay, because the old certificate is still in use.
         let identity = self.identity.borrow().clone();
         let lacks_identity = identity
             .as_ref()

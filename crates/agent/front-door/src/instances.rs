@@ -122,9 +122,10 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
             Err(error) => {
                 let denial = Denial::of(&error);
                 follower.report(denial.map_or(Problem::Unavailable, Problem::Denied), &error);
-                // A successful answer is needed to clear the problem that was just reported. So
-                // make `runner` return the next answer even if the data has not changed. `runner`
-                // keeps its backoff, so it does not retry immediately.
+                // The read has failed, and the load balancer now shows an error until the next
+                // successful read. `runner` normally returns an answer only if the data has
+                // changed. Make it return the next answer in any case, so that the error gets
+                // cleared. This does not reset the backoff between retries.
                 runner.forget_answer();
                 if denial.is_some() {
                     let is_needed = sink.hide();
@@ -132,7 +133,8 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
                         return;
                     }
                 }
-                // Add no pause to the backoff of `runner`.
+                // After a failed read, `runner` already waits before it retries, so no further
+                // pause is needed here.
                 Duration::ZERO
             }
         };

@@ -17,8 +17,10 @@ use crate::instances::{self, InstanceSink, Source};
 /// Watches a backend that is reached through the service mesh, and passes its list of sidecars to
 /// `sink` whenever the list changes. Returns when `sink` needs no more updates.
 pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink) {
-    // The configured tags and filter select sidecar proxies, so leave them out of the query for the
-    // service itself. Otherwise they could hide the instance that a selected sidecar belongs to.
+    // Two queries run: `source` reads the service's sidecars, and `service_source` reads the
+    // service's own instances. The backend's tags and filter are meant to select sidecars, so leave
+    // them out of the second query. Otherwise its result could lack the instance that belongs to a
+    // selected sidecar.
     let service_source = Source {
         service: source.service.clone(),
         datacenter: source.datacenter.clone(),
@@ -75,9 +77,10 @@ impl Backend<'_> {
         let Some(mut endpoints) = answers.endpoints.clone() else {
             return true;
         };
-        // An empty list may just mean that the instances have not been read yet, so ignore it.
-        // `join_instances` demotes a sidecar whose instance is missing to a last resort, and
-        // demoting all sidecars alike would be pointless.
+        // `join_instances` copies the health of each service instance to its sidecar. A sidecar
+        // whose instance is not in the list is then used only if no other is available. Skip this
+        // step if the list is empty. The instances may simply not have been read yet, and every
+        // sidecar would be penalised.
         if !answers.instances.is_empty() {
             join_instances(&mut endpoints, &answers.instances);
         }
@@ -98,7 +101,8 @@ impl InstanceSink for EndpointSink<'_> {
     }
 
     fn hide(&self) -> bool {
-        // Without sidecars, `update` passes nothing on, and always returns true.
+        // Forget the stored sidecars, and then tell the load balancer to forget them too. The
+        // result of `update` can be ignored, because it is always true when no sidecars are stored.
         self.backend.update(|answers| answers.endpoints = None);
         self.backend.sink.hide()
     }

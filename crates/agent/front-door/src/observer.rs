@@ -163,7 +163,9 @@ impl Observer {
             self.add_backends(&mut report, route, question.split_url().host);
             report.obstacle = self.missing_auth_server(route).unwrap_or_default();
         }
-        // An unread catalog stops the request first, so it replaces any obstacle found above.
+        // If the outcome depends on routes from service tags, and the load balancer has not read
+        // the catalog yet, a real request would get a 503 before any other problem mattered. So
+        // report that reason, instead of any reason found above.
         let depends_on_tags = match matched_route {
             Some(route) => !matches!(route.origin, Origin::Settings { .. }),
             None => explanation.outcome == Outcome::NoRoute,

@@ -68,9 +68,11 @@ impl QueryLimit {
     /// polls of all services.
     async fn wait_for_turn(&self) {
         sleep(POLL_PAUSE).await;
-        // Warn if there are more services than permits for blocking queries. This check comes after
-        // the sleep above to avoid a false warning: during a reload, a service can briefly hold two
-        // permits, one in its old task and one in its new task.
+        // Warn if the load balancer follows more services than it has permits for blocking queries.
+        //
+        // During a reload, the old and the new task for one service can briefly both hold a permit,
+        // so the permits can run out for a moment. Checking only after the sleep above gives the
+        // old tasks time to end, and avoids a false warning.
         if self.blocking.available_permits() == 0 {
             self.warning.call_once(|| {
                 tracing::warn!(
@@ -105,7 +107,8 @@ impl<'a> Queries<'a> {
         let Some(limit) = self.polling_limit() else {
             return self.api.fetch(target).await;
         };
-        // `poll_target` is the plain request. A blocking query differs by the index that it adds.
+        // `poll_target` is the URL for this service without the `index` parameter. So a `target`
+        // that differs from it has an index, and is a blocking query.
         let is_blocking_query = target != self.poll_target;
         if is_blocking_query {
             limit.wait_for_turn().await;

@@ -141,9 +141,10 @@ impl Follower {
     /// Removes the routes that tags have declared, because routing by service tags is off.
     async fn remove_all_routes(&mut self) {
         self.progress.problem.send_replace(None);
-        // Remove the routes by applying an empty catalog. Normally, the routes of nodes that vanish
-        // are kept for a while, in case the nodes are only restarting. `ResetCause::Permissions`
-        // skips that grace period.
+        // Remove all routes from tags by pretending that the catalog is now empty. Normally, the
+        // routes of vanished nodes are kept for a while, in case the nodes are only restarting.
+        // That does not happen if the nodes vanish because of changed ACL permissions, so give that
+        // as the cause.
         let empty_snapshot = Update {
             reset: Some(ResetCause::Permissions),
             ..Update::default()
@@ -154,13 +155,15 @@ impl Follower {
     /// Applies a batch of catalog events, which may be empty, and updates the routes of the changed
     /// services.
     ///
-    /// Routes are kept for a grace period after a service's agents have left (see `away_until`).
-    /// This also updates the services whose grace period has ended.
+    /// If the nodes that ran a service have left the cluster, the service keeps its routes for a
+    /// grace period (see `away_until`). This function also updates the services whose grace period
+    /// has ended.
     async fn apply(&mut self, batch: Vec<CatalogEvent>) {
         let mut changed = Changed::new();
         let mut has_snapshot = false;
-        // An update that follows a refusal shows that access is back, so only the last event
-        // counts.
+        // A `Refused` event means that the agent has denied the load balancer access to the
+        // catalog. If catalog data arrives after that event, access has been restored. So access is
+        // still denied only if `Refused` is the last event of the batch.
         let is_refused = matches!(batch.last(), Some(CatalogEvent::Refused));
         for event in batch {
             if let CatalogEvent::Update(update) = event {

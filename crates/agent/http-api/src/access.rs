@@ -207,7 +207,8 @@ pub async fn with_txn_reason(
     outcome: &TxnOutcome,
     reply: Reply,
 ) -> Reply {
-    // `run` has already replaced a missing token with the default token, so that counts as none.
+    // Find out whether the client sent an ACL token of its own. A request without one has already
+    // been given the agent's default token, so treat the default token as if none was sent.
     let has_token = !caller.is_anonymous() && *caller != api.security.access.default_token();
     if !has_token || !outcome.is_denied() {
         return reply;
@@ -215,9 +216,10 @@ pub async fn with_txn_reason(
     let Ok(permissions) = permissions(api, caller).await else {
         return reply;
     };
-    // To explain the failure, repeat the ACL check of each operation locally, which reveals the
-    // missing permission. Use the first denial that matches one of the server's errors. That also
-    // discards any false denial that comes from checking against an empty catalog.
+    // Repeat the ACL check of each operation locally, to learn which permission is missing. The
+    // check normally consults the catalog, but here it gets empty tables, so it may deny operations
+    // that the server allowed. Therefore, use only a denial that matches one of the errors from the
+    // server.
     let confirmed = op_denials(&CatalogTables::default(), &permissions, ops)
         .into_iter()
         .find(|(op_index, denial)| outcome.errors.contains(&(*op_index, denial.to_string())));
@@ -302,8 +304,9 @@ fn decide(
         {
             Err(permissions.denial(first.need(access, "")))
         }
-        // `Open` needs nothing. `Token` and `Rows` need only a valid token, and resolving
-        // `permissions` has proved that. The remaining cases are left to the handler or a server.
+        // Nothing more can be checked here. The route either needs no permission, or needs only a
+        // valid token, which has been verified above. Or its permission depends on details of the
+        // request, and the handler or a server checks it later.
         _ => Ok(()),
     }
 }
@@ -314,8 +317,9 @@ fn note_anonymous(api: &Api, permission: Permission, call: &Call) {
     let need = match permission {
         Permission::Open | Permission::Token | Permission::Named([], _) => return,
         Permission::Needs(resource, access) => resource.need(access, &api.config.node.name),
-        // ACL rules for sessions apply to node names, but the path only has a session id. So record
-        // the name of this agent's node instead.
+        // Work out which permission to log for this anonymous session request. ACL rules for
+        // sessions are written per node name, but the URL only has a session id. So use the name of
+        // this agent's node.
         Permission::Named([Resource::Session], access) => {
             Resource::Session.need(access, &api.config.node.name)
         }

@@ -94,9 +94,9 @@ impl EndingSessions {
         })))
     }
 
-    /// Looks up the KV keys that were deleted because the request ended the sessions that had
-    /// locked them. Adds those keys to the request's entry in the audit log. Call this after the
-    /// request's write.
+    /// A request can end sessions, and ending a session can delete the KV keys that it has locked.
+    /// This looks up the keys that were deleted in that way, and adds them to the request's entry
+    /// in the audit log. Call it after the request's write.
     pub fn name_keys(self, api: &Api) -> impl Future<Output = ()> + Send {
         async move {
             let Some(ending) = self.0 else { return };

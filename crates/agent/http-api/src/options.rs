@@ -25,9 +25,11 @@ pub struct Options {
     pub read: Read,
     /// The maximum age of a stale answer. If the local data is older, the leader answers instead.
     pub stale_max: Option<Duration>,
-    /// True if the request has the `cached` parameter, and the agent's configuration allows it.
-    /// It decides whether the response has cache headers. Whether the data may come from a cache is
-    /// in `read.is_cached`, which also respects `Cache-Control`.
+    /// True if the request has the `?cached` parameter, and the agent's configuration allows
+    /// caching. The response then gets headers such as `X-Cache`.
+    ///
+    /// This does not say whether cached data may actually be used, because the client can still
+    /// forbid that with `Cache-Control`. See `read.is_cached` for that.
     pub cached: bool,
 }
 
@@ -55,7 +57,8 @@ impl Options {
         let age_max = cached_age_max(&call.headers)?;
         // Even with `?cached`, the `Cache-Control` header can refuse an answer from the cache.
         let may_use_cache = cached && age_max != Some(Duration::ZERO);
-        // For a cached read, the header's age limit applies unless the parameters set one.
+        // If the answer may come from the cache, limit its age. The `max_stale` query parameter
+        // takes precedence, and otherwise the limit from the `Cache-Control` header applies.
         let stale_max = if may_use_cache {
             stale_max.or(age_max)
         } else {
@@ -206,9 +209,10 @@ pub fn cached_age_max(headers: &HeaderMap) -> Result<Option<Duration>, HttpError
     if revalidate {
         return Ok(Some(Duration::ZERO));
     }
-    // `stale-if-error` lets a client accept data older than `max-age` while the servers are
-    // failing. That is the only time when this agent's cache falls behind, so the larger of the two
-    // limits applies. `max-age=0` still forbids old data.
+    // `max-age` limits the age of cached data in normal operation, and `stale-if-error` limits it
+    // while the servers are failing. This agent's cache is always current unless the servers are
+    // failing, so any old data falls under `stale-if-error` too. Therefore use the larger of the
+    // two limits. `max-age=0` is an exception, and always forbids old data.
     Ok(match max_age {
         None => None,
         Some(0) => Some(Duration::ZERO),

@@ -220,9 +220,11 @@ impl Announcements {
     }
 }
 
-/// Each argument says whether all, some or none of a group of proxies report their traffic, or is
-/// `None` if that is unknown. Returns the same information for both groups together.
-/// Groups that differ give "some", even if one of them is unknown.
+/// Combines the results for two groups of proxies. Each result says whether all, some or none of
+/// the group's proxies report their traffic, and is `None` if that is unknown.
+///
+/// If the two results are equal, returns that result. In every other case, including when only one
+/// is `None`, returns `Reporting::Partial`.
 fn together(one: Option<Reporting>, other: Option<Reporting>) -> Option<Reporting> {
     if one == other {
         one

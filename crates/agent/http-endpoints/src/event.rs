@@ -120,8 +120,9 @@ fn encode_for_gossip(event: &UserEvent) -> Result<Vec<u8>, HttpError> {
 /// An event does not pass through a server, yet it can start programs on other nodes. This agent's
 /// own ACL settings and cached permissions are therefore not enough to authorize it.
 async fn authorize_with_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpError> {
-    // Skip the authorization if no server has ACLs enabled. Consul's servers in the gossip pool
-    // count too, because Consul's agents act on any event without checking who sent it.
+    // Skip the authorization only if no server in the gossip pool has ACLs enabled. During a
+    // migration, that includes Consul's servers. Their agents receive the event too, and act on it
+    // without checking who sent it, so the permission must be checked here.
     let is_any_server = |member: &&tribune_gossip::Member| {
         is_server(member) || member.tags.get(ROLE) == Some(ROLE_SERVER)
     };
@@ -170,8 +171,9 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
             }
             Err(RecvError::Closed) => return,
         };
-        // Users can fire events with the names of internal ones. Their payload is JSON, whereas
-        // that of an internal event is empty or a plain name.
+        // A user can fire an event with the same name as one of Tribune's internal events. The
+        // payload tells them apart. Tribune always encodes a user's event as a JSON object, whereas
+        // the payload of an internal event is empty or a plain name.
         let is_empty = event.payload.is_empty();
         let is_json = event.payload.starts_with(b"{");
         let is_restore = event.name == resync::EVENT && is_empty;
@@ -185,9 +187,10 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
             // use. Wake the task that sends this agent's answer.
             api.security.access.report_request.notify_one();
         } else if event.name == relay::EVENT && !is_json {
-            // Another agent has left a request, such as "start maintenance", with the leader. The
-            // payload names the target node. If that is this node, wake the task that fetches the
-            // request.
+            // Another agent wants some node to carry out a request, such as "start maintenance". It
+            // has stored the request on the leader, and this gossip event carries the name of the
+            // target node. If that is this node, wake the task that fetches the request from the
+            // leader.
             let own_name = api.config.node.name.as_bytes();
             if event.payload.eq_ignore_ascii_case(own_name) {
                 api.relays.has_request.notify_one();

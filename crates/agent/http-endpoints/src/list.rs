@@ -125,8 +125,9 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
         // The cached list is still up to date, because the data has not changed since it was
         // computed.
         Some((_, listed)) if index_of(&listed) >= *table_index => (Instant::now(), listed),
-        // The cached list is outdated, but only by less than `SHARED_TIME`. Reuse it, unless this
-        // is a blocking query whose client has already seen it.
+        // The data has changed since the list was cached, but the list was still current less than
+        // `SHARED_TIME` ago. Reuse it, to avoid computing it again for every change. The exception
+        // is a blocking query whose client already has this version of the list.
         Some((current_at, listed))
             if current_at.elapsed() < SHARED_TIME && index_of(&listed) > seen_index =>
         {
@@ -180,8 +181,9 @@ fn encode_page(listed: &Rows<Listed>, layout: Layout) -> Reply {
     }
 }
 
-/// One entry in the response of `/v1/list/services?fold`: a service, with the health counts of its
-/// sidecar proxies.
+/// One entry in the response of `/v1/list/services?fold`. With `?fold`, sidecar proxies are shown
+/// as part of the service that they belong to. `sidecars` counts this service's sidecars by health
+/// status.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct FoldedService<'a> {

@@ -104,7 +104,8 @@ routes! {
         GET: Rows(Key) => kv::node::statuses,
         PUT: Named(&[Service, Node], Write) => kv::node::report
     ],
-    // A transaction may only read, so `Read` is all that can be demanded before it is parsed.
+    // Some transactions contain only reads, so this check requires only `Read`. Write permissions
+    // are checked later, once the operations have been parsed.
     "/v1/txn" Quick [PUT: Named(&[Key, Node, Service], Read) => txn::run],
     "/v1/session/create" Quick [PUT: Named(&[Session], Write) => session::create],
     "/v1/session/destroy/" Quick [PUT: Named(&[Session], Write) => session::destroy],

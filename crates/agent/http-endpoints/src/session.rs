@@ -115,7 +115,9 @@ fn with_default_checks(request: SessionRequest) -> SessionRequest {
 }
 
 pub async fn destroy(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    // Destroying a session releases or deletes its keys, which their history records.
+    // Destroying a session releases or deletes the KV keys that it has locked, and the history of
+    // those keys records who changed them. `write_of_keys` adds the client's address and `?reason=`
+    // to the write for that record.
     let write = options::write_of_keys(&call, &api.config)?;
     let id = call.rest_or(messages::MISSING_SESSION)?;
     options::own_datacenter(&call.params, &api.config)?;

@@ -45,9 +45,11 @@ pub const LINGER_TIME_MAX: Duration = Duration::from_secs(1);
 /// A body up to this size needs no reservation. Larger bodies share [`BODIES_BYTES_MAX`].
 pub const BODY_BYTES_FREE: usize = 16 << 10;
 
-/// The memory budget that all large request bodies share. A body counts from when it grows past
-/// `BODY_BYTES_FREE` until its response is ready and its bytes are dropped. The budget holds 64
-/// bodies of 512 KiB, the usual size limit.
+/// The total memory that all large request bodies together may use. It is enough for 64 bodies of
+/// 512 KiB, the usual size limit.
+///
+/// A body starts to count towards this total when it grows past `BODY_BYTES_FREE`. It stops
+/// counting when the response is ready and the body's bytes have been dropped.
 pub const BODIES_BYTES_MAX: usize = 32 << 20;
 
 /// How long a large body waits for room in the memory budget before its request is refused.
@@ -205,7 +207,9 @@ impl IncomingBody {
         tokio::select! {
             biased;
             next = timeout_at(deadline, self.frame()) => next.map_err(|_| BodyError::TooSlow),
-            // The budget has revoked this slow client's memory, because others need it.
+            // Large request bodies share a limited amount of memory. `gives_way` completes if that
+            // memory has run out, and this request was chosen to be aborted because its client
+            // sends too slowly.
             () = self.transfer.gives_way() => Err(BodyError::TooSlow),
         }
     }
@@ -223,8 +227,9 @@ impl IncomingBody {
             Some(bytes) => check_length(bytes)?,
             None => bytes_max,
         };
-        // A reservation cannot exceed the budget. If a route allows a longer body, the excess is
-        // not charged.
+        // `expected_bytes` is how much memory a large body will reserve from the budget that all
+        // request bodies share. A reservation larger than the whole budget could never succeed, so
+        // cap it. If a route allows an even longer body, the extra bytes are not accounted for.
         let expected_bytes = length_max.min(BODIES_BYTES_MAX);
         let deadline = Instant::now() + BODY_TIME_MAX;
         let mut reservation = None;
@@ -268,8 +273,9 @@ impl IncomingBody {
         let Some(reservation) = reservation else {
             return Ok(received.freeze());
         };
-        // The body has arrived, so the client can no longer lose the reservation for being slow.
-        // `held` keeps the memory reserved until the last clone of the body is dropped.
+        // While a body is arriving, its request can be aborted to free memory if the client is
+        // slow. The body is now complete, so turn that off. `held` keeps the memory reserved until
+        // the last clone of the body is dropped.
         reservation.client_is_done();
         let body = held(received, reservation);
         self.lock()._reserved_body = body.clone();

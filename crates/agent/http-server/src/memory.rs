@@ -345,11 +345,13 @@ impl State {
         }
         let added_bytes = bytes - own_bytes;
 
-        // Make room for `added_bytes` by taking memory back from the slowest clients, one request
-        // at a time.
+        // If the budget has no room for `added_bytes`, free memory by aborting the requests of the
+        // slowest clients, one at a time, until there is room.
         loop {
             let client_bytes = self.clients.get(&client).copied().unwrap_or_default();
-            // A client's only reservation may exceed its share, so that one large body fits.
+            // One client address may normally use only a fraction of the memory budget. That limit
+            // is waived if this is the client's only request that holds memory. Otherwise a single
+            // large body could never fit.
             let has_other_reservations = client_bytes != own_bytes;
             let client_is_full = has_other_reservations
                 && client_bytes + added_bytes > bytes_max / CLIENT_SHARE_DIVISOR;
@@ -422,9 +424,10 @@ impl State {
         slowest_number
     }
 
-    /// Returns the memory that is reserved under the id `number` to the budget. If the client is
-    /// still sending or reading the data, returns its connection, so that the caller can abort the
-    /// request.
+    /// Frees the memory of the reservation with the id `number`.
+    ///
+    /// The result is the connection that was using the memory, if its client is still sending or
+    /// reading the data. The caller can use it to abort the request.
     fn release(&mut self, number: u64) -> Option<Arc<Transfer>> {
         let holding = self.holdings.remove(&number)?;
         self.held_bytes -= holding.bytes;

@@ -34,10 +34,12 @@ pub const GZIP_BYTES_MIN: usize = 1400;
 /// use at most [`ANSWERS_BYTES_MAX`].
 pub const ANSWER_BYTES_FREE: usize = 64 << 10;
 
-/// A cached body that several responses share is exempt from the memory budget for responses if it
-/// is at most this large. A larger body is charged in full to each client that reads it, because a
-/// single slow client can keep it in memory.
-/// Neither rule applies to the request that built the body with a reservation: see `shared`.
+/// Several responses can share one cached body. If that body is at most this large, the responses
+/// reserve nothing from the memory budget for it. If it is larger, each response reserves its full
+/// size, because a single slow client can keep the whole body in memory.
+///
+/// This does not apply to the request that first built the body, if its handler reserved memory for
+/// doing so. That request keeps its existing reservation (see `shared`).
 pub const SHARED_BYTES_FREE: usize = 1 << 20;
 
 /// The memory budget for all large responses, until their clients have read them.
@@ -70,8 +72,9 @@ pub struct Reply {
     /// The memory that the handler reserved in advance for building a large body. `None` if it
     /// reserved none.
     pub reservation: Option<Reservation>,
-    /// If this request built a large body and cached it for other requests, this guard charges the
-    /// body's memory to this request's client. `None` otherwise.
+    /// `Some` if this request built a large body and cached it for other requests. While the
+    /// `Reading` exists, the body's memory counts against this request's client, and the request
+    /// can be aborted if that client reads too slowly.
     pub reading: Option<Reading>,
     /// True to send nothing and close the connection.
     pub hangs_up: bool,
@@ -240,8 +243,9 @@ impl Reply {
         let bytes = self.body.len();
         let reservation = match self.reservation.take() {
             Some(mut reservation) => {
-                // The handler reserved an estimate. Replace it with the real size, and start to
-                // measure how fast the client reads.
+                // Before building the body, the handler reserved memory for its estimated size.
+                // Adjust that reservation to the real size, and start to measure how fast the
+                // client reads.
                 reservation.server_is_done(bytes);
                 reservation
             }
@@ -289,8 +293,9 @@ pub struct Reading(Arc<Reservation>);
 
 impl Drop for Reading {
     fn drop(&mut self) {
-        // The memory stays charged while the body is cached, but this client can no longer be
-        // aborted to free it.
+        // The client has finished with the response body. The body still counts against the memory
+        // budget for as long as it is cached. But aborting this client's connection would not free
+        // it, so take the client off the list of those that can be aborted.
         self.0.client_is_done();
     }
 }

@@ -70,8 +70,9 @@ pub struct Heads {
     bytes_max: usize,
     /// The bytes received since the last request was answered.
     bytes: usize,
-    /// The last seen value of `Transfer::requests`. When that counter changes, a request's headers
-    /// have been completed, and `bytes` starts again from 0.
+    /// The number of requests that the connection had started when `bytes` was last updated. If
+    /// `Transfer::requests` differs from it, the headers that `bytes` was counting have fully
+    /// arrived, and `bytes` is reset to 0 for the next request's headers.
     requests: u64,
     /// The memory reserved from `budget` for a long request line and headers. It stays reserved
     /// after the request ends, because hyper's buffer never shrinks.
@@ -153,8 +154,11 @@ impl<S> ClientStream<S> {
             .get_or_insert_with(|| Box::pin(sleep(time_max)));
         ready!(timer.as_mut().poll(context));
 
-        // While a write is stalled, `poll_overdue` decides when to give up on the client. Once the
-        // stall ends, `poll_flush` wakes the task, and a new timer starts here.
+        // The time allowed after the client closed its sending side has run out. Normally, report
+        // the end of input now, which closes the connection. But keep waiting if a write of the
+        // response is blocked because the client reads slowly (`stall`). `poll_overdue` has its own
+        // time limit for that case. When the write completes, `poll_flush` wakes this task, and the
+        // `half_close` timer starts again.
         if self.stall.is_some() {
             Poll::Pending
         } else {
@@ -239,7 +243,8 @@ impl Heads {
             self.bytes = 0;
             self.requests = transfer.requests();
         }
-        // While a handler runs, the bytes belong to the body, which has its own budget.
+        // This function accounts only for request headers. Bytes that arrive while a handler is
+        // running are part of the request body, whose memory is accounted for elsewhere.
         if transfer.is_in_request() {
             return Ok(());
         }

@@ -65,12 +65,16 @@ struct Queue {
     added: u64,
     /// The number of lines that did not fit into the queue, and whose loss is not logged yet.
     dropped: u64,
-    /// True if the last attempt to write lines or to reserve disk space failed or timed out. An
-    /// enforced sink then refuses new requests.
+    /// True if the last attempt to write audit lines or to reserve disk space for them failed or
+    /// timed out. If this audit file is configured with `delivery_guarantee = "enforced"`, the
+    /// agent then refuses new requests.
     is_failing: bool,
-    /// True if lines cannot be written at all, which implies `is_failing`. Responses then do not
-    /// wait for their lines, and the thread retries only after each `RETRY_INTERVAL`. This stays
-    /// false if only the reservation of more disk space failed.
+    /// True if nothing can be written to the audit file at all. HTTP responses then stop waiting
+    /// for their audit lines to be written, and the writer thread retries only once per
+    /// `RETRY_INTERVAL`.
+    ///
+    /// If this is true, so is `is_failing`. The reverse does not hold: if writes still work, but no
+    /// further disk space could be preallocated, only `is_failing` is set.
     is_stuck: bool,
 }
 
@@ -209,8 +213,9 @@ impl Sink {
             Ok(written) => written,
             Err(error) => return self.report_stuck(error),
         };
-        // A reservation that failed before the writes gets a second try, because the file may have
-        // been reopened or rotated since.
+        // `write_queued` tries to preallocate disk space for future audit lines before it writes
+        // the queued ones. If that preallocation failed, try it once more, because the file may
+        // have been reopened or rotated in the meantime.
         let reserved = if written.is_reserved {
             Ok(())
         } else {

@@ -56,8 +56,9 @@ impl Requests {
             client_bytes,
             session_bytes: 0,
             memory: memory::reserve(Holder::Connection, client_bytes)?,
-            // Until its first request is complete, the stream holds one permit for each byte that
-            // it has received. It has received none yet.
+            // `opening_budget` is a semaphore with one permit per byte. It limits how much data all
+            // streams together may buffer before their first request is complete. This stream has
+            // received nothing yet, so it starts with 0 permits.
             opening_permits: Some(take_opening_permits(opening_budget, 0)?),
         })
     }
@@ -93,8 +94,11 @@ impl Requests {
         }
     }
 
-    /// Accounts for the memory of service names that the stream keeps until it ends. The
-    /// reservation grows only at the next call of `count_session`, or when bytes arrive.
+    /// Adds the size of `names` to the memory that this stream is known to use. `names` are service
+    /// names that the stream keeps until it ends.
+    ///
+    /// This only updates a counter. The memory is reserved from the budget later, when
+    /// `count_session` is called or more bytes arrive.
     pub fn count_names(&mut self, names: &[String]) {
         self.client_bytes += names
             .iter()

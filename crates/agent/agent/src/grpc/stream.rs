@@ -169,7 +169,9 @@ impl Streams {
         let program = node.program.clone();
         let request = ProxyRequest {
             caller: caller.clone(),
-            // This function yields the token that the client would get if it reconnected.
+            // If the client has no token of its own, it uses the agent's default token.
+            // `next_caller` then holds a closure that reads the current default token, which is the
+            // token that the client would get if it reconnected.
             next_caller: uses_default.then(|| proxy::default_token(&api)),
             // A client that resumes an earlier stream already runs with a configuration.
             is_running: first.resumes(),
@@ -186,8 +188,9 @@ impl Streams {
         requests.count_session(&session)?;
 
         let start = Subject::start(api.clone(), request, node, self.service_slots.clone());
-        // `during` buffers incoming requests while it waits, and `?` handles only its own error. An
-        // error in `started` is returned later, because the audit log must record it.
+        // Run `start`, and buffer the client's further requests in the meantime. The `?` returns
+        // only if that buffering fails. `started` is itself a `Result`. It is not unwrapped yet,
+        // because the audit log must record a failed start too.
         let started = requests.during(start).await?;
         tribune_http_api::audit_xds(
             &api,
@@ -279,18 +282,21 @@ impl Stream<'_> {
             tokio::select! {
                 request = self.requests.next() => self.receive(request?)?,
                 changed = self.subject.changed() => match changed {
-                    // The updates of a proxy end once the new default token has been found to have
-                    // the needed permission. The status tells the proxy to reconnect.
+                    // This mesh proxy connected with the agent's default token, which has since
+                    // been replaced. In that situation, the agent ends the proxy's subscription as
+                    // soon as it has verified that the new token is allowed to run the proxy. Tell
+                    // the proxy to reconnect, so that it uses the new token.
                     Err(_) if self.is_token_replaced => return Err(token_replaced()),
                     changed => changed?,
                 },
                 () = &mut self.token_replacement, if !self.is_token_replaced => {
-                    // This stream uses the agent's default token, which has been replaced. End the
-                    // stream, so that the client reconnects with the new token.
+                    // The client connected with the agent's default token, and that token has just
+                    // been replaced. End the stream, so that the client reconnects and uses the new
+                    // token.
                     //
-                    // A mesh proxy could not reconnect if the new token lacked the permissions for
-                    // it. Its stream therefore stays open until the new token has passed that
-                    // check.
+                    // A mesh proxy is an exception. If the new token lacks `service:write` for the
+                    // proxy's service, the proxy could not reconnect. So its stream stays open
+                    // until the agent has verified that the new token has this permission.
                     if !self.subject.is_proxy() {
                         return Err(token_replaced());
                     }

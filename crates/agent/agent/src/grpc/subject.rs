@@ -31,9 +31,9 @@ use super::status::{Code, Status};
 /// The most service subscriptions that the agent holds in total for xDS clients that are not mesh
 /// proxies, such as gRPC programs.
 pub(super) const SERVICES_MAX: usize = 65_536;
-/// The most services that one xDS stream may subscribe to if its client may need the whole catalog.
-/// This applies to Envoy, and to any client that sends a wildcard request for clusters. The value
-/// equals a stream's limit on resource names of one type.
+/// The most services that one xDS stream may subscribe to, if the client is Envoy or has sent a
+/// wildcard request for clusters. These clients may need every service in the catalog, so their
+/// limit is high. It equals the limit on the resource names of one type in a stream.
 const SERVICES_PER_STREAM_MAX: usize = 8192;
 /// The most services that one xDS stream may subscribe to if its client requests each service by
 /// name, as a gRPC program does. Each service takes about 40 kB of memory.
@@ -68,7 +68,8 @@ pub(super) struct Subject {
 /// gRPC program or an Envoy outside the mesh.
 struct Direct {
     client: DirectClient,
-    /// True for an Envoy outside the mesh, which may subscribe to more services than others.
+    /// True if the xDS client is Envoy. Envoy may subscribe to up to `SERVICES_PER_STREAM_MAX`
+    /// services, which is more than a gRPC program may normally subscribe to.
     is_envoy: bool,
     /// The services that the client receives, as Envoy clusters, when it sends a wildcard request
     /// for clusters. If the list is empty, it receives every service that its token may read.
@@ -98,8 +99,9 @@ struct UpdateSource {
     inputs: Inputs,
     /// The xDS resources that were computed from `inputs`.
     snapshot: Snapshot,
-    /// The permit by which this subscription counts towards the limit `SERVICES_MAX`. It is `None`
-    /// for a mesh proxy, to which the limit does not apply.
+    /// All xDS clients together may hold at most `SERVICES_MAX` subscriptions to services, and each
+    /// subscription holds one permit of a shared semaphore. This is `None` for the subscription of
+    /// a mesh proxy, which does not count towards the limit.
     _slot: Option<OwnedSemaphorePermit>,
 }
 
@@ -221,8 +223,8 @@ impl Subject {
         }
 
         let clusters = direct.wanted_clusters(session, &self.sources);
-        // For a client without a sidecar, each resource is named after the service that it
-        // describes.
+        // Collect the services that the xDS client needs. This client is not a mesh proxy, so every
+        // xDS resource that it requests has the same name as a service.
         let mut wanted = requested_names(session);
         wanted.extend(clusters.iter().cloned());
 

@@ -42,8 +42,9 @@ impl RouteSource for FrontDoorConfig {
         api: &'a Arc<dyn AgentApi>,
         earlier: Option<&'a dyn Balancer>,
     ) -> BoxFuture<'a, Result<Box<dyn PreparedSettings>, Failure>> {
-        // On a reload, the new settings may reuse the mesh identity of the running balancer. That
-        // is possible only if the running balancer is also a `FrontDoor`.
+        // On a reload, `earlier` is the load balancer that is already running. The new settings can
+        // reuse its certificate for the service mesh. Only a `FrontDoor` (a load balancer with a
+        // route table) can supply that certificate, so downcast to that type.
         let earlier: Option<&'a FrontDoor> =
             earlier.and_then(|balancer| (balancer as &dyn Any).downcast_ref());
         Box::pin(async move {

@@ -64,8 +64,8 @@ pub(super) trait PreparedSettings: Any + Send + Sync {
 
 /// A running load balancer.
 pub(super) trait Balancer: Any + Send + Sync {
-    /// Whether a reload has work to do even though the balancer's `settings` are unchanged. A
-    /// `LoadBalancer` is configuration: the part of a `BalancerConfig` that all kinds share.
+    /// Returns true if a configuration reload must update this balancer even though its `settings`
+    /// have not changed, for example to read its files again.
     fn needs_reload(&self, settings: &LoadBalancer) -> bool;
 
     /// Applies new settings to this running balancer. They must be for the same kind of balancer,

@@ -177,7 +177,10 @@ impl LoadBalancers {
     }
 
     /// During a reload, finds a running balancer that can be updated to `config`, and returns its
-    /// position in `running`. Balancers that are already assigned to one of `others` are skipped.
+    /// position in `self.running`.
+    ///
+    /// `others` are the balancers of the new configuration that have been prepared so far. A
+    /// running balancer is skipped if one of them already reuses it.
     fn reusable_position(
         &self,
         config: &BalancerConfig,
@@ -272,8 +275,9 @@ impl LoadBalancers {
         self.draining.forget_finished();
         for running in old_balancers.into_iter().flatten() {
             let stopping = running.balancer.stop();
-            // The stopped balancer may hold locks in the cluster. Releasing them could delay the
-            // reload, so they are left to expire.
+            // The stopped balancer may hold locks in the cluster, for example while it orders a TLS
+            // certificate. Waiting for their release could delay the reload. So drop the task that
+            // would release the locks, and let them expire.
             drop(stopping.release_locks);
             self.draining.add(stopping.listeners);
         }

@@ -34,10 +34,14 @@ use crate::error::invalid;
 
 /// Consul's default lifetime of a leaf certificate.
 const LEAF_TTL: GoDuration = GoDuration::from_secs(72 * 3600);
-/// The name of a CA setting that Consul keeps but ignores. An export adds the active root's key and
-/// certificate to the CA settings, and stores the root's id here, so that a later import does not
-/// mistake them for settings made by an operator. Unlike the field `added_by_tribune`, this mark
-/// survives if Consul restores the archive and saves it again.
+/// The name of an extra CA setting that Tribune writes when it exports an archive for Consul. Its
+/// value is the id of the active root.
+///
+/// The export has to add that root's key and certificate to the CA settings. If the archive is
+/// later imported into Tribune, this extra setting shows that the key and certificate came from the
+/// export, and not from an operator. Consul ignores the setting but stores it, so it survives even
+/// if Consul restores the archive and saves a new one. The field `added_by_tribune` would be lost
+/// in that case.
 const EXPORTED_ROOT: &str = "ExportedRootID";
 /// The CA settings that hold the active root's key and certificate.
 const ROOT_SETTINGS: [&str; 2] = ["PrivateKey", "RootCert"];
@@ -182,7 +186,9 @@ impl MeshRecords {
     fn ca_rows(&self) -> Option<Vec<Row>> {
         let active = self.roots.iter().find(|root| root.active)?;
         let key_in_settings = decode_record(self.config.config.clone().into()).ok();
-        // A key with an intermediate certificate belongs to that certificate, and not to the root.
+        // Find the private key of the active root. Skip any key record that contains an
+        // intermediate certificate, because that record holds the private key of the intermediate
+        // certificate.
         let belongs_to_active_root = |key: &&KeyRecord| {
             key.root_cert.trim() == active.root_cert.trim() && key.intermediate_cert.is_empty()
         };
@@ -292,11 +298,13 @@ fn entry_row(entry: &Entry, indexes: Indexes) -> Row {
     }))
 }
 
-/// Writes the records for the CA's roots and settings. The private key needs no record of its own,
-/// because Consul takes it from the settings.
+/// Appends the mesh's certificate authority to `out`, in the format of Consul's archives: one
+/// record for each root certificate, and one for the CA's configuration. No separate record is
+/// written for the private key, because Consul reads the key from the CA's configuration.
 pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
-    // Use the current time as the time at which each inactive root was rotated out. The root may
-    // have been signing certificates until a moment ago.
+    // Consul's archive stores when each inactive CA root was replaced. Consul uses that time to
+    // work out when the root's leaf certificates have expired, and then stops trusting the root.
+    // Write the current time, because the root may have signed certificates until a moment ago.
     let now_s = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()

@@ -168,7 +168,9 @@ fn write_intentions(
             ..intention.shown()
         };
         if record.id.is_empty() {
-            // This happens only for a Consul version that has no form other than the legacy one.
+            // A record in Consul's legacy format for intentions needs an id, so make one up. An
+            // intention without an id gets here only if the target version of Consul is too old to
+            // store intentions as configuration entries.
             record.id = derived_id(&record);
         }
         out.push(INTENTION);

@@ -75,8 +75,9 @@ fn respell<Id: Clone + Default + Ord>(
     to_lowercase: fn(&Id) -> Id,
 ) {
     let lowercase = to_lowercase(id);
-    // If this exact spelling is known, leave it unchanged. An archive exported by Tribune may
-    // contain several ids that differ only in case.
+    // If `known` contains `id` with exactly this upper and lower case, leave `id` unchanged. An
+    // archive exported by Tribune may contain several ids that differ only in case, and the search
+    // below could pick the wrong one.
     if known.contains(&(lowercase.clone(), id.clone())) {
         return;
     }

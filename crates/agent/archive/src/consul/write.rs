@@ -24,8 +24,9 @@ use super::{
 use crate::error::invalid;
 use crate::{ArchiveWriter, Meta, Row, to_json};
 
-/// The rows of Consul's index table that an export sets to the archive's index. This keeps the
-/// index of a read from going backwards after a restore.
+/// Consul stores the Raft index of the last change to each of its tables. An export to Consul
+/// writes the archive's own index for each table named here. Otherwise, the index that a read
+/// returns could go backwards after the archive is restored.
 ///
 /// The last name is not a table, but Consul's counter for certificate serial numbers. The archive's
 /// index is a safe value for it: each certificate uses up one Raft index, so all serial numbers
@@ -48,11 +49,12 @@ const INDEX_ROWS: [&str; 15] = [
     "connect-ca-builtin-serial",
 ];
 
-/// An export to Consul writes a tombstone for each of the first this many KV keys. The tombstones
-/// keep the index of a key listing from going backwards after a restore.
+/// The number of KV keys that each get their own tombstone in an export to Consul. The export
+/// writes tombstones for keys that still exist, only to keep the index of a key listing from going
+/// backwards after a restore (see `Tombstones`).
 ///
-/// Beyond this limit, the export writes only one tombstone per directory, such as `a/b/`. Consul
-/// takes about as long to restore a tombstone as a key, so more would slow the restore.
+/// Once this limit is reached, the export writes only one tombstone per directory, such as `a/b/`.
+/// Consul takes about as long to restore a tombstone as a key, so more would slow the restore.
 const KEYS_WITH_TOMBSTONE_MAX: usize = 10_000;
 
 /// An archive that has been converted to Consul's format. Its [`losses`] describe, in one sentence
@@ -77,7 +79,8 @@ pub fn convert(
 ) -> io::Result<Vec<String>> {
     input.rewind()?;
     if meta.version <= VERSION {
-        // `VERSION` is that of Consul's format, and Tribune's is higher. Nothing needs converting.
+        // The archive is already in Consul's format, so copy it unchanged. (`VERSION` is the number
+        // of Consul's format. Tribune's archives have a higher number.)
         io::copy(input, out)?;
         return Ok(Vec::new());
     }
@@ -184,12 +187,14 @@ fn write_records(
     })
 }
 
-/// The KV keys for which an export to Consul writes a tombstone: every key up to
-/// `KEYS_WITH_TOMBSTONE_MAX`, and after that one key per directory.
+/// The KV keys for which an export to Consul writes a tombstone, although the keys still exist.
 ///
-/// Consul computes the index of a key listing from the keys and tombstones under its prefix.
-/// Without tombstones, that index would go backwards after a restore, and a watch would miss a
-/// deletion.
+/// Consul computes the index of a key listing as the highest index among the keys and tombstones
+/// under the prefix. After a restore of the keys alone, that index could go backwards, and a watch
+/// would miss a deletion. Tombstones that carry the archive's index prevent this.
+///
+/// The first `KEYS_WITH_TOMBSTONE_MAX` keys each get a tombstone. After that, only one key per
+/// directory gets one.
 ///
 /// Source: blocking queries of Consul 1.8.7 after a restore.
 #[derive(Default)]
@@ -269,7 +274,9 @@ fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
         Row::Acl(row) => return acl::write(out, row),
         Row::AclBootstrap(index) => (INDEX, json!({ "Key": acl::BOOTSTRAP, "Value": index })),
         Row::Key(row) => return put_key(out, row),
-        // `write_records` writes the first three kinds at the end. The others are not exported.
+        // Nothing is written for these rows here. `write_records` collects the `Entry`, `MeshCa`
+        // and `CaRoot` rows, and writes them after all other rows. `FeatureGates`, `History` and
+        // `Lineage` rows are not exported to Consul at all.
         Row::Entry(_)
         | Row::MeshCa(_)
         | Row::CaRoot(_)

@@ -114,12 +114,12 @@ impl Claims {
 
     /// Returns true if these claims match a binding rule's selector.
     ///
-    /// The value of a claim can be unknown, because the identity provider has withheld it. A
-    /// selector that refers to an unknown claim never matches.
+    /// If the identity provider has withheld a claim, its value is unknown. A selector that refers
+    /// to an unknown claim never matches.
     ///
-    /// A claim can also simply be absent. A test on a whole map, such as `x in value`, does not see
-    /// an absent claim. A test on one claim, such as `value.x`, sees it as an empty string, so that
-    /// it cannot wrongly satisfy `matches` or `!= ""`.
+    /// If the user simply does not have a claim `x`, then `x in value` is false, and `value.x`
+    /// reads as an empty string. Without that empty string, the missing claim could wrongly satisfy
+    /// a `matches` test or `value.x != ""`.
     fn matches_selector(&self, method: &Method, filter: &Filter) -> bool {
         let paths = filter.selectors(MAPS);
         if paths.iter().any(|path| self.covers_unknown_claim(path)) {
@@ -338,8 +338,10 @@ fn grant(
     let identity_name = |template| bound_name(method, rule, claims, template, &is_identity_name);
     match rule.bind_type.as_str() {
         "templated-policy" => {
-            // `bind_name` selects a templated policy, and `variable` gives the name to apply it to.
-            // Claims are substituted into both.
+            // The rule's `bind_name` says which policy template to use. Some templates take a
+            // parameter, such as the name of a service, and the rule's `variable` field supplies
+            // it. Both fields may contain placeholders, which are filled in from the login's
+            // claims.
             let is_known = |name: &str| Template::named(name).is_some();
             let policy = bound_name(method, rule, claims, &rule.bind_name, &is_known)?;
             let needs_name = Template::named(&policy).is_some_and(|found| found.needs_name);

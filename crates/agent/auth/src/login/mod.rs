@@ -101,8 +101,9 @@ impl Authenticator for Logins {
             let identity = match (method.details.kind.as_str(), step) {
                 ("jwt", LoginStep::Bearer(token)) => {
                     let claims = jwt::verify(&self.providers, &method, &token).await;
-                    // The JWT is the only source of claims, so one that it lacks is absent, not
-                    // withheld.
+                    // With this auth method, the JWT contains all of the user's claims. If a claim
+                    // is not in the JWT, the user does not have it. It cannot be a claim that the
+                    // identity provider has merely left out.
                     let has_all_claims = true;
                     claims
                         .and_then(|claims| Claims::mapped(&method, &claims, has_all_claims))
@@ -179,7 +180,8 @@ async fn make_token(
     }
 
     let mut grants = Vec::new();
-    // This lists the rules of all auth methods, and `bind` skips those of the others.
+    // The query returns the binding rules of every auth method. `bind` returns `None` for a rule
+    // that does not belong to `method`.
     for row in read_acl(server, AclQuery::List(AclKind::BindingRule)).await? {
         let Details::BindingRule(rule) = row.details else {
             continue;

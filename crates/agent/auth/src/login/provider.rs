@@ -47,7 +47,8 @@ impl Provider {
 /// The last attempt to fetch the keys of a provider.
 #[derive(Debug)]
 struct LastFetch {
-    /// When the attempt was made. After a failure, the keys in `result` are older than this.
+    /// When the agent last tried to fetch the identity provider's signing keys, successfully or
+    /// not. If that fetch failed, `result` may still hold keys from an earlier time.
     at: Instant,
     /// The identity provider's keys, or the error of the fetch. After a failed fetch, this still
     /// holds the previously fetched keys if they are younger than `KEYS_AGE_MAX`.

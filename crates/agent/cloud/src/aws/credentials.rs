@@ -134,9 +134,10 @@ impl Sources<'_> {
             ..
         } = self.settings;
         let mut profile = profile;
-        // Only some tools read `AWS_DEFAULT_PROFILE`, so it may be meant for another program. If
-        // the profile that it selects is unusable, the profile `default` is tried next. Without
-        // `AWS_PROFILE`, only that variable can have selected a profile other than `default`.
+        // If `AWS_PROFILE` is unset and the profile is not `default`, then `AWS_DEFAULT_PROFILE`
+        // must have selected the profile. Only some tools read `AWS_DEFAULT_PROFILE`, so its value
+        // may be meant for another program. If the selected profile is unusable, fall back to the
+        // profile `default`.
         let is_chosen_by_aws_default_profile =
             environment.value("AWS_PROFILE").is_none() && profile.name != "default";
         if is_chosen_by_aws_default_profile {
@@ -150,8 +151,10 @@ impl Sources<'_> {
             };
             profile = default;
         }
-        // This is the last profile to try. A mistake in its settings is only a warning, but an
-        // error that may be temporary ends the search.
+        // If the profile is misconfigured, log a warning and return `None`, so that the caller
+        // tries its next source of credentials. If the error may be temporary, return the error
+        // instead. Otherwise a brief outage could make the agent switch to the credentials of
+        // another AWS account.
         match self.of_profile(profile, log).await {
             Err(CloudError::Settings(cause)) if !stops_search(&cause) => {
                 warn_about_profile(log, profile, cause);
@@ -170,8 +173,11 @@ impl Sources<'_> {
     ) -> Result<Option<Keys>, CloudError> {
         let mut profile = first;
         let mut roles = Vec::new();
-        // The keys at the end of the chain, with which the last role in `roles` is assumed. If
-        // there are none, the keys of the metadata service are used, provided that there is a role.
+        // An AWS profile can name a role to assume, and a `source_profile` that supplies the
+        // credentials for assuming it. That profile can name a role too. Follow these links and
+        // collect the roles in `roles`, until a profile supplies access keys. The loop yields
+        // `None` if it finds no keys. Any collected roles are then assumed with keys from the
+        // metadata service.
         let source_keys = loop {
             // In a profile that is used as a source, static keys take precedence over `role_arn`.
             // This allows a profile to name itself as its `source_profile`.
@@ -204,7 +210,8 @@ impl Sources<'_> {
             };
             match self.settings.files.section(name) {
                 Some(source) => profile = source,
-                // The profile `default` need not be written down. It then has no keys of its own.
+                // `source_profile = default` is valid even if the AWS files have no `default`
+                // section. That profile then supplies no access keys.
                 None if name == "default" => break None,
                 None => return Err(SettingsError::NoProfile(name.to_owned()).into()),
             }

@@ -63,13 +63,13 @@ pub(crate) async fn discover(
         return configured_result;
     }
 
-    // The configured region had no agents or returned an error, so look in this machine's own
-    // region too. Even an error can mean that the region was wrong: an IAM policy often allows only
-    // the regions in use, and a name such as `auto`, meant for an S3-compatible store, does not
-    // exist in AWS.
+    // The search in the configured region found no agents or failed, so also search the region in
+    // which this machine runs. Even a failure can mean that the region was wrong. For example, an
+    // IAM policy often allows only the regions in use. Or the region may be `auto`, which was set
+    // for another vendor's S3-compatible storage and does not exist in AWS.
     //
-    // There is no fallback if the entry sets the region, or if the machine's region is unknown or
-    // the same.
+    // `fallback` returns `None` if the `retry_join` entry itself sets the region, or if the
+    // machine's region is unknown or has already been searched.
     let Some(machine_region) = region.fallback(&settings).await else {
         return configured_result;
     };
@@ -87,8 +87,9 @@ pub(crate) async fn discover(
             }
         },
     };
-    // The location in `log` must name the regions that the returned result comes from. So far, it
-    // names the configured region.
+    // Search the machine's own region. `log` stores which region was searched, for use in messages
+    // to the operator, and currently holds the configured region. Each arm below makes sure that
+    // `log` names the regions that the returned result comes from.
     match list(join, &settings, &machine_region, keys).await {
         // The machine's own region has no agents, and the search in the configured region failed.
         // Return that error, which tells the operator more than an empty list.

@@ -24,8 +24,8 @@ const PROJECT_VARIABLES: [&str; 4] = [
     "GOOGLE_PROJECT",
     "CLOUDSDK_CORE_PROJECT",
 ];
-/// Google's tools can charge API quota to a separate project. Tribune ignores that setting, and
-/// adds this text to its warning.
+/// Google's tools can charge API quota to a separate "quota project". If one is configured, Tribune
+/// logs a warning that it ignores the setting. This text is the explanation in that warning.
 const QUOTA_ADVICE: &str = "requests count against the project that is searched";
 /// How an error names the credentials that come from the metadata server.
 pub(super) const INSTANCE_ORIGIN: &str = "the instance's service account";

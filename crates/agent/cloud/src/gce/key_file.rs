@@ -104,7 +104,9 @@ impl KeyFile {
         let source = self.login_credentials();
         let login = source.login(IMPERSONATION_SCOPE, now).await?;
         let source_token = oauth::access_token(&login).await?;
-        // `Call::list` supplies the bearer token, and the permission that a denial will name.
+        // The remaining fields come from `Call::list`. It sets `source_token` as the bearer token.
+        // Its first argument is the IAM permission to mention in the error message if Google denies
+        // the request.
         let call = Call {
             action: "impersonate the service account",
             method: Method::POST,

@@ -49,9 +49,10 @@ pub(crate) async fn discover(
         return result.map_err(|error| error.with_credentials(&origin));
     }
 
-    // Try the credentials that the `gcloud` tool has saved on this machine. The operator has not
-    // configured them for the agent, so move on to the next credentials if the login fails for any
-    // reason but an outage, or if Google denies the search.
+    // Try the credentials that the `gcloud` tool has saved on this machine. The operator did not
+    // choose them for the agent, so they may be unsuitable. Move on to the next credentials if the
+    // login fails, or if they lack the permission to list instances. If the login fails because of
+    // an outage, however, return the error.
     for path in account::gcloud_files(environment) {
         let origin = format!("the login of gcloud in {path:?}");
         match Account::of_file(&path, &endpoint, log).await {

@@ -29,7 +29,9 @@ pub(super) fn by_family(
         );
         let main_lan = in_family(lan, is_ipv6);
         let main_wan = in_family(wan, is_ipv6);
-        // A main WAN address that only repeats the LAN address ranks below the LAN setting.
+        // `main_wan` is the agent's general WAN address, if it has this IP family. Ignore it here
+        // if it merely equals the general LAN address. A LAN address that is set for this family,
+        // such as `advertise_addr_ipv4`, is then preferred as the WAN address below.
         let separate_wan = main_wan.filter(|wan| *wan != lan);
 
         if let Some(address) = lan_setting.or(main_lan) {

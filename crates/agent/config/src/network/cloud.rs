@@ -188,7 +188,9 @@ impl CloudJoin {
             Provider::Aws if !self.has_all(&["access_key_id", "secret_access_key"]) => {
                 &["access_key_id", "secret_access_key", "session_token"]
             }
-            // With a complete scale set, `check` has already refused a complete tag.
+            // The entry selects an Azure scale set, so a lone `tag_name` or `tag_value` is ignored.
+            // It cannot have both of these keys, because validation rejects an entry that selects
+            // by scale set and by tag.
             Provider::Azure if self.has_all(&["resource_group", "vm_scale_set"]) => {
                 &["tag_name", "tag_value"]
             }
@@ -260,11 +262,15 @@ impl CloudJoin {
         }
     }
 
-    /// Describes the keys that the provider needs to select instances, if the entry lacks them.
-    /// Azure needs exactly one way of selecting, so an entry with both gets the same description.
+    /// Checks that this `retry_join` entry has the keys that its cloud provider needs to select
+    /// instances. If not, returns a description of the required keys for an error message.
+    ///
+    /// For Azure, the entry must select either by tag or by scale set. An entry that does both also
+    /// gets the description.
     fn missing_keys(&self) -> Option<&'static str> {
         let (is_complete, needed) = match self.provider {
-            // A missing `tag_value` is only a warning: it selects tags with an empty value.
+            // Only `tag_key` is really required. Without `tag_value`, the agent logs a warning and
+            // searches for instances on which the tag has an empty value.
             Provider::Aws => (self.has("tag_key"), "tag_key and tag_value"),
             Provider::Gce => {
                 let has_label = self.has_name_and_any_value("label_key", "label_value");

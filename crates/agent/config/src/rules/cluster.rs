@@ -213,11 +213,12 @@ fn check_server(config: &RuntimeConfig, settings: &Settings, host: Host, finding
 
     let bootstraps_alone = config.dev || config.role.bootstrap || expect == 1;
     let joins_other_server = other_server.is_some_and(|other| other.is_known);
-    // A starting server that cannot bootstrap a cluster alone must wait for other servers. `tribune
-    // validate`, for which `is_local` is false, cannot draw that conclusion. It may not have seen
-    // the flag or file that sets `bootstrap_expect`.
+    // A server that cannot bootstrap a cluster alone has to wait for other servers. Assume this
+    // only if the agent is really starting (`is_local`), and not in `tribune validate`. That
+    // command may not have been given the flag or file that sets `bootstrap_expect`.
     let waits_for_others = host.is_local && !bootstraps_alone;
-    // Missing TLS files are an error if this server needs others, and otherwise only a warning.
+    // Check that the files for TLS between agents are configured. A missing file is an error if
+    // this server has to connect to other servers, and is otherwise only a warning.
     let needs_others = joins_other_server || expect > 1 || waits_for_others;
     certificates::between_agents(config, settings, needs_others, findings);
 }
@@ -284,7 +285,8 @@ fn find_other_server(
 enum JoinTarget {
     ThisServer,
     OtherMachine,
-    /// The entry is a host name, and a DNS lookup is needed to find out whether it is this server.
+    /// The `retry_join` entry is a host name. Only a DNS lookup can tell whether that name refers
+    /// to this server.
     NeedsLookup,
 }
 
@@ -355,7 +357,8 @@ pub fn gossip_address(target: &str, network: &NetworkConfig) -> String {
         return target.to_owned();
     }
     let (host, port) = split_port(target);
-    // The gossip port can be disabled only on a single server, which joins nobody.
+    // `serf_lan` is `None` if gossip is disabled. That is allowed only on a standalone server,
+    // which never joins other agents, so the fallback port 0 does not matter.
     let default_port = network.serf_lan.map_or(0, |address| address.port());
     let port: u16 = port
         .and_then(|port| port.parse().ok())

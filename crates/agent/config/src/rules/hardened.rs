@@ -22,9 +22,11 @@ pub fn require(settings: &mut Settings, findings: &mut Findings) {
         ("tls.internal_rpc.verify_outgoing", json!(true)),
         ("tls.internal_rpc.verify_server_hostname", json!(true)),
     ] {
-        // Find the key to check for a conflicting value from the operator. `verify_outgoing` can
-        // also be set in `tls.defaults`, and `hardened` forbids turning it off there as well.
-        // `verify_incoming` is not checked in `tls.defaults`, where it may be meant for HTTPS.
+        // The `hardened` mode forces `key` to `value`, and it is an error if the operator has
+        // configured a different value. `operator_key` is where to look for the operator's value.
+        // Usually that is `key` itself, but `verify_outgoing` may also be inherited from
+        // `tls.defaults`. For `verify_incoming`, `tls.defaults` is not consulted, because a value
+        // there may be meant for HTTPS.
         let operator_key = if key == "tls.internal_rpc.verify_outgoing" {
             rpc_key(settings, "verify_outgoing")
         } else {

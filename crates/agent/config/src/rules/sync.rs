@@ -6,8 +6,9 @@ use tribune_file_sync::SyncSettings;
 use crate::error::Findings;
 use crate::settings::Settings;
 
-/// The most `sync` blocks that a configuration may have. The agent sends the status of all blocks
-/// to the leader in a single message, which must not grow too large.
+/// The most `sync` blocks that a configuration may have. Each block tells the agent to keep local
+/// files up to date with KV keys. The agent sends the status of all blocks to the leader in a
+/// single message, which must not grow too large.
 const BLOCKS_MAX: usize = 64;
 
 pub(crate) fn read(settings: &Settings, findings: &mut Findings) -> Vec<SyncSettings> {

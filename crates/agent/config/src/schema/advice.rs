@@ -79,7 +79,8 @@ fn difference(unknown: &str, key: &str) -> usize {
     // unknown name adds twice as much to the difference as a missing word.
     let extra = unmatched_difference(&unknown_words, &key_words);
     let missing = unmatched_difference(&key_words, &unknown_words);
-    // Dividing by the equally weighted number of words gives an average per word.
+    // Turn the sum into an average per word. `extra` counts twice in the sum, so the words of the
+    // unknown name count twice in the divisor too.
     let weight = (2 * unknown_words.len() + key_words.len()).max(1);
     let by_words = (2 * extra + missing) / weight;
 
@@ -153,9 +154,9 @@ const DIFFERENCE_MAX: usize = 3_000;
 /// count as 20% different.
 const ABBREVIATION_DIFFERENCE: usize = DIFFERENCE_SCALE / 5;
 
-/// When looking for the key that a user meant, a match in another block counts as 10% more
-/// different. For example, `ports.http` and `addresses.http` end alike, but are not a perfect
-/// match.
+/// Used when suggesting a known key for a misspelled one. If two keys are compared only by the part
+/// after the last dot, but are in different blocks, this penalty is added to their difference
+/// score. So `ports.http` and `addresses.http` score as 10% different, and not as identical.
 const OTHER_BLOCK_PENALTY: usize = DIFFERENCE_SCALE / 10;
 
 /// When key names are compared, a word must have at least this many bytes to count as an

@@ -57,8 +57,9 @@ pub fn expand(text: &str, machine: &[InterfaceAddress]) -> Result<Expanded, Temp
         .into());
     }
     let printed = evaluate::evaluate(&parser::parse(text)?, machine)?;
-    // `evaluate` prints `NOTHING` for a `{{ .. }}` without output. A word that has only such
-    // placeholders is one that the template has failed to produce.
+    // Where a `{{ .. }}` expression yields no output, `evaluate` prints the marker character
+    // `NOTHING` instead. Split the output at whitespace. If a piece consists only of these markers,
+    // the template was meant to produce a value there, such as an address, but did not.
     let is_only_placeholders = |word: &str| word.chars().all(|symbol| symbol == NOTHING);
     let lacks_word = printed.split_whitespace().any(is_only_placeholders);
     Ok(Expanded {

@@ -43,7 +43,8 @@ pub fn select(
         "rfc" => values.split('|').map(rfc_test).collect::<Result<_, _>>()?,
         _ => return Err(AddressError::UnknownSelector(property.to_owned())),
     };
-    // Each test selects by itself. So excluding `a|b` keeps what is outside either network.
+    // Apply each test to the full list of addresses separately, and concatenate the results. As a
+    // consequence, `exclude "network" "a|b"` drops an address only if it is in both `a` and `b`.
     let selected = tests
         .iter()
         .flat_map(|test| addresses.iter().filter(|entry| test(entry) == includes));

@@ -141,8 +141,9 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
         // The call counts as unanswered until this guard is dropped.
         let _unanswered = self.connection.calls.token();
 
-        // `value` fails in two ways: the stream breaks (outer error), or the value is refused for
-        // its size (inner error). Without a header, neither can be answered.
+        // Read the call's header. The first `?` returns if the stream breaks, and the second if the
+        // header is too large. No error reply is sent in either case, because a reply can only be
+        // built from the call's header.
         let header_bytes = self
             .reader
             .value(HEADER_BYTES_MAX)
@@ -316,13 +317,16 @@ async fn write_with_credit(
         let count = u32::try_from(bytes.len()).map_err(invalid)?;
         let mut unused_permits = Some(credit.acquire_many(count).await.map_err(invalid)?);
         let attempt = poll_fn(|context| {
-            // The permits are gone if an earlier poll found the stream's window full and dropped
-            // them. Report 0 bytes written, so that the `while` loop acquires new permits and tries
-            // again.
+            // Each permit allows one byte to be queued on the connection. `unused_permits` is
+            // `None` if an earlier poll found the stream's flow-control window full, and released
+            // the permits. Report 0 bytes written, so that the `while` loop acquires new permits
+            // and tries again.
             let Some(mut permits) = unused_permits.take() else {
                 return Poll::Ready(Ok(0));
             };
-            // If the stream's window is full, `ready!` returns early, which releases `permits`.
+            // `permits` is this stream's share of the send queue that all streams of the connection
+            // use. If this stream's flow-control window is full, `ready!` returns early and drops
+            // `permits`. The other streams can then keep writing while this one waits.
             let written = ready!(Pin::new(&mut *writer).poll_write(context, bytes))?;
             // Do not release the permits for the bytes just written, because those bytes are still
             // queued in yamux. `Socket` restores the permits when the bytes leave that queue.

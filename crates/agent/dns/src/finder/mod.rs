@@ -58,8 +58,10 @@ pub struct Finder<'a> {
     /// The domain as the question spells it, for SRV records and as the owner of NS records.
     domain: &'a str,
     shuffler: &'a mut Shuffler,
-    /// The datacenter of the rows that are being read. A datacenter label or a prepared query
-    /// changes it. Each alias starts again at `Scope::Home`, and restores the value afterwards.
+    /// The datacenter whose catalog the lookup is currently reading. It starts as `Scope::Home`,
+    /// the agent's own datacenter. It changes if the DNS name names a datacenter, or if a prepared
+    /// query returns instances from another one. While the target of a CNAME is looked up, it is
+    /// temporarily reset to `Scope::Home`.
     scope: Scope,
     aliases_left: u8,
     /// True if the reply may depend on the caller's address.
@@ -103,9 +105,10 @@ impl Finder<'_> {
         };
         finder.fail_if_inconclusive(!reply.answers.is_empty());
 
-        // The reply can be cached only if it has nothing but the records of the instances, and no
-        // alias was followed. Each record of an instance has its position noted, so the highest
-        // position is the last answer only if no other record follows and none was cut off.
+        // The reply may be cached only if no CNAME was followed, and its answers are exactly the
+        // records of the service's instances. `record_positions` holds the index of each instance's
+        // record in `reply.answers`. The highest of these indexes must be that of the last answer.
+        // If it is lower, other records follow. If it is higher, the answers were truncated.
         let last_position = finder.record_positions.iter().max();
         let has_only_instances = last_position.is_some_and(|last| last + 1 == reply.answers.len());
         let has_followed_alias = finder.aliases_left != ALIASES_MAX;
@@ -357,7 +360,8 @@ impl Finder<'_> {
         let found = result
             .as_ref()
             .filter(|found| !found.instances.is_empty())?;
-        // A prepared query may sort its instances by their distance from the caller.
+        // A prepared query may sort its instances by their distance from the DNS client. So mark
+        // the reply as one that depends on the client's subnet.
         self.is_for_subnet = true;
         self.scope = if self.is_home(&found.datacenter) {
             Scope::Home
@@ -462,7 +466,10 @@ impl Finder<'_> {
             let Some(target) = self.qualify_with_datacenter(node, name) else {
                 continue;
             };
-            // Forget the failure of the previous target. Nothing had failed before this loop.
+            // Each round of this loop tries one CNAME target. Clear the failure flag that an
+            // earlier round may have set, so that the flag describes only this target. This hides
+            // no other failure, because the function returns before the loop if the flag is already
+            // set.
             self.findings.has_failed = false;
             records = self.alias_records(owner, target, qtype, ttl_s, depth);
             // If the data for this CNAME target could not be fetched, try the next target. It may
@@ -673,7 +680,8 @@ impl Finder<'_> {
     /// address, or else the name of a service that has it.
     fn ptr_target(&mut self, address: IpAddr) -> Option<Name> {
         let (node, services) = self.ask(query::node_at(address))?;
-        // The query returns a service only if no node has the address.
+        // `node_at` prefers a node that has this IP address. It returns services only if there is
+        // no such node, so an empty `services` means that the answer is the node's name.
         let Some(service) = services.first() else {
             return self.node_name(&node, &self.zone());
         };

@@ -31,17 +31,18 @@ use super::{Shuffler, TCP_BYTES_MAX};
 /// Limits the forwarded questions in progress, across all clients, because each occupies a socket.
 const FORWARDS_MAX: usize = 512;
 
-/// If `FORWARDS_MAX` questions are already waiting for recursors, a client's new question can evict
-/// one of its older ones. The evicted question must have waited at least this long, by which time
-/// most questions are answered.
+/// How long a forwarded question is safe from eviction. When `FORWARDS_MAX` questions are waiting
+/// for recursors, a client's new question can evict an older question of the same client, but only
+/// one that has waited this long. Most questions are answered sooner.
 ///
-/// This also breaks a loop between two agents that forward to each other. Copies of the looping
-/// question fill all slots before any is old enough to be evicted, so the next copy is refused.
+/// This delay also ends the loop that arises if two agents use each other as recursors. The
+/// question bounces between them, and takes another slot each time. All slots are full before any
+/// question is old enough to be evicted, so the next one is refused and the loop stops.
 const FORWARD_TIME_MIN: Duration = Duration::from_millis(250);
 
-/// A UDP answer without EDNS is normally limited to the configured number of records. If it
-/// includes addresses that a recursor returned for a CNAME target, at least this many records are
-/// allowed.
+/// The limit on records in a UDP answer without EDNS, if the answer includes addresses that a
+/// recursor returned for a CNAME target. If the configured limit on records is higher, that limit
+/// applies instead.
 const FOLLOWED_ANSWERS_MAX: usize = 5;
 
 /// The response code of a successful answer.
@@ -110,8 +111,9 @@ impl Forwarder {
             limits,
             alias,
         } = forward;
-        // Only `FORWARDS_MAX` questions may be forwarded at a time. `slot.ended` is cancelled if
-        // that limit refuses this question, or if a newer question later takes its place.
+        // Take one of the `FORWARDS_MAX` slots for forwarded questions. `slot.ended` is a
+        // cancellation token. It fires at once if no slot is available, or later if the slot is
+        // given to a newer question. In both cases, the client gets a failure response.
         let slot = self.slots.take(client, CancellationToken::new());
         let answer = slot
             .ended
@@ -154,7 +156,8 @@ impl Forwarder {
         // If no recursor answers, the client gets only the CNAME record, and can resolve its target
         // itself.
         let answer = self.ask(config, &question).await.unwrap_or_default();
-        // Each answer is paired with its additional records, and an address has none.
+        // `reply.answers` holds pairs of an answer record and the additional records that go with
+        // it. The A and AAAA records from the recursor have no additional records.
         let addresses = records::addresses(&answer)
             .into_iter()
             .map(|record| (record, Vec::new()));

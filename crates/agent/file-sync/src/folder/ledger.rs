@@ -41,8 +41,11 @@ impl Ledger {
     }
 
     /// Reads the ledger, the hidden file that records which KV keys were synced to this directory.
-    /// A missing file yields an empty ledger. This also gives `folder` the remembered modes and
-    /// owners.
+    /// A missing file yields an empty ledger.
+    ///
+    /// The ledger also records the mode and owner of synced files that are not readable by
+    /// everyone. This function copies them to `folder`, so that a deleted file can be recreated
+    /// with the same permissions.
     ///
     /// # Errors
     /// If the file cannot be read, or if it shows that the directory is synced from a KV prefix
@@ -53,8 +56,10 @@ impl Ledger {
         let text = folder.tree.text(&name)?.unwrap_or_default();
         let json_marker = if is_template { '#' } else { '/' };
         let json = text.lines().find_map(|line| line.strip_prefix(json_marker));
-        // A template may switch to another prefix, and then starts with an empty ledger. A
-        // directory may not, which is checked below.
+        // Parse the stored record of synced keys, but discard it if it was written for a different
+        // KV prefix. Changing the prefix is allowed if a single file is rendered from a template.
+        // If the keys are synced to a whole directory, a changed prefix is an error, which is
+        // reported below.
         let stored = json
             .and_then(|json| serde_json::from_slice::<Ledger>(json.as_bytes()).ok())
             .filter(|ledger| ledger.prefix == prefix);
@@ -99,12 +104,14 @@ impl Ledger {
     /// them back if it is deleted and created again.
     fn remember_private_files(&mut self, folder: &Folder, keys: &HeldKeys, changes: &Changes) {
         let mut names: Vec<&String> = changes.deleted.iter().collect();
-        // Somebody else may delete a file that remains. Without a configured mode, only this record
-        // can give it back its old mode and owner, so the remaining files are recorded too.
+        // `names` lists the files whose mode and owner will be saved, so that they can be recreated
+        // with the same permissions. So far, it has the files that this update deletes. If no file
+        // mode is configured, add all other synced files too. Another program might delete one of
+        // them, and its permissions would otherwise be lost.
         if folder.permissions.mode.is_none() {
             names.extend(changes.written.keys());
-            // In a directory, each key's name is also a file's name. A template's keys are not
-            // files.
+            // If KV keys are synced to a directory, each key is stored in a file of the same name.
+            // If they are rendered through a template instead, the keys have no files of their own.
             if !is_for_template(folder) {
                 names.extend(&keys.names);
             }
@@ -145,7 +152,9 @@ impl Ledger {
         if keys.names != self.keys.names {
             return false;
         }
-        // `origin` is the cluster that the keys came from. Without keys, there is none to lose.
+        // `origin` identifies the cluster that the synced KV keys came from. It is stored only to
+        // detect that a cluster has lost those keys. If no keys are synced, the stored `origin`
+        // need not be updated.
         if keys.names.is_empty() {
             return true;
         }
@@ -153,8 +162,9 @@ impl Ledger {
     }
 }
 
-/// True if the `sync` block renders a template to one file, instead of filling the directory. Only
-/// then do the hidden files have a suffix, `tag`, which holds that file's name.
+/// Returns true if `folder` receives a single file rendered from a template, and false if it
+/// receives one file per KV key. Only in the first case does `folder` have a `tag`, which is a
+/// suffix that keeps the bookkeeping files of different templates apart.
 fn is_for_template(folder: &Folder) -> bool {
     !folder.tag.is_empty()
 }

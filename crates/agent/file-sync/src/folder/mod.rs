@@ -134,17 +134,24 @@ impl Changes {
         self.written.is_empty() && self.deleted.is_empty() && !self.needs_lock
     }
 
-    /// Returns the part of the path `name` that replaces an entry whose name differs only in case
-    /// or Unicode normalisation. For example, if `db/` replaces `DB/` on disk, the result for
-    /// `db/host` is `db`. Returns `None` if no part of `name` does so.
+    /// On some file systems, names that differ only in case or Unicode normalisation refer to the
+    /// same file. An update may therefore have to replace the directory `DB` with `db`, for
+    /// example.
+    ///
+    /// If this update makes such a replacement for the path `name` or one of its parents, returns
+    /// the affected path: `db` for the name `db/host`. Otherwise returns `None`.
     fn respelled_path<'a>(&self, name: &'a str) -> Option<&'a str> {
         paths(name).find(|path| self.respelled.contains_key(*path))
     }
 }
 
 impl Folder {
-    /// Opens or creates a directory, and rolls back an update that was interrupted. `tag` is a
-    /// suffix for the hidden files if only one file is synced, and is empty otherwise.
+    /// Opens or creates a directory that files are synced to. If an earlier process was interrupted
+    /// while it replaced files there, rolls its changes back.
+    ///
+    /// Tribune keeps hidden bookkeeping files in the directory, and appends `tag` to their names.
+    /// Pass an empty `tag` if the whole directory is synced, and a nonempty one if only a single
+    /// file in it is.
     ///
     /// # Errors
     /// If the directory cannot be opened or created, or the rollback fails.
@@ -378,7 +385,8 @@ impl Folder {
 
     /// Removes the staging directory, unless a rollback has failed.
     pub fn finish(&self) {
-        // After a complete update, `recover` finds nothing to roll back, and only cleans up.
+        // If the files were only partly replaced, `Moves::recover` puts the old ones back. If all
+        // were replaced, it only deletes temporary files.
         if self.lock.is_some() && Moves::recover(self).is_ok() {
             let _ = self.tree.remove_all(&staging_name(&self.tag));
         }

@@ -144,8 +144,10 @@ impl<'a> Moves<'a> {
 
         // Also remove the copy of the new files that was made for the user's check command.
         folder.drop_copy();
-        // The root's temporary directory comes first, and holds the list of renames. Remove it
-        // last, so that an interrupted cleanup can still find the other temporary directories.
+        // Remove the temporary directory that this update created in each affected directory. Go in
+        // reverse order, so that the one at the root of the synced tree is removed last. It
+        // contains the list of renames, which is needed to find the other temporary directories if
+        // this cleanup is interrupted.
         for (name, hidden) in moves.directories().iter().rev() {
             tree.remove_all(hidden)
                 .map_err(|error| tree.failure(name, &error))?;
@@ -232,11 +234,16 @@ impl<'a> Moves<'a> {
         syncs_each: bool,
     ) -> io::Result<()> {
         let written = self.folder.write_new(staged, name, content)?;
-        // On some systems, the later sync of the whole file system covers only written-out files.
+        // If `syncs_each` is true, make this file durable right now. Otherwise, the whole file
+        // system is synced once, later. On some operating systems (`NEEDS_WRITE_OUT`), that later
+        // sync is not enough by itself, and each file must first be flushed to the drive with
+        // `write_out`.
         if syncs_each || NEEDS_WRITE_OUT {
             let sync = if syncs_each { sync_all } else { write_out };
             sync(&written)?;
-            // Only the directories from `move_source` downwards are new. They are the longer paths.
+            // Also sync the directories that were created to hold this file. They are `move_source`
+            // and the directories below it. Every `parent` is a prefix of the same path, so
+            // comparing lengths is enough to select them.
             for parent in parents(staged).filter(|parent| parent.len() >= move_source.len()) {
                 sync(&self.folder.tree.directory(parent)?)?;
             }
@@ -248,8 +255,9 @@ impl<'a> Moves<'a> {
     fn keep_old(&self, name: &str, old: &str) -> io::Result<()> {
         let tree = &self.folder.tree;
         match tree.link(name, old) {
-            // Copy the file if it cannot be linked. A file on another file system is a mount point,
-            // which no rename could replace, so that error is returned.
+            // The hard link for the backup could not be created, so copy the file instead.
+            // `CrossesDevices` is an exception, and is returned as an error. It means that the file
+            // is itself a mount point, so the update could not replace it by a rename anyway.
             Err(error) if error.kind() != io::ErrorKind::CrossesDevices => {
                 let mut file = tree.file(name)?;
                 let mut copy = tree.create(old, Permissions::default())?;
@@ -292,8 +300,10 @@ impl<'a> Moves<'a> {
             // The new content is still at its temporary path, so there is no rename to undo.
             return Ok(());
         }
-        // `new` is gone, so the rename took place, unless the whole hidden directory was lost (on a
-        // tmpfs, for example). Then there is no place to move an added file back to.
+        // The new content is not at its temporary path `new`, so it was normally renamed to `name`.
+        // If that added a file, undo it by renaming the file back. Skip this if the temporary
+        // directory that held `new` has vanished too, as can happen on a tmpfs, because the rename
+        // would fail.
         let (hidden_directory, _) = split(new);
         if action == Action::Add && exists(name)? && exists(hidden_directory)? {
             return tree.rename(name, new);

@@ -88,8 +88,9 @@ pub(super) struct Removals {
 
 /// What a path resolves to on the disk.
 enum Found {
-    /// The path does not resolve to a differently spelled entry: it either exists as requested, or
-    /// is absent. The string is the path in the form in which the file system stores it.
+    /// The path either exists under the requested name, or does not exist at all. It does not lead
+    /// to some other file, as `db` would lead to `DB` on a file system that ignores case. The
+    /// string is the path in the form in which the file system stores it.
     OwnOrAbsent(String),
     /// The path resolves to an entry whose name differs in case or Unicode normalisation. Holds the
     /// path of that entry.
@@ -133,10 +134,12 @@ impl<'a, N: Names> Spellings<'a, N> {
         paths(name).any(|path| self.is_alias(path))
     }
 
-    /// Decides which files and directories to remove.
+    /// Decides which files and directories an update must remove. `gone` names the files whose KV
+    /// keys were deleted, and `wanted` names the files that should exist afterwards.
     ///
-    /// These are the files in `gone`, whose keys were deleted. An existing entry may also have to
-    /// make way for a name in `wanted`, as `DB` must for `db` if the file system ignores case.
+    /// The result has the files in `gone`. It also lists existing names that block a wanted name.
+    /// For example, on a file system that ignores case, `DB` must be removed before `db` can be
+    /// created.
     pub fn resolve(
         &mut self,
         wanted: &[&str],
@@ -150,12 +153,15 @@ impl<'a, N: Names> Spellings<'a, N> {
             }
         }
 
-        // If the key `db` needs a file and the file system finds `DB` under that name, there is a
-        // conflict, unless this update deletes `DB` anyway.
+        // Find the wanted files whose names are already taken. For example, on a file system that
+        // ignores case, the file `db` cannot be created while `DB` exists. That is an error, unless
+        // this update deletes `DB` anyway.
         let mut occupied = Vec::new();
         for key in wanted {
             match self.find(key)? {
-                // A deleted key and a wanted one may be stored as the same file, which must stay.
+                // `listed` is the file that will hold this KV key, so it must not be deleted. It
+                // may have been marked for deletion above, because a file system that normalises
+                // Unicode can store a deleted key and a current key under the same name.
                 (_, Found::OwnOrAbsent(listed)) => {
                     removals.deleted.remove(&listed);
                 }
@@ -214,8 +220,9 @@ impl<'a, N: Names> Spellings<'a, N> {
                 self.names.touch(&join(&with_all_names, part))?;
                 continue;
             }
-            // This name clashes with an earlier one. To find out which, create it alone in a new
-            // directory, and see which of the other names then seems to exist there.
+            // The file system treats this name as equal to one of the names tested before. To find
+            // out which one, create a file with this name in an empty directory. Then look up each
+            // of the other names there. A lookup that succeeds must have found this file.
             let alone = self.create_alone(part)?;
             for (other_path, other_key) in keys {
                 if other_path != path && self.names.exists(&join(&alone, last_segment(other_path)))
@@ -275,7 +282,9 @@ impl<'a, N: Names> Spellings<'a, N> {
         let is_candidate = |entry: &&String| {
             entry.starts_with(COMPANION_PREFIX) == part.starts_with(COMPANION_PREFIX)
         };
-        // If the real directory lists the form that the test file got, that entry is `part` itself.
+        // A test file named `part` was created above, and `stored` holds the name under which the
+        // file system lists it. If the real directory lists that same name, then the existing file
+        // is `part` itself, and not a file whose name differs in case or accents.
         if let Some(entry) = stored.intersection(entries).find(is_candidate) {
             return Ok(Found::OwnOrAbsent(join(directory, entry)));
         }

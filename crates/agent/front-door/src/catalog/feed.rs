@@ -52,11 +52,13 @@ struct Response(Parts);
 /// only when all events of a catalog write, or of a snapshot, have arrived.
 #[derive(Default)]
 struct Collector {
-    /// The events since the last released update. They are kept when a stream breaks: the next
-    /// stream either continues after them, or begins with a `reset`, which discards them.
+    /// The catalog changes that have been received, but not yet returned by `Collector::add`. They
+    /// are kept if the event stream breaks. The next stream either continues where the old one
+    /// stopped, or begins with a `reset` event, which discards them.
     update: Update,
-    /// The time since which the catalog has appeared empty. It is set when the agent starts to send
-    /// a full copy of the catalog, and cleared when the first service instance arrives.
+    /// `Some` if the agent has started to send a full copy of the catalog, but no service instance
+    /// has arrived since. The value is the time at which the copy started. It is used to report a
+    /// problem if the catalog stays empty for too long.
     empty_since: Option<Instant>,
     /// True if the agent has lost contact with the leader, according to the last `bookmark` event
     /// (a status message in the change stream).
@@ -97,8 +99,9 @@ impl CatalogFeed {
             let open = |from| ready(Ok(Response::open(reader, from, is_stale)));
             let event = self.events.next(open, pause).await?;
             if let Some(update) = self.collector.add(&event, &reader.settings)? {
-                // If our first copy of the catalog comes from a stale read and is empty, reject it.
-                // The server may be empty only because it has never been in contact with a leader.
+                // Reject our first copy of the catalog if it is empty and came from a stale read.
+                // The server that answered may never have been in contact with a leader, and so may
+                // have no data although the cluster does.
                 let is_catalog_empty = self.collector.empty_since.is_some();
                 let may_be_cut_off = is_stale && !self.has_snapshot && is_catalog_empty;
                 if may_be_cut_off {
@@ -160,10 +163,14 @@ impl Collector {
     ) -> Result<Option<Update>, CatalogError> {
         let is_complete = match event.name.as_str() {
             "reset" => {
-                // A `reset` event says that the agent is about to resend the whole catalog, and
-                // why. If the transfer is interrupted, a second `reset` follows with another
-                // reason. Remember a change of ACL permissions from the first one, so that nodes
-                // that are merely hidden do not count as having left.
+                // A `reset` event says that the agent is about to resend the whole catalog. Its
+                // reason is `rights` if the ACL permissions have changed. A node may then be
+                // missing from the new catalog only because the token cannot read it, and must not
+                // be treated as having left the cluster.
+                //
+                // If the transfer is interrupted, the agent starts again with a `reset` that gives
+                // a different reason. So also check whether the unfinished transfer was caused by
+                // changed permissions.
                 let have_permissions_changed = decode::<Reset>(event)?.reason == "rights"
                     || self.update.reset == Some(ResetCause::Permissions);
                 let cause = if have_permissions_changed {
@@ -215,15 +222,17 @@ impl Collector {
                     ..
                 } = decode(event)?;
                 self.is_cut_off = !known_leader || last_contact > LAST_CONTACT_MS_MAX;
-                // A `bookmark` event is only a status message. It can arrive between the events of
-                // one catalog change, so it must not mark a partly received update as complete.
-                // A snapshot is partly received from its `reset` until its `ready`.
+                // A `bookmark` event only reports the agent's status, and can arrive in the middle
+                // of a catalog write or of a full copy of the catalog. So it counts as the end of
+                // an update only if nothing has been partly received.
                 self.update.is_empty()
             }
             // Ignore other kinds of events, which a newer agent may send.
             _ => false,
         };
-        // Release an update only at an event with an id, from which a new stream can resume.
+        // Return the collected changes only if they are complete and this event has an id. If the
+        // stream breaks, the next stream resumes from the last id, so the returned changes must end
+        // at one.
         if !is_complete || event.id.is_none() {
             return Ok(None);
         }

@@ -48,9 +48,9 @@ pub(crate) struct Update {
 /// Why the agent sent a full copy of the catalog, instead of only the changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ResetCause {
-    /// The permissions of the load balancer's ACL token may have changed. If a node is missing from
-    /// the new copy of the catalog, the token may simply be unable to read it. So do not assume
-    /// that the node has left the cluster.
+    /// The agent resent the whole catalog because the permissions of the load balancer's ACL token
+    /// may have changed. If a node is missing from the resent catalog, the token may simply be
+    /// unable to read it. So do not assume that the node has left the cluster.
     Permissions,
     Other,
 }

@@ -77,7 +77,10 @@ impl Reader {
         let feed_will_pause = has_feed && matches!(error, CatalogError::Request(_));
         if !has_feed {
             *feed = CatalogFeed::default();
-            // A successful round has already replaced the reported problem, and has paused.
+            // The agent has no `/v1/feed`, so `lists::round` reads the whole catalog through the
+            // ordinary endpoints, and then waits for a change. If it succeeds, it has already
+            // updated the load balancer's error status. It has also waited, so the caller can try
+            // again without a pause.
             let Err(failure) = lists::round(self).await else {
                 return;
             };

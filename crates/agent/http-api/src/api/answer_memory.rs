@@ -58,7 +58,8 @@ impl AnswerMemory {
         }
 
         let agent_memory_bytes = tribune_os::machine::allowance::bytes();
-        // One response may use the whole shared budget, or a third of the memory if that is more.
+        // The size limit for a single response. It is `ANSWERS_BYTES_MAX`, the budget that all
+        // large responses share, or a third of the memory available to the agent if that is more.
         let bytes_max = ANSWERS_BYTES_MAX.max(agent_memory_bytes / 3);
         if self.used_bytes > bytes_max {
             return Err(HttpError::bad(format!(

@@ -67,9 +67,11 @@ struct Fragment {
 }
 
 impl Fragment {
-    /// Returns the cached JSON if it is still valid for the list item `piece`, which means that it
-    /// was encoded from the same catalog rows. The JSON format need not be compared, because it is
-    /// part of the `Key` under which this entry was found.
+    /// Returns this fragment's cached JSON, if it was encoded from the same catalog rows that the
+    /// list item `piece` has now. Returns `None` if the rows have changed.
+    ///
+    /// The JSON format is not compared, because fragments in different formats are cached under
+    /// different keys.
     fn bytes_of(&self, piece: &Piece) -> Option<Bytes> {
         let has_same_rows = self.piece.rows().eq(piece.rows());
         has_same_rows.then(|| self.bytes.clone())
@@ -207,7 +209,8 @@ fn join_items(mut parts: Vec<Bytes>, layout: Layout) -> Bytes {
     };
     parts.push(end);
     let mut list = parts.concat();
-    // Replace the first item's comma with the list's opening bracket. `[]` stays as it is.
+    // Every encoded item starts with a comma, so `list` does too. Overwrite that first comma with
+    // the opening bracket. An empty list already starts with `[`, and is unaffected.
     if let Some(first) = list.first_mut() {
         *first = b'[';
     }

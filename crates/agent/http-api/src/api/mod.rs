@@ -342,8 +342,9 @@ impl Api {
     /// Computes the metadata headers for the answer to a read.
     pub fn meta(&self, shared: &SharedAnswer, options: &Options) -> Meta {
         let answer = shared.answer();
-        // Choose the `X-Consul-Index` to report. Prefer `index_without_wait`, which matches Consul
-        // by ignoring certain changes. But a blocking query must return a higher index than the
+        // Choose the `X-Consul-Index` to report. For some queries, such as the list of services,
+        // Consul's index ignores changes to nodes. `index_without_wait` imitates that, so prefer
+        // it. But a blocking query that has seen a change must return a higher index than the
         // client sent. If `index_without_wait` is not higher, use `index`, which counts all
         // changes.
         let is_high_enough = options
@@ -406,7 +407,8 @@ impl Api {
         }
 
         let pool = &self.membership.lan;
-        // `why_alone` says why gossip has found no server. It is irrelevant if a leader is known.
+        // `why_alone` explains why this agent has found no Tribune server through gossip, if that
+        // is the case. Leave it out of the error message if the agent knows a leader anyway.
         let why_alone = pool.why_alone().or_else(|| pool.why_only_consul());
         if why_alone.is_none() || self.cluster.contact().known_leader {
             return cause;

@@ -61,7 +61,9 @@ pub struct ListenerKey {
 pub struct Listening(Arc<()>);
 
 impl State {
-    /// Removes the entries of `programs` and `listeners` that have not been heard from recently.
+    /// Forgets the `tribune sync` and `tribune run` processes (`programs`) that have stopped
+    /// reporting their status. Also forgets the clients (`listeners`) that have not watched their
+    /// KV key for `LISTENER_PAUSE_MAX`.
     fn forget_expired(&mut self, now: Instant) {
         self.programs.retain(|_, (_, expires_at)| now < *expires_at);
         self.listeners.retain(|_, (listening, seen_at)| {

@@ -116,7 +116,8 @@ pub(super) async fn read(
                 merge_meta(&mut meta, &reply, is_cached);
                 bodies.push((name, reply.body));
             }
-            // No datacenter has answered, so this is the first failure. The client gets it.
+            // All datacenters have failed, so there is nothing to merge. Return the first
+            // datacenter's error to the client.
             reply if !has_any_answer => return reply,
             _ => missing.push(name),
         }
@@ -153,8 +154,10 @@ impl Request {
     /// response, or `None` if that was an error, in which case this waits for it to recover.
     async fn wait_for_change(&self, name: &str, known_index: Option<u64>) {
         if known_index.is_some() {
-            // A failure is a change too, because the datacenter is then listed as missing. The
-            // pause keeps repeated failures from becoming a busy loop.
+            // Run a blocking query against the datacenter, and return when it ends. Return even if
+            // it fails, because the merged response then changes too: it must report this
+            // datacenter as missing. Pause after a failure, so that repeated failures do not become
+            // a busy loop.
             let has_failed = self.ask(name, known_index).await.is_err();
             if has_failed {
                 sleep(RETRY_PAUSE).await;

@@ -131,7 +131,8 @@ fn find_route(
             return Ok((route_index, route));
         }
     }
-    // No enabled route serves this path. If it is the root, point to the UI.
+    // No enabled route serves this path. For `/`, redirect to the web UI, or say that the UI is
+    // disabled. Any other path is unknown.
     Err(Box::new(if path == "/" {
         ui_redirect(api, call)
     } else {
@@ -254,9 +255,9 @@ async fn run_remote(
 ) -> Reply {
     let api = match home.in_datacenter(name).await {
         Ok(Some(api)) => Arc::new(api),
-        // The requested datacenter does not exist. Each of Consul's endpoints reports that in its
-        // own way, so leave the error to the route's handler, which checks the `dc` parameter
-        // itself.
+        // The requested datacenter does not exist. Consul's response to that differs from one
+        // endpoint to another, and Tribune must match it. So call the route's handler anyway. It
+        // checks the `dc` parameter, and produces the right error for its endpoint.
         Ok(None) => return explained(home, run(home, route, action, call).await).await,
         Err(error) => return explained(home, Err(error)).await,
     };

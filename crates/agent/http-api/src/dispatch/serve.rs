@@ -37,10 +37,12 @@ impl Service for Api {
         request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> + Send {
         let params = Params::parse(request.uri().query().unwrap_or_default());
-        // A client cancels a blocking query by closing its connection. Clearing `awaits_answer`
-        // makes the server drop the request as soon as that happens. Do this here and not in the
-        // future that `respond` returns, because hyper checks for a closed connection before its
-        // first poll.
+        // A client cancels a blocking query by closing its connection. While `awaits_answer` is
+        // true, the server keeps working on a request even after the client has closed its side. So
+        // set it to false for a blocking query.
+        //
+        // This cannot wait until the future from `respond` runs, because hyper checks for a closed
+        // connection before it polls that future for the first time.
         let may_block = crate::options::may_block(&params);
         if may_block {
             transfer.set_awaits_answer(false);
@@ -59,10 +61,10 @@ fn respond(
     may_block: bool,
 ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> {
     let (head, body) = request.into_parts();
-    // A non-blocking GET yields just before it writes its response (see below). A busy thread then
-    // handles several requests first and writes all responses afterwards, which is kinder to the
-    // CPU caches. Writes and blocking queries need no yield, because they complete in batches
-    // anyway.
+    // For a non-blocking GET, the task yields to the runtime just before it writes the response
+    // (see below). On a busy thread, other requests are handled in the meantime, and their
+    // responses are then written one after another. That makes better use of the CPU caches. Writes
+    // and blocking queries need no yield, because many of them already finish at the same moment.
     let is_plain_read = head.method == Method::GET && body.is_end_stream() && !may_block;
     let incoming = if body.is_end_stream() {
         None
@@ -159,9 +161,9 @@ fn reserve_target(
 /// targets are charged to a shared budget until their request is answered, which may take minutes.
 const TARGET_BYTES_FREE: usize = 1 << 10;
 
-/// A request is charged for this many times the length of its path and query string, because it
-/// keeps several copies of them. There are raw and decoded copies, and more in the query to the
-/// cluster and in the key of a waiting query.
+/// To estimate how much memory a request's URL takes, the length of its path and query string is
+/// multiplied by this number. The agent keeps several copies: a raw and a decoded one, and more in
+/// the query to the cluster and in the key of a waiting query.
 const TARGET_COPIES: usize = 8;
 
 /// The headers that handlers read.

@@ -46,9 +46,12 @@ const OWN_ROUTES: [&str; 15] = [
     "/v1/operator/datacenter",
     "/v1/operator/promote/",
 ];
-/// The boolean parameters that Consul's routes treat as true whenever they are present. On
-/// Tribune's own routes, a value such as `false` turns them off. Handlers read Tribune's own
-/// switches, such as `all` and `force`, with `Params::is_on`, so those need no entry here.
+/// Boolean query parameters that come from Consul's API. On an endpoint that Consul has too, they
+/// count as true whenever they are present, even as in `?stale=false`. On an endpoint that only
+/// Tribune has, they are removed from the request if their value is false.
+///
+/// Parameters that only Tribune has, such as `all` and `force`, need not be listed, because their
+/// handlers check the value with `Params::is_on`.
 const SWITCHES: [&str; 6] = ["stale", "consistent", "cached", "pretty", "raw", "keys"];
 
 /// Checks the parameters of a request. On routes that only Tribune has, this also removes boolean
@@ -64,9 +67,10 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
     let is_read = call.method == Method::GET;
     let params = &mut call.params;
     let is_tribune_route = match pattern {
-        // Tribune's own requests treat a parameter set to false as absent, whereas Consul's keep
-        // Consul's rules. A KV read is Tribune's own if it has a parameter that Consul lacks, such
-        // as `history`.
+        // Decide whether this request uses a feature that Consul lacks. If so, a parameter such as
+        // `stale=false` is treated as absent, whereas Consul would treat it as true. `/v1/kv/`
+        // exists in Consul, so a request to it qualifies only if it is a read with a parameter that
+        // Tribune has added, such as `history`.
         "/v1/kv/" => is_read && OWN_READS.iter().any(|name| params.has(name)),
         _ => OWN_ROUTES.iter().any(|start| pattern.starts_with(start)),
     };
@@ -114,7 +118,9 @@ fn known_params(
         "/kv-limits/" => &["history", "age", "bytes", "all"],
         "/kv-push/" if is_delete => &["id"],
         "/kv-push/" => &["cas", "reason", "to", "percent", "hold", "timeout"],
-        // This is `/v1/dry-run/snapshot`. The next arm is the real restore, a route of Consul.
+        // The prefix `/v1/dry-run` has been stripped from `route`, so two endpoints appear as
+        // `/snapshot`. This arm is for `/v1/dry-run/snapshot`, which only Tribune has. The next arm
+        // is for `/v1/snapshot`.
         "/snapshot" if is_tribune_route => &["prefix", "only", "report"],
         "/snapshot" => &["report", "save", "standby", "above"],
         "/snapshot/acl" => &["report", "save"],

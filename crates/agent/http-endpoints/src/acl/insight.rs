@@ -110,9 +110,10 @@ pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 #[derive(PartialEq, Eq, Hash)]
 enum RelevantGrant<'a> {
     Whole(&'a Grant),
-    /// An identity or templated policy whose service or node name cannot affect the permission
-    /// being checked. For example, when checking access to the service `db`, the service identities
-    /// `web` and `api` are equivalent.
+    /// A service identity, node identity or templated policy, with its service or node name left
+    /// out. This form is used if the name makes no difference to the permission being checked. For
+    /// example, the service identities `web` and `api` grant the same access to the service `db`,
+    /// so they should compare as equal.
     WithoutName {
         template: &'a str,
         datacenters: &'a [String],

@@ -151,7 +151,8 @@ fn matches_parameter(row: &AclRow, parameter: &str, wanted: &str) -> bool {
 
 fn grant_matches(grant: &Grant, parameter: &str, wanted: &str) -> bool {
     if let Grant::Link { kind, id, .. } = grant {
-        // The parameter that selects links of a kind is named after it, such as `policy` or `role`.
+        // This grant refers to a policy or a role. It matches the filter `?policy=<id>` or
+        // `?role=<id>` respectively. `kind.noun()` is the name of that query parameter.
         return parameter == kind.noun() && id.eq_ignore_ascii_case(wanted);
     }
     let Some((SERVICE, service_name, _datacenters)) = grant.template() else {

@@ -43,12 +43,13 @@ pub use self::register::{deregister, register};
 /// A query result can cache several JSON representations of itself, each under its own number. Most
 /// catalog endpoints use this number.
 const CATALOG_VIEW: usize = 0;
-/// The health endpoints cache their JSON for a query result under this number. It differs from
-/// `CATALOG_VIEW` because the catalog endpoints format the same result differently.
+/// A query result caches its JSON encodings in numbered slots, and this is the slot that the health
+/// endpoints use. They cannot share the slot `CATALOG_VIEW` with the catalog endpoints, which
+/// encode the same result differently.
 pub const HEALTH_VIEW: usize = 1;
-/// A node's services can be returned as a JSON map or as a JSON list, and the query result caches
-/// both. This number is the cache key for the list. It may equal `HEALTH_VIEW`, because no health
-/// endpoint runs the query for a node's services.
+/// A query result caches its JSON encodings in numbered slots. The services of a node can be
+/// encoded as a map or as a list, and this is the slot for the list. The health endpoints use the
+/// same slot number, which is safe because they never run the query for a node's services.
 const LIST_VIEW: usize = 1;
 /// A query result caches its JSON representations in a small array. This index is past the end of
 /// that array, so using it turns the caching off.
@@ -222,14 +223,18 @@ impl ReadSpec {
         options: &Options,
         what: Catalog,
     ) -> Result<CatalogQuery, HttpError> {
-        // The router runs a request for a known datacenter with that datacenter's `api`. So if the
-        // options still name another datacenter, it is unknown.
-        // Source for the headers of these errors: recordings catalog/basic, random/query7.
+        // If `?dc=` names another datacenter that is known, the request has already been given an
+        // `api` for that datacenter. `options.read.datacenter` is set only if `?dc=` differs from
+        // the datacenter of `api`. So if it is set here, the requested datacenter is unknown.
+        //
+        // Source: recordings catalog/basic and random/query7, for the headers of these errors.
         if options.read.datacenter.is_some() {
             return Err(HttpError::internal(messages::NO_PATH_TO_DATACENTER).with_meta());
         }
         let filter = self.filter.map(|model| filter(call, model)).transpose();
-        // A filter that is rejected with 500 gets the metadata headers. Other errors do not.
+        // If an invalid `?filter=` is rejected with status 500, send the usual headers of a read,
+        // such as `X-Consul-Index`, with the error, as Consul does. Errors with any other status do
+        // not get those headers.
         let filter = filter.map_err(|error| HttpError {
             has_meta: error.status == StatusCode::INTERNAL_SERVER_ERROR,
             ..error
@@ -304,8 +309,9 @@ impl<'a, T: Default> Read<'a, T> {
         })
     }
 
-    /// Enables the cache headers, for an endpoint that a Consul agent can answer from its cache.
-    /// The "agent view" is that cache of Consul's, not the `view` argument of `list` and `one`.
+    /// Makes the response to a `?cached` request include the `X-Cache` and `Age` headers. Call this
+    /// for the endpoints that a Consul agent can answer from its local cache, which is what "agent
+    /// view" means here.
     #[must_use]
     pub fn from_agent_view(mut self) -> Self {
         if self.options.cached {
@@ -376,8 +382,10 @@ impl<'a, T: Default> Read<'a, T> {
         Ok(self.finish(&shared, reply))
     }
 
-    /// Calls `then` with the rows of the query result. If the request has a `?peer` parameter,
-    /// there are no rows because cluster peering is not supported, and `then` gets `T::default()`.
+    /// Extracts the rows from the query result, and calls `then` with them.
+    ///
+    /// A request with `?peer` has a result without rows, because Tribune does not support cluster
+    /// peering. In that case, `then` gets the empty value `T::default()`.
     fn with_rows<U>(&self, shared: &SharedAnswer, then: impl FnOnce(&T) -> U) -> U {
         match (self.rows)(&shared.answer().body) {
             Some(rows) => then(rows),
@@ -385,11 +393,12 @@ impl<'a, T: Default> Read<'a, T> {
         }
     }
 
-    /// Returns the cache key for this endpoint's JSON representation of the query result. That is
-    /// normally `view`.
+    /// A query result caches its JSON encodings in numbered slots. This returns the slot to use for
+    /// this request, which is normally the endpoint's own slot number, `view`.
     ///
-    /// For the empty query `Catalog::Nothing`, it returns `UNSHARED_VIEW`, which turns caching off.
-    /// All endpoints share that query's result, so one could otherwise get the JSON of another.
+    /// The query `Catalog::Nothing` gets `UNSHARED_VIEW` instead, which turns caching off. Every
+    /// endpoint can run that query, and they all share its result. With caching, an endpoint could
+    /// receive JSON that a different endpoint had stored in the same slot.
     fn cache_slot(&self, view: usize) -> usize {
         if self.query.what == Catalog::Nothing {
             UNSHARED_VIEW
@@ -418,8 +427,9 @@ impl<'a, T: Default> Read<'a, T> {
 
 /// Runs a catalog query.
 ///
-/// A client agent can answer a `?stale` or `?cached` query for a service from its cache. If such a
-/// query fails with "no leader", this adds to the error that the service is not cached.
+/// While there is no leader, a client agent can still answer a `?stale` or `?cached` query for a
+/// service from its cache. If such a query fails with "no leader" anyway, this extends the error
+/// message to explain that the service was not in the cache.
 async fn ask(
     api: &Api,
     query: &CatalogQuery,

@@ -46,8 +46,9 @@ pub fn part(batch: &Batch, first: usize, values: Values, contact: Contact) -> (V
     }
     while number < count(batch) && out.len() < PART_BYTES {
         if let Some((_, rows)) = &batch.snapshot {
-            // A row of a snapshot is sent as its creation. It has no position, so `place` is only a
-            // placeholder.
+            // The client is receiving a full copy of the data. Send each row as if it had just been
+            // created, with no `before` value. These events have no id from which the client could
+            // resume, so the value of `place` is not used.
             let creation = Change {
                 index: batch.end.index,
                 place: 0,
@@ -197,8 +198,9 @@ fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, va
     let label = RowLabel::of(row);
     let before = change.before.as_ref().map(Json);
     let after = change.after.as_ref().map(Json);
-    // Tell the client whether more events of the same group follow. That is the case for each row
-    // of a snapshot (which has no `position`), and for each change of a write except its last.
+    // The event's `more` field tells the client that it has not yet seen a consistent state. One
+    // write can cause several events, and all but the last have `more` set. It is also set on every
+    // row of an initial full copy of the data; those rows have no `position`.
     let has_more = position.is_none_or(|position| position.place.is_some());
     let data = wire::Change {
         index: change.index.0,

@@ -33,9 +33,9 @@ const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 /// A batch of changes up to this size is encoded once, and all clients that stream it share the
 /// bytes. A larger batch is encoded for each client, one part at a time.
 const SHARED_BYTES_MAX: usize = 16 << 10;
-/// A batch of changes is charged to the memory budget for responses by its size, but at most by
-/// this amount. The cap is safe because a batch mostly holds pointers to rows that are in memory
-/// anyway.
+/// While a batch of changes is being sent to a client, its size counts against the memory budget
+/// for responses. A batch that is larger than this counts as only this many bytes. That is safe
+/// because a batch mostly holds pointers to rows that are in memory anyway.
 const COUNTED_BYTES_MAX: usize = 16 << 20;
 
 pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -116,9 +116,10 @@ struct Feed {
 
 /// The subscription from which an HTTP stream gets its changes.
 ///
-/// The subscription starts lazily, when the connection first asks for data. Subscribing may spawn a
-/// background task that several streams share. If the HTTP handler subscribed, that task would end
-/// up on the handler's runtime, which is meant for slow work.
+/// The HTTP handler only creates `New`. The connection's task subscribes when it first asks for
+/// data, which turns the value into `Joined`. The reason is that subscribing may spawn a background
+/// task that several streams share. The handler runs on a separate runtime for slow work, where
+/// that task could be held up by slow requests.
 enum Reader {
     New(FeedQuery, Caller, ReaderStart),
     Joined(FeedReader),
@@ -204,7 +205,9 @@ impl Feed {
             translate_addresses(&mut batch);
         }
         if let Some(memory) = &mut memory {
-            // From now on, the memory can be revoked if the client reads too slowly.
+            // The batch is ready, and only the client's reading speed now decides how long its
+            // memory stays reserved. From here on, if the client is slow and other requests need
+            // the memory, this stream may be aborted.
             memory.server_is_done(reserved_bytes);
         }
         self.sending = Some(Sending::Parts {
@@ -245,7 +248,8 @@ fn encode_whole(batch: &Batch, values: Values) -> Vec<u8> {
     let mut encoded = Vec::new();
     let mut next = 0;
     while next < events::count(batch) {
-        // Only the `ready` event of a snapshot shows the contact with the leader.
+        // `Contact::default()` is a dummy value. `events::part` uses the leader contact information
+        // only at the end of a full snapshot, and this batch contains none.
         let (part, after_part) = events::part(batch, next, values, Contact::default());
         encoded.extend(part);
         next = after_part;

@@ -23,16 +23,17 @@ use super::common::{number, target};
 /// The index that stands for the newest values of the keys.
 const NEWEST_INDEX: u64 = u64::MAX;
 
-/// Reports, for each node that copies these KV keys to files or programs, whether it is up to date.
-/// The query parameters define what that means:
+/// Reports, for each node that copies these KV keys to files or programs, whether the node is up to
+/// date. The query parameters choose what "up to date" means:
 ///
 /// - By default, the node must have the newest values.
 /// - With `applied=<index>`, it must have all changes up to that index.
 /// - With `push=<id>`, it must have the values of that staged rollout (a write that reaches the
 ///   nodes in steps).
 ///
-/// With `applied=<index>`, the client can add `written=<count>`, the number of keys that it wrote
-/// at that index. This lets the handler detect that some of them have been overwritten since.
+/// A client that has written keys itself can send `applied=<index>&written=<count>`, where `count`
+/// is the number of keys in its write. The handler can then detect that a later write has
+/// overwritten some of those keys.
 pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
     if call.params.is_on("failed") {
         return show_failed(api, call).await;
@@ -60,16 +61,22 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
         .read(query::followers(target.key.clone()), read.clone())
         .await?;
     let reports = reports(api, &target.key, &call.caller).await?;
-    // Check whether any key that was written at `index` has been overwritten since. Do this after
-    // fetching `reports`. Otherwise a node could report a newer write that this check has missed.
+    // The client says that it wrote `written_count` keys at `index`. Check whether a later write
+    // has overwritten any of them.
+    //
+    // This check must come after reading `reports`, which says which version each node has applied.
+    // In the other order, an overwrite between the two reads would go unnoticed. A node could then
+    // count as having the client's values, although it has the overwritten ones.
     if let Some((index, written_count)) = wanted_index.zip(number(call, "written")?) {
         match api
             .cluster
             .read(query::intact_keys(target.key.clone(), Index(index)), read)
             .await
         {
-            // This takes precedence over `push`. If fewer keys are intact than were written, the
-            // goal records that the write has been replaced.
+            // `intact_count` is the number of the client's keys that have not been overwritten
+            // since `index`. Use it to set `goal`, the version that a node must have applied, even
+            // if `?push=` has already set one. If no key was overwritten, any version from `index`
+            // on will do. Otherwise a node must have exactly the version at `index`.
             Ok(intact_count) => {
                 let written = Written {
                     index,
@@ -117,8 +124,10 @@ async fn show_failed(api: &Api, call: &Call) -> Result<Reply, HttpError> {
         Ok(_) | Err(ClusterError::UnknownRequest) => Vec::new(),
         Err(error) => return Err(error.into()),
     };
-    // Each entry of `reports` lists the failed KV syncs of one node. Keep only the syncs that
-    // overlap the requested prefix. The server has already removed what the caller may not read.
+    // Each element of `reports` lists one node's failed attempts to sync a KV prefix to files or a
+    // program. Keep a failure only if its prefix contains the requested prefix, or lies within it.
+    // No ACL filtering is needed here, because the server has already removed what the caller may
+    // not read.
     reports.retain_mut(|held| held.keep(&target(call).key, &RowFilter::new(&Permissions::All)));
     let body = Applied {
         nodes: reports.into_iter().map(failed_node).collect(),
@@ -127,7 +136,9 @@ async fn show_failed(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&body, api.layout(&call.params)))
 }
 
-/// Describes a node whose report lists only failed syncs. The first of them supplies the error.
+/// Builds the response entry for a node that has failed to sync KV keys to files or programs.
+/// `report.syncs` must list only the failures. The entry's error message is taken from the first
+/// one.
 fn failed_node(HeldReport { report, age_ms }: HeldReport) -> NodeProgress {
     let error = match report.syncs.first() {
         Some(sync) => format!("{}: {}", sync.name, sync.error),

@@ -49,8 +49,9 @@ pub(super) async fn versions(
     let older_query = query::kv_versions(target(call), before, limit, has_values);
     let after = Index(number(call, "after")?.unwrap_or_default());
     let newer_query = query::kv_versions_after(target(call), after, limit, has_values);
-    // Only versions between `after` and `before` are listed. With `after` alone, the servers select
-    // the page by `after`. Otherwise they select it by `before`, and `after` is applied below.
+    // The client can ask for the versions with an index between `after` and `before`, but a query
+    // to the servers takes only one of those bounds. If only `after` is given, send that. Otherwise
+    // send `before`, and filter the result by `after` further down.
     let wants_newer = after.0 > 0 && !call.params.has("before");
     let query = if wants_newer {
         newer_query
@@ -124,7 +125,9 @@ pub(super) async fn at(api: &Api, call: &Call, options: &Options) -> Result<Repl
     let found = api
         .read(query::kv_at(target(call), Index(index)), options)
         .await?;
-    // The read has succeeded, but its result is an error message if the history cannot answer.
+    // `found` is itself a `Result`. It holds an error message if the keys cannot be reconstructed
+    // at that index, for example because the index is in the future. Return that message with
+    // status 400.
     let rows = found
         .as_ref()
         .map_err(|message| HttpError::bad(common::name_root(message)))?;
@@ -152,7 +155,8 @@ pub(super) async fn diff(api: &Api, call: &Call, options: &Options) -> Result<Re
     let found = api
         .read(query::kv_diff(target(call), from, to), options)
         .await?;
-    // The read has succeeded, but its result is an error message if the history cannot answer.
+    // `found` is itself a `Result`. It holds an error message if the server cannot compute this
+    // diff from the history of the keys. Return that message with status 400.
     let changes = found
         .as_ref()
         .map_err(|message| HttpError::bad(common::name_root(message)))?;
@@ -197,7 +201,8 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     });
     let written = common::propose(&api, command, &write).await?;
     let mut locked_keys = Vec::new();
-    // `audited_keys` is present for every prefix, even if the audit log is off.
+    // This branch runs whenever the undo applies to a prefix rather than a single key. Despite its
+    // name, `audited_keys` is `Some` in that case even if the audit log is off.
     if let Some(audited_keys) = audited_keys {
         audited_keys.name(&api).await;
         // An undo skips keys that a session has locked, so list the locked keys in the HTTP
@@ -240,8 +245,9 @@ pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let command = Command::History(HistoryCommand::Purge(target));
     let written = common::propose(&api, command, &write).await?;
 
-    // List the purged keys in the audit log. `read_before` only supplies the write's datacenter and
-    // token, so this reads the state after the purge.
+    // Read the key history again, now that the purge is done, in order to list the purged keys in
+    // the audit log. Despite its name, `read_before` does not read an earlier state. It only builds
+    // read options with the same datacenter and ACL token as `write`.
     if api.security.audit.is_on()
         && let Ok(found) = api
             .cluster

@@ -26,7 +26,9 @@ use tribune_state::{Index, Key, query};
 use super::common;
 use super::common::{answer, duration, number};
 
-/// If a blocking query cannot read the staged rollouts, it pauses this long before it responds.
+/// A blocking query to `/v1/agent/kv/` also waits for changes to staged rollouts (KV writes that
+/// reach the nodes in steps). If reading those fails, the query waits this long before it responds.
+/// Otherwise it would return at once, and the client would retry in a busy loop.
 const STEPS_ERROR_PAUSE: Duration = Duration::from_secs(2);
 /// How long a read waits for the keys that a staged rollout has just written to reach this agent.
 const WRITTEN_KEYS_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -107,8 +109,10 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Err(error) => return Err(error.into()),
     };
 
-    // Read the keys at `keys_index_min` or later, because older keys would undo a change that this
-    // node already has. A `Wait` blocks until its index is exceeded, so subtract 1.
+    // This node may have received new values early, in a rollout that has since written them to the
+    // KV store at `keys_index_min`. Reading the store at a lower index would take the node back to
+    // the old values, so wait until the keys have reached that index. A `Wait` blocks until its
+    // index is exceeded, so subtract 1.
     let index = Index(steps.keys_index_min.0.saturating_sub(1));
     let stored_rows = read_keys(Some(Wait {
         index,
@@ -117,19 +121,23 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     .await?;
     let stored = stored_rows.shared().answer();
     let origin = match origin_proof {
-        // Older servers cannot tell where keys come from, so the response omits the origin.
+        // `origin` tells the client which cluster the keys were read from. Older servers cannot
+        // supply the cluster's id, so leave the field out.
         Err(ClusterError::UnknownRequest) => None,
-        // Tell the client which cluster the keys were read from, so that it can detect a rebuilt
-        // cluster. Send an empty id if no server could confirm the id, or if `proof.of` finds that
-        // the rows may come from another cluster.
+        // Send the client the id of the cluster that the keys were read from, so that it can notice
+        // when the cluster has been rebuilt. Send an empty id if the id could not be fetched from a
+        // server. `proof.of` also returns an empty id if it cannot be sure that `stored_rows` came
+        // from that same cluster.
         proof => Some(
             proof
                 .map(|proof| proof.of(&stored_rows))
                 .unwrap_or_default(),
         ),
     };
-    // `at` is 0 if the answer comes from a state to which no log entry has been applied yet.
-    // `apply` returns `None` if the keys are still older than `keys_index_min`.
+    // Respond with 503 if this agent's copy of the keys is not usable yet. That happens in two
+    // cases. If `stored.at` is 0, the copy comes from a state to which no Raft log entry has been
+    // applied. If `steps.apply` returns `None`, the copy is older than values that this node has
+    // already received in a rollout.
     let has_applied_entries = stored.at.0 > 0;
     let (version, rows) = match steps.apply(stored.index, &stored_rows) {
         Some(applied) if has_applied_entries => applied,

@@ -176,7 +176,9 @@ pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let Some(row) = find_row(&locked_rows, edit.row.key()) else {
             continue;
         };
-        // A locked key counts as skipped only if the edit would have changed it.
+        // The request wanted to set or delete this key, but a session has locked it, so the key was
+        // left alone. Report the key as skipped, unless it already has the requested value and
+        // flags.
         let is_same = row.value() == edit.row.value() && row.flags() == edit.row.flags();
         if edit.is_delete || !is_same {
             skipped.push(row);

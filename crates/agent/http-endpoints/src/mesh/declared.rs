@@ -41,7 +41,8 @@ impl Pair {
         self.source.eq_ignore_ascii_case(service)
     }
 
-    /// Estimates how many bytes this `Pair` and its clones take while a response is built.
+    /// Estimates how much memory this pair of a calling and a called service takes while an HTTP
+    /// response is built. The names count twice, because they are copied in the process.
     fn estimated_bytes(&self) -> usize {
         PAIR_BYTES + 2 * (self.destination.len() + self.source.len())
     }
@@ -51,9 +52,12 @@ impl Pair {
 #[derive(Default)]
 pub(super) struct Declared {
     pub pairs: SortedSet<Pair>,
-    /// The calls that are redirected away from the service that the HTTP request asks about. For
-    /// example, if `web` calls `api` and a router sends those calls to `api-v2`, this maps `web` to
-    /// the pair (`web`, `api-v2`).
+    /// If the API client asked about one service, this lists the calls that are addressed to that
+    /// service but redirected to another. The key is the calling service, and each `Pair` holds the
+    /// caller and the real destination.
+    ///
+    /// For example, suppose that the client asked about `api`, that `web` calls `api`, and that a
+    /// router sends those calls to `api-v2`. Then `web` maps to the pair (`web`, `api-v2`).
     pub via: SortedMap<String, SortedSet<Pair>>,
 }
 
@@ -130,11 +134,13 @@ impl Declarations<'_> {
                         callee.datacenter.to_lowercase()
                     },
                 };
-                // A call is rerouted if the proxy addresses it to the selected service, but a
-                // router, splitter or resolver sends it elsewhere.
+                // `service` is the service that the API client asked about, if any. A call is
+                // rerouted if the proxy addresses it to that service, but a router, splitter or
+                // resolver sends it elsewhere.
                 let is_rerouted = service.is_some_and(|selected| {
-                    // A service of the same name in another datacenter is a different service. So a
-                    // call that ends there counts only if it was addressed to this datacenter.
+                    // `selected` means the service in this datacenter, and not one with the same
+                    // name elsewhere. So if the call ends in another datacenter, it is a rerouted
+                    // call to `selected` only if the proxy's upstream names the local datacenter.
                     let asks_here = is_local || asks_locally(&proxy, selected, self.datacenter);
                     let asks_for_selected = callee.asked_for.eq_ignore_ascii_case(selected);
                     asks_here && asks_for_selected && !pair.leads_to(selected)
@@ -170,7 +176,8 @@ impl Declarations<'_> {
     /// that may carry calls to or from that service.
     fn sidecars(&self, selection: Option<&Selection<'_>>) -> impl Iterator<Item = Registration> {
         let is_involved = move |proxy: &Registration| {
-            // These are the sidecar's upstreams and its own service.
+            // `related` holds the names of the sidecar's upstream services, and the name of the
+            // service that the sidecar belongs to.
             let related = plan::related_services(&proxy.proxy);
             selection.is_none_or(|selection| {
                 related

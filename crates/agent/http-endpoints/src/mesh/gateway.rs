@@ -121,7 +121,8 @@ pub async fn intentions(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .iter()
         .map(|link| link.service.name.to_ascii_lowercase())
         .collect();
-    // Intentions for `*` apply to every linked service, but to nothing if the gateway has none.
+    // An intention with the destination `*` applies to every service behind the gateway, so include
+    // those intentions too. Leave them out if the gateway has no services.
     if !destinations.is_empty() {
         destinations.insert(WILDCARD.to_owned());
     }

@@ -138,7 +138,9 @@ pub async fn exact(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
                     && intention.source.peer == peer
                     && intention.entry.name.eq_ignore_ascii_case(&destination)
             };
-            // The hint is searched for in stored JSON, so it must be escaped in the same way.
+            // To save time, `reply_with_first` parses only the entries whose stored JSON text
+            // contains its third argument. So pass the source's name as a JSON string, with the
+            // same quotes and escapes as in that text.
             return reply_with_first(&api, &call, &json!(source).to_string(), &is_wanted).await;
         }
         Method::DELETE => (IntentionWrite::Delete, ApiIntention::default()),
@@ -381,7 +383,8 @@ pub async fn authorize(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
             "Default behavior configured by ACLs".to_owned(),
         ),
     };
-    // This only decides whether the headers report a cache hit. The rows were read above.
+    // The intentions were already read above, and no cache is consulted here. The lines below only
+    // record this read, in order to choose between `HIT` and `MISS` for the `X-Cache` header.
     let revalidates = false;
     let age_s = 0;
     let cached = api

@@ -11,8 +11,9 @@ use tribune_ordering::CollectOrdered as _;
 use tribune_state::catalog::{Instance, Neighbourhood};
 use tribune_state::{ServiceName, query};
 
-/// The service instances that were read from the catalog for one request. These are the instances
-/// of selected services if possible, and otherwise all instances.
+/// The service instances that were read from the catalog for one HTTP request. Usually these are
+/// only the instances of the services that the request needs. They are all instances in the catalog
+/// if the request needs all, or if the server is too old to read a subset.
 pub(super) struct CatalogPart {
     pub instances: Rows<Vec<Instance>>,
     /// True if `instances` has all instances of the catalog.
@@ -82,12 +83,13 @@ impl CatalogPart {
     }
 }
 
-/// Returns true if `error` may mean that a server runs a version of Tribune that does not know the
-/// query.
+/// Returns true if `error` may mean that a server runs an older version of Tribune, which does not
+/// know the query.
 ///
-/// `AnswerTooLong` counts too, because it has a second meaning. A follower whose disk has stalled
-/// forwards queries to the leader. If the leader cannot decode a query, it sends no answer, and the
-/// follower reports that as `AnswerTooLong`.
+/// The error `AnswerTooLong` also returns true, because an old leader can cause it. This happens
+/// when a follower forwards the query to the leader, as it does while its own disk is stalled. A
+/// leader that cannot decode the query sends no result. The follower takes a missing result to mean
+/// that it was too long to send.
 fn may_be_earlier_server(error: &HttpError) -> bool {
     error.unsupported.is_some()
 }

@@ -120,9 +120,9 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
                         .await?;
                 }
             }
-            // The names cross: `Calls` holds only counts, which the leader takes as
-            // `ReportTraffic`. `Traffic` holds the detailed statistics, which it takes as
-            // `ReportCalls`.
+            // The names here are easy to mix up. `Report::Calls` holds only counts of calls, and is
+            // sent to the leader as `Signal::ReportTraffic`. `Report::Traffic` holds detailed
+            // statistics, and is sent to the leader as `Signal::ReportCalls`.
             Report::Calls(service, sources) => {
                 api.cluster
                     .signal(Signal::ReportTraffic(service, sources), caller)

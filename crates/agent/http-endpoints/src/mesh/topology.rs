@@ -68,9 +68,10 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     }
     let neighbours = caller_catalog.with_services(&api, names, &options).await?;
 
-    // During an outage, a client agent serves these two parts of the catalog from its cache, so
-    // they may be older than the data read before them. Make the response headers report the oldest
-    // index and the longest time since contact with the leader.
+    // During an outage, a client agent answers the reads for `caller_catalog` and `neighbours` from
+    // its cache. Their data may then be older than the response headers in `meta` claim. Adjust
+    // `meta` so that it reports the oldest index and the longest time since contact with the
+    // leader.
     let catalog_index = catalog_index_answer.shared().answer().index.0;
     for part in [&caller_catalog, &neighbours] {
         let part_meta = api.meta(part.instances.shared(), &options);

@@ -102,7 +102,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         destination == WILDCARD || filter.shows(Resource::Intention, destination)
     });
     let via = routed_callers(declared.via, &filter);
-    // Read the instances and sidecars of both ends of every pair.
+    // Each key of `pairs` names a calling service and a called service. Read the instances and
+    // sidecars of all those services from the catalog.
     let paired_services = pairs
         .keys()
         .flat_map(|pair| [&*pair.source, &*pair.destination])
@@ -112,7 +113,9 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .await?;
     let hides_instances = caller_catalog.is_filtered() || neighbours.is_filtered();
     let catalog = neighbours.instances;
-    // ACLs may have hidden pairs here, pairs on the leader, or instances in the catalog.
+    // Tell the client if ACLs have removed anything from the response. That can happen in three
+    // places: this handler filters the pairs of calling and called services, the leader filters its
+    // traffic statistics, and the catalog read filters instances.
     let is_filtered = filter.is_filtered() || list.is_filtered || hides_instances;
 
     // Proxies and the leader keep statistics for a limited number of (caller, destination) pairs,
@@ -161,10 +164,11 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(mark_filtered(reply, is_filtered))
 }
 
-/// Converts `via` to its form in the response, without the services that `filter` hides.
+/// Builds the part of the response that lists redirected calls. These calls are addressed to the
+/// service that the API client asked about, but the mesh sends them to other services.
 ///
-/// `via` describes calls that are addressed to the requested service, but that the mesh redirects.
-/// It maps each caller to the services that actually receive its calls.
+/// `via` maps each calling service to the services that actually receive its calls. Services that
+/// the client's ACL token may not read are left out.
 fn routed_callers(
     via: SortedMap<String, SortedSet<Pair>>,
     filter: &RowFilter<'_>,
@@ -271,7 +275,8 @@ fn of_counts((destination, source, calls): (String, String, Calls)) -> PairCalls
     PairCalls {
         destination,
         source,
-        // Only the destination's proxy reports these counts.
+        // An older server's request and error counts always come from the proxy of the called
+        // service, and never from the caller's proxy.
         is_received: true,
         was_allowed,
         minute,
@@ -324,7 +329,9 @@ fn describe_services(
         for instance in instances {
             counts.add(health.of(instance));
         }
-        // `reporting` is `None` if no agent has announced whether these proxies report calls.
+        // Not every mesh proxy reports traffic statistics, and each agent announces by gossip which
+        // of its proxies do not. `reporting` says whether all, some or none of this service's
+        // proxies report. It is `None` if their agents have announced nothing.
         let reporting = announcements.reporting(proxies, hides_instances);
         let is_counted = match reporting {
             Some(Reporting::Complete) => true,
@@ -432,8 +439,9 @@ fn with_verdicts(
         let action = intention.map_or(default_action, Intention::verdict);
         let failure = calls.failing.and_then(|failing| {
             let cause = if is_tcp {
-                // This is `None` if an intention merely denies the connections, which is no
-                // failure.
+                // `cause_over_tcp` returns `None` if the connections were closed only because an
+                // intention denies them. That is intended, so no failure is shown for this pair of
+                // services.
                 cause_over_tcp(failing.cause, action)?
             } else {
                 failing.cause

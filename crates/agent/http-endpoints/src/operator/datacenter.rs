@@ -18,7 +18,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .as_ref()
         .ok_or(ClusterError::UnknownRequest)?;
     let caller = &call.caller;
-    // A report lists only the replicated KV prefixes that overlap this one.
+    // Each datacenter's status includes the KV prefixes that it replicates. The `prefix` parameter
+    // narrows that list to the prefixes that contain the given one, or lie within it.
     let prefix = call.params.get("prefix");
     let reports = federation.ask_all(|cluster, _| async move {
         cluster

@@ -179,16 +179,18 @@ async fn obstacles(
         check_leader(local_api).await?;
         return Ok(Vec::new());
     }
-    // `None` means that the datacenter is no longer known, so it cannot block the change.
+    // `None` means that the datacenter has disappeared in the meantime. It is then no reason to
+    // refuse the change of the gossip keyring.
     let Some(remote_api) = local_api.in_datacenter(&datacenter.name).await? else {
         return Ok(Vec::new());
     };
     check_leader(&remote_api).await?;
     // List the remote datacenter's gossip keys, to check that it can apply the keyring operation.
     //
-    // If it rejects the caller's token, let the operation go ahead anyway. The datacenter's LAN
-    // keyring then stays unchanged. Its servers still get the WAN key through WAN gossip, so they
-    // can keep authenticating to other datacenters.
+    // `ask_remote` returns `None` if that datacenter rejects the caller's ACL token. The operation
+    // may then go ahead without it. Only the keyring of its LAN pool stays unchanged. Its servers
+    // still receive the change for the WAN pool by gossip, so they can keep talking to other
+    // datacenters.
     let list = KeyringRequest {
         action: KeyAction::List,
         ..request.clone()
@@ -200,8 +202,10 @@ async fn obstacles(
     if obstacles.is_empty() || listed.report.is_err() {
         return Ok(obstacles);
     }
-    // The datacenter has answered, but its keys do not allow the change. That matters only if the
-    // token may change them. Otherwise the datacenter rejects the token, and is skipped.
+    // Some agents of the remote datacenter could not apply the keyring operation, for example
+    // because they lack the key to switch to. Block the operation only if the caller's token has
+    // `keyring:write` in that datacenter. Without that permission, the operation will not be
+    // applied there anyway.
     let permissions = remote_api
         .cluster
         .permissions(caller.clone(), Consistency::Stale)
@@ -231,8 +235,9 @@ async fn cut_off_servers(
     let CallOutcome::Links(tests) = local_api.cluster.call(call, Caller::Anonymous).await? else {
         return Err(ClusterError::UnknownRequest.into());
     };
-    // The `Key` test opens a connection to a server's port with the gossip key. A server that
-    // passes it is running.
+    // Gossip considers the servers in `failed` dead, but they may just be unreachable on their WAN
+    // gossip port. The `Link::Key` test connects to a server's RPC port instead, and authenticates
+    // with the gossip encryption key. If that succeeds, the server is running.
     let reached: Vec<_> = tests
         .iter()
         .filter(|test| test.link == Link::Key && test.state == LinkState::Ok)
@@ -253,7 +258,8 @@ async fn cut_off_servers(
 /// A server that is down would miss the key change, and could not communicate with the others when
 /// it restarts. With most servers in that state, the datacenter could never elect a leader again.
 async fn check_leader(api: &Api) -> Result<(), HttpError> {
-    // The prefix only selects the replicated KV prefixes in the report, which are not used here.
+    // Ask the datacenter for its status, of which only `has_leader` is needed. `ServerCall::Report`
+    // takes a KV prefix to filter another part of the status, so any value will do.
     let any_prefix = String::new();
     let error = match api
         .cluster
@@ -298,8 +304,10 @@ async fn carry_out(
             ));
         }
     };
-    // Switching or removing a key elsewhere after a failure here could cut datacenters off from
-    // each other. Installing and listing are harmless, so they continue.
+    // If the keyring operation has failed in the WAN pool or in the local datacenter, consider
+    // whether to send it to the other datacenters. Do not send them a switch of the primary key or
+    // a removal, which could leave the datacenters unable to talk to each other. Installing and
+    // listing keys are harmless, so those go ahead.
     let has_failed = outcomes.iter().any(|outcome| !outcome.errors().is_empty());
     if has_failed && matches!(request.action, KeyAction::Use | KeyAction::Remove) {
         return Ok(outcomes);

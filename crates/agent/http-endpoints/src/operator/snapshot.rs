@@ -219,7 +219,8 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
             saves_backup_first,
         )
         .await;
-    // List the changed keys in the audit log first, because a failed restore may have changed some.
+    // Add the changed keys to the audit log before checking whether the restore has succeeded. Even
+    // a failed restore may have changed some keys.
     if let Some(audited_keys) = audited_keys {
         audited_keys.name(&api).await;
     }

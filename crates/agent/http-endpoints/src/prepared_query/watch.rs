@@ -29,7 +29,8 @@ const UNCHANGED_PAUSE: Duration = Duration::from_millis(50);
 const QUIET_TIME_MAX: Duration = Duration::from_secs(30);
 /// An index has at most this many bits, so that JavaScript can represent it.
 const INDEX_BITS: u32 = 53;
-/// The index of a result is a hash, raised to at least this value. A client sends index 0 to mean
+/// The lowest index that is reported for the result of a prepared query. That index is really a
+/// hash of the result, and must avoid two values with special meanings. A client sends 0 to mean
 /// "do not block", and responses use 1 when they have no real index.
 const INDEX_MIN: u64 = 2;
 

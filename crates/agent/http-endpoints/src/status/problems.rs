@@ -160,9 +160,10 @@ async fn failing_rows(api: &Api, caller: &Caller) -> Result<FailingRows, Cluster
                 _ => {}
             },
             Ok(Err(denial @ ClusterError::Denied(_))) => return Err(denial),
-            // On a timeout or any error except an ACL denial, return the rows found so far. These
-            // rows are only a fallback for older servers, and the response already warns that it is
-            // incomplete.
+            // On a timeout, or any error except an ACL denial, stop and return the services and
+            // nodes found so far. A partial result is acceptable here. This code runs only if the
+            // servers are too old to make a full diagnosis, and the response already warns that it
+            // is incomplete.
             Ok(Err(_)) | Err(_) => break,
         }
     }

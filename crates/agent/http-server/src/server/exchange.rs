@@ -36,7 +36,9 @@ pub(super) fn answer<S: Service>(
     let transfer = transfer.clone();
     answering.map(move |answer| {
         transfer.request_ends();
-        // On `HangUp` the connection closes, so `awaits_answer` no longer matters.
+        // If there is a response, `track_stream` decides whether it must still be sent after the
+        // client closes its sending side. An error (`HangUp`) needs no such step, because the
+        // connection is then closed without a response.
         answer.map(|response| response.map(|body| track_stream(body, transfer)))
     })
 }
@@ -76,9 +78,12 @@ fn has_unsupported_coding(headers: &HeaderMap) -> bool {
     !first.as_bytes().eq_ignore_ascii_case(b"chunked") || codings.next().is_some()
 }
 
-/// Makes sure that a streamed body is sent in full, even if the client shuts down its sending side
-/// of the connection. This sets `awaits_answer`, and clears it when the stream ends. Other bodies
-/// do not need this, because hyper takes them in one piece.
+/// Makes sure that a streamed response body is sent in full, even if the client shuts down its
+/// sending side of the connection.
+///
+/// The connection stays open after such a shutdown only while the flag `awaits_answer` is set. This
+/// function keeps the flag set until the stream ends. For a body that is not streamed, it clears
+/// the flag at once, because hyper receives the whole body together with the response.
 fn track_stream(body: ReplyBody, transfer: Arc<Transfer>) -> ReplyBody {
     // A `ReplyBody` is `Left` if it is complete, and `Right` if it is streamed.
     let is_streamed = matches!(body, Either::Right(_));

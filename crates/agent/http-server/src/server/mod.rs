@@ -258,7 +258,9 @@ impl<S: Service> Server<S> {
             }
         };
 
-        // hyper reports an idle connection as a timeout for the next request's headers.
+        // Find out why hyper has stopped serving the connection. If no request arrives for a while,
+        // hyper ends with a timeout error, and the code below keeps the connection open. In every
+        // other case, the connection is finished.
         let Err(error) = ended else {
             return None;
         };
@@ -273,7 +275,10 @@ impl<S: Service> Server<S> {
         // read so far, to be served with a new timeout.
         let is_idle = parts.read_buf.is_empty();
         let had_earlier_request = transfer.requests() > 0;
-        // The next call counts requests from 0, so slow headers get only one more timeout.
+        // Keep the connection if it is idle, or if the partly received request follows an earlier
+        // one. A slow client cannot exploit this forever. When the connection is served again, its
+        // request count restarts at 0, so a second timeout on the same headers leads to the refusal
+        // below.
         if is_idle || had_earlier_request {
             return Some((stream, lines, parts.read_buf));
         }

@@ -46,8 +46,9 @@ impl Changes {
             }
         }
         for instance in registered.values() {
-            // An instance without the name of a Kubernetes cluster was not registered from
-            // Kubernetes, so leave it alone.
+            // When the sync registers an instance in the catalog, it records which Kubernetes
+            // cluster the instance came from. An instance without that record was registered by
+            // someone else, so never remove it.
             let is_from_a_sync = instance.cluster().is_some();
             if !is_from_a_sync || wanted.keeps(instance) {
                 continue;

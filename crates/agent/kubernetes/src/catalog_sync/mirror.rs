@@ -57,8 +57,9 @@ impl<'a, T: Object> Mirror<'a, T> {
     /// Keeps this in-memory copy of Kubernetes objects up to date, and never returns. Unlike
     /// `follow`, it retries even if the API server refuses the very first request.
     pub async fn follow_despite_refusals(&self, kubernetes: &Kubernetes) -> KubernetesError {
-        // `follow_from` gives up on a rejected request only while `progress` is `Starting`. Start
-        // with `Failing` instead, so that it always retries.
+        // `follow_from` gives up if the Kubernetes API server rejects a request while `progress` is
+        // still `Progress::Starting`. Passing any other initial state, here `Failing`, makes it
+        // retry instead.
         let progress = Progress::Failing(String::new());
         self.follow_from(kubernetes, progress).await
     }

@@ -172,11 +172,12 @@ impl<'a> TargetSource<'a> {
     }
 
     /// Returns the port number to register in the catalog. The annotation `service-port` selects
-    /// one of the service's ports, and the default is the first. `translate` maps that port to the
-    /// number to register, such as its node port. A service without ports gets port 0.
+    /// one of the Kubernetes service's ports, and the default is the first. `translate` maps that
+    /// port to the number to register, such as its node port. A service without ports gets port 0.
     ///
-    /// If the annotation is a number that the service does not list, that number is registered as
-    /// it is. With `Addresses::Consul`, this applies to every number in the annotation.
+    /// If the annotation is a number that matches none of the service's ports, that number is
+    /// registered unchanged. In the mode that imitates Consul's own sync (`Addresses::Consul`), a
+    /// numeric annotation is always registered unchanged, even if it matches a port.
     fn port_to_register(&self, translate: impl Fn(&Port) -> Option<i64>) -> Option<i64> {
         let service_port = self
             .service
@@ -186,7 +187,8 @@ impl<'a> TargetSource<'a> {
             .find(|port| self.is_chosen(port));
         match (service_port, self.chosen_port) {
             (Some(service_port), _) => translate(service_port),
-            // The annotation selects none of the service's ports, so its number is not translated.
+            // The `service-port` annotation matches none of the Kubernetes service's ports. If it
+            // is a number, register that number as the port. If it is a name, return `None`.
             (None, Some(_)) => self.chosen_number(),
             (None, None) => Some(0),
         }

@@ -142,14 +142,16 @@ impl<'a> DesiredCatalog<'a> {
             addresses,
         };
         let Some(targets) = source.targets(nodes, remarks) else {
-            // An invalid annotation is reported only once the nodes are known.
+            // This service's addresses depend on the list of Kubernetes nodes, which has not been
+            // read yet. Mark the service as waiting and skip it for now. This also postpones the
+            // report of any invalid annotation on it.
             self.waiting_for_nodes.insert(name.clone());
             return;
         };
 
-        // `template` holds the fields that all instances of this service share. It is an error if
-        // an annotation is invalid. The loop below then registers nothing, and only keeps the
-        // service's existing instances from being deregistered.
+        // `template` holds the fields that all instances of this service share, or is an `Err` if
+        // one of the service's annotations is invalid. With an `Err`, the loop below registers
+        // nothing, and only keeps the service's existing instances from being deregistered.
         let template = sync_annotation.and_then(|_| self.template(name, &annotations, remarks));
         let mut lacks_port = false;
         for target in &targets {

@@ -130,7 +130,9 @@ impl Anchors {
     /// Returns a copy of the node that an alias refers to. Fails if the alias is inside its own
     /// anchor, or if the copy would exceed the limits on depth or size.
     fn resolve(&mut self, id: usize, open_levels: usize) -> Result<Value, ConfigError> {
-        // A node is stored only once it is complete, so an alias inside its own anchor finds none.
+        // `self.nodes` holds the YAML values that have an anchor (`&name`), and a value is added
+        // only after it has been fully parsed. So this lookup fails for a recursive alias, one that
+        // appears inside the value that it refers to.
         let node = self.nodes.get(&id).ok_or(ConfigError::TooComplex)?;
         if open_levels + depth(node) > DEPTH_MAX {
             return Err(ConfigError::TooComplex);

@@ -260,9 +260,9 @@ fn policy_for_agent(mut row: AclRow) -> Result<Policy, RpcError> {
     in_api_form(&row)
 }
 
-/// Reads the token that authorises a request for these roles or policies. The token is looked up
-/// only in this server's datacenter. That is `context.home`, whereas `context.api` is the
-/// datacenter that the call names.
+/// Looks up the caller's ACL token, for a call that asks for the roles or policies with the given
+/// `ids`. The lookup always uses this server's own datacenter (`context.home`), even if the call is
+/// addressed to another datacenter (`context.api`).
 async fn caller_token(
     context: &Context,
     ids: &BTreeSet<String>,
@@ -289,9 +289,11 @@ fn linked_ids(row: &AclRow, wanted: AclKind) -> impl Iterator<Item = String> {
 
 /// Reads the roles or policies whose ids are in `wanted`, and skips those that have been deleted.
 ///
-/// The caller may read only the ids in `linked`, which belong to its token. Asking for any other
-/// existing row denies the whole call, which makes the Consul agent refresh its copy of the token.
-/// Simply omitting the row would make the agent cache it as deleted for all tokens.
+/// `linked` holds the ids that the caller's token refers to, and the caller may read only those. If
+/// it asks for any other role or policy that exists, the whole call is denied, which makes the
+/// Consul agent fetch the token again. Leaving that role or policy out of the reply would be
+/// harmful. The agent would conclude that it has been deleted, and would cache that conclusion for
+/// every token that uses it.
 async fn read_linked_rows(
     context: &Context,
     kind: AclKind,

@@ -86,10 +86,13 @@ async fn deregister(context: Context, request: CatalogDeregistration) -> Result<
             source: Source::Agent,
             ..context.write()
         };
-        // An agent's own sync is not recorded in the audit log.
+        // The Consul agent is only syncing its local services and checks to the catalog
+        // (anti-entropy). No user asked for this write, so it is not audited.
         (Audit::default(), options)
     } else {
-        // Ending a node's sessions may change keys, whose history records the agent's address.
+        // Deregistering can end sessions, which releases or deletes the KV keys that they have
+        // locked. The change history of those keys records who made each change, so `write_of_keys`
+        // attaches the calling agent's address to the write.
         (Audit::begin(&context).await?, context.write_of_keys())
     };
     audit.notes.name("node", &request.node);

@@ -141,15 +141,16 @@ impl CatalogRequest {
             return Ok(None);
         }
         let mut options = context.read_options();
-        // An overloaded server gives priority to an agent that syncs its own node to the catalog.
-        // Such an agent is recognised by a stale read of the node from which the call comes.
+        // An overloaded server gives priority to the requests of an agent's anti-entropy sync.
+        // Consul's agents do not mark those requests. So treat a request as anti-entropy if it
+        // allows stale data and asks about the calling agent's own node.
         let is_agent_syncing =
             context.options.allow_stale && super::calling_member(context, &self.node).is_some();
         if is_agent_syncing {
             options.read.source = Source::Agent;
         }
-        // Add the request's filters to the query. The field `rows`, a function that extracts the
-        // rows from the query's result, stays the same.
+        // Add the request's filters to the query. A `TypedQuery` pairs a query with a function that
+        // extracts typed rows from the result, and that function is reused unchanged.
         let query = TypedQuery {
             query: self.into_query(context, rows.query, model)?,
             rows: rows.rows,

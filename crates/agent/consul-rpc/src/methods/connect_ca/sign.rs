@@ -265,7 +265,8 @@ async fn finish_issuing(
         .into_iter()
         .next();
     let leaf = leaf.ok_or(ClusterError::UnknownRequest)?;
-    // The empty write comes after `signed_at`, so the log has reached at least this index.
+    // `signed_at` is the Raft index at which the certificate was signed. The no-op `Barrier`
+    // command above was committed after that, so the log has reached at least the next index.
     let issued_at = signed_at.0 + 1;
     let issued = IssuedCertificate {
         serial_number: leaf.serial,

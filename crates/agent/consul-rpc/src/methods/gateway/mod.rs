@@ -63,7 +63,8 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
     );
     if !uses_wildcard {
         let entries = context.read(all_entries()).await?;
-        // The read above may have blocked, so test the entries again.
+        // A blocking read may have waited for a long time, and the gateway's configuration entry
+        // may have changed meanwhile. So check again that the entry has no wildcard service (`*`).
         if !has_wildcard(&entries, &gateway) {
             let permissions = context.permissions().await?;
             let cache_key = format!("{gateway:?} {:?}", permissions.id());

@@ -44,8 +44,9 @@ async fn instances(context: Context, request: CatalogRequest) -> Result<Reply, R
     } else {
         query::instances(read)
     };
-    // The query has no such filter, so the rows are filtered while they are encoded. That encoding
-    // is cached under a key of its own, apart from the unfiltered one.
+    // The caller wants only instances without a critical check. The catalog query cannot filter for
+    // that, so those instances are dropped while the reply is encoded. Encoded replies are cached,
+    // so this one gets its own cache key, to keep it apart from the unfiltered reply.
     if request.health_filter_type == HealthFilter::WithoutCritical {
         let Some(found) = request.read(&context, selection, &INSTANCE).await? else {
             // The request is for a cluster peer, and Tribune has none.

@@ -142,13 +142,15 @@ async fn match_destinations(context: &Context, services: Vec<String>) -> Result<
     context.variant_reply(&rows, &cache_key, encode).await
 }
 
-/// Builds the query for the intentions that have these services as their destination.
+/// Builds the query for the intentions that have one of `services` as their destination.
 ///
-/// The query also fetches the services' `service-defaults`, if the caller may read them.
-/// `restriction::denial` uses those to decide whether to deny all connections to a service.
+/// If the RPC's token may read the `service-defaults` entries of these services, the query fetches
+/// them too. They may contain a security setting that Tribune cannot pass on to Consul's agents.
+/// `restriction::denial` then replaces the service's intentions with one that denies all
+/// connections.
 ///
-/// A caller that may not read them gets only the stored intentions. This is safe because it cannot
-/// be a proxy: a proxy has `service:write`.
+/// Any other token gets only the stored intentions. No proxy can miss the denial that way, because
+/// a proxy's token has `service:write`, which allows reading the `service-defaults`.
 async fn destination_query(context: &Context, services: &[String]) -> Result<EntryQuery, RpcError> {
     let mut may_read_defaults = context
         .permissions()

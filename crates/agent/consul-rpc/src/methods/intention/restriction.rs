@@ -42,8 +42,9 @@ fn denial_reason(entries: &EntryTables, service: &str) -> Option<String> {
         kind: ProxyKind::Sidecar,
         service: service.to_owned(),
         address: String::new(),
-        // Any nonzero port will do. Without a port, this imaginary sidecar would have no inbound
-        // listener whose rules could be inspected below.
+        // `sidecar` is a dummy registration. It is only used to compute which inbound rules a
+        // sidecar of `service` would get. Any nonzero port will do, but with port 0 the sidecar
+        // would have no inbound listener, and so no rules.
         port: 1,
         proxy: ConnectProxy {
             destination_service_name: service.into(),
@@ -70,12 +71,12 @@ fn denial_reason(entries: &EntryTables, service: &str) -> Option<String> {
     None
 }
 
-/// Returns the config entries whose security settings Tribune may be unable to pass on to Consul's
-/// agents: the `proxy-defaults`, and the `service-defaults` of `service`. The caller checks whether
-/// they contain such a setting.
+/// Returns the `proxy-defaults` entry and the `service-defaults` entry of `service`. The caller
+/// searches them for security settings that Consul's agents would not receive from Tribune, and so
+/// could not enforce.
 ///
-/// The `Config` field of the `proxy-defaults` is cleared, because the agents do receive that field
-/// and enforce it themselves.
+/// Consul's agents do receive and enforce the `Config` field of the `proxy-defaults`. That field is
+/// cleared here, so that the search does not report it.
 fn withheld_defaults(entries: &EntryTables, service: &str) -> Vec<Arc<EntryRow>> {
     let global = ProxyDefaults {
         name: kind::GLOBAL.to_owned(),

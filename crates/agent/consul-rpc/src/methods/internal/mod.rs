@@ -185,9 +185,11 @@ struct FederationGateways {
     datacenter_nodes: HashMap<String, Vec<CheckServiceNode>>,
 }
 
-/// Lists the mesh gateways for WAN federation, but only those of this datacenter. A gateway can
-/// look up the gateways of other datacenters with `Internal.ServiceDump`, because Tribune's servers
-/// reach each other directly.
+/// Lists this datacenter's mesh gateways for WAN federation.
+///
+/// The gateways of other datacenters are left out. A gateway can fetch those with an
+/// `Internal.ServiceDump` call addressed to the other datacenter. That call needs no gateway to get
+/// there, because Tribune's servers connect to each other directly.
 async fn federation_gateways(context: Context, (): ()) -> Result<Reply, RpcError> {
     let found = context.read(query::all_instances()).await?;
     let datacenter = context.api.config.node.datacenter.clone();

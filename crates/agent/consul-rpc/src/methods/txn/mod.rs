@@ -183,7 +183,8 @@ async fn run(
         return Reply::with_encoded(meta.into(), &encode(&outcome)?);
     }
 
-    // `answer_bytes` takes only the caller from `write`, so it suits a read too.
+    // Estimate the size of the reply. `answer_bytes` uses `write` only for the caller's ACL token,
+    // so this also works for a read-only transaction.
     let reply_bytes = answer_bytes(api, &write, &operations.ops).await?;
     if reply_bytes > ANSWER_BYTES_MAX {
         return Err(ClusterError::AnswerTooLong.into());

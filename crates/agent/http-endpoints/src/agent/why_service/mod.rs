@@ -75,8 +75,9 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let reservation = api.budgets.reserve_answer(&call.transfer, bytes).await?;
 
     let dns_only_passing = api.config.dns.only_passing;
-    // `instances` explains the rows of `selected`, and later those of `unsynced_rows`, in the same
-    // order. The steps below pair them by position, so none may reorder or remove an instance.
+    // Build one explanation for each instance in `selected`, in the same order. Explanations for
+    // `unsynced_rows` are appended later. The code below matches instances with their explanations
+    // by position, so it must not reorder or remove any element of `instances`.
     let mut instances: Vec<WhyInstance> = selected
         .iter()
         .map(|entry| explain_instance(entry, &tags, dns_only_passing))
@@ -100,8 +101,10 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     let mut unsynced_rows = Vec::new();
     if let Some(local) = local {
-        // Unsynced instances are appended to the first page, even beyond its `limit`. A request
-        // with `offset`, or for a certain node or instance, does not get them.
+        // Also list the instances that are registered with this agent, but have not reached the
+        // catalog yet. They are appended to the first page of results, even if that exceeds
+        // `limit`. They are left out if the request has an `offset`, or asks for a particular node
+        // or instance.
         let is_narrowed = ["offset", "node", "service-id"]
             .iter()
             .any(|param| call.params.has(param));
@@ -135,7 +138,8 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         keep_listed_instances(&mut balancers, &instances);
     }
 
-    // `total` counts only the catalog, so the unsynced instances could make the page exceed it.
+    // `total` counts only the instances in the catalog. The response may also list instances that
+    // so far only this agent knows, so make sure that `total` is at least the number listed.
     let total = total.map(|total| total.max(instances.len()));
     let why = Why {
         service: name,
