@@ -111,7 +111,7 @@ fn percentile(counts: &[u64; BUCKETS], percent: u64) -> Duration {
 /// Returns the histogram bucket for a response time. Below 16 µs, each microsecond has its own
 /// bucket. Above that, each doubling of the time is divided into eight buckets.
 ///
-/// For example, 40 µs has 2 doublings and a width of 4 µs, so its bucket is 2 * 8 + 40 / 4 = 26.
+/// For example, buckets 16 to 23 cover 16 to 32 µs, and buckets 24 to 31 cover 32 to 64 µs.
 fn bucket_of(time: Duration) -> usize {
     let us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     // How often the width of the buckets has doubled, from 1 µs, by the time they reach `us`.
@@ -121,8 +121,8 @@ fn bucket_of(time: Duration) -> usize {
     usize::try_from(bucket).unwrap_or(BUCKETS).min(BUCKETS - 1)
 }
 
-/// Returns the exclusive upper bound of a histogram bucket.
-/// For example, bucket 26 ends at `(27 - 2 * 8) * 4 µs = 44 µs`.
+/// Returns the exclusive upper bound of a histogram bucket. For example, bucket 26 counts the
+/// response times from 40 µs up to 44 µs, so this returns 44 µs for it.
 fn end_of(bucket: usize) -> Duration {
     // A bucket ends where the next one starts, so invert `bucket_of` for the next one.
     let next_bucket = u64::try_from(bucket).unwrap_or_default() + 1;

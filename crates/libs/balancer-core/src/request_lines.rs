@@ -41,13 +41,14 @@ pub enum Reader {
 #[derive(Debug, Default)]
 pub struct RequestLines {
     reader: Reader,
-    /// True right after an `Expect` header that would make hyper send `100 Continue` by itself.
-    /// `inspect_header` sets this, and `encode` then appends an empty `Expect` header and clears
-    /// it.
+    /// True if the client has just sent `Expect: 100-continue`, and `encode` must insert an empty
+    /// `Expect` header after it. hyper only looks at the last `Expect` header, so the empty one
+    /// stops hyper from sending `100 Continue` on its own.
     owes_empty_expect: bool,
     state: ParserState,
-    /// The state to enter at the end of the current request's headers. It is `RequestLine` until a
-    /// header announces a body or another protocol, because the next request then follows directly.
+    /// The state that the parser enters at the end of the current request's headers. The default is
+    /// `RequestLine`, because a request without a body is followed directly by the next request. A
+    /// header that announces a body or another protocol changes this field.
     after_headers: ParserState,
     /// The start of a line whose end has not arrived yet.
     partial_line: Vec<u8>,
@@ -286,10 +287,12 @@ fn starts_with_ignore_case(bytes: &[u8], prefix: &[u8]) -> bool {
 }
 
 /// Returns the value in a header line if the line starts with `name`, which includes the colon.
-/// The value of a truncated line is unknown, and is returned as `?`.
 ///
-/// `?` matches no valid value. As a length or a coding, it makes the framing `Unknown`. As an
-/// upgrade, it counts as a switch of protocols. As an `Expect` value, it is ignored.
+/// If the line was truncated, its value is unknown, and this returns the placeholder `?`. The
+/// caller treats `?` like any other value that it does not recognize:
+/// - In `Content-Length` or `Transfer-Encoding`, it means that the end of the body is unknown.
+/// - In `Upgrade`, it counts as a switch to another protocol.
+/// - In `Expect`, it is ignored.
 #[inline]
 fn header_value<'a>(line: &'a [u8], name: &[u8], is_truncated: bool) -> Option<&'a [u8]> {
     let (line_name, value) = line.split_at_checked(name.len())?;

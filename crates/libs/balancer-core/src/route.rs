@@ -63,12 +63,13 @@ pub fn destination<'a>(
     }
 
     let normalized = path::normalized(sent_path);
-    // Applications interpret some paths differently, for example those with `%2F` or `;`. All of
-    // these readings must agree, even if they agree that no service matches (`None`).
+    // Backends interpret some paths differently, for example those with `%2F` or `;`. So route
+    // every possible interpretation of the path, and refuse the request unless all of them give the
+    // same result. That result may be `None`, if no service matches.
     let matched_service =
         path::in_all_readings(&normalized, service_for).ok_or(RouteError::Ambiguous)?;
-    // Forward the path as it was sent if normalizing changes at most its escapes, and not its
-    // service.
+    // Prefer to forward the path exactly as the client sent it. That is safe if normalizing changed
+    // nothing but `%` escapes, and both spellings are routed to the same service.
     let can_keep_path = normalized == sent_path
         || (!path::has_dots(sent_path) && service_for(sent_path) == matched_service);
     let path = if can_keep_path {

@@ -350,8 +350,9 @@ fn block_error(error: &serde_json::Error) -> SettingsError {
         .chain(Limits::count_names())
         .map(|name| format!("`{name}`, "))
         .collect();
-    // serde's text is "unknown field `x`, expected one of `listen`, ...", because `listen` is the
-    // first field. Any other error stays unchanged.
+    // For an unknown key, serde reports "unknown field `x`, expected one of `listen`, ...". That
+    // list of valid keys lacks the keys of `Limits`, so insert their `names` before `listen`, which
+    // is always the first entry. Other error messages stay unchanged.
     let message = error
         .to_string()
         .replace("one of `listen`", &format!("one of {names}`listen`"));

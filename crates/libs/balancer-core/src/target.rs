@@ -83,8 +83,8 @@ impl Instance {
     /// Returns true if the instance may be healthy despite its critical checks, because its agent
     /// is merely unreachable, or has just started and not run the checks yet.
     ///
-    /// Each critical check must be either the agent's own check, or one that has not run yet. So a
-    /// row without critical checks gives true as well.
+    /// That is assumed if every critical check either is `serfHealth` or has not run yet. The
+    /// result is also true if no check is critical.
     pub fn is_unchecked(row: &CheckServiceNode) -> bool {
         let mut critical = row
             .checks
@@ -96,9 +96,10 @@ impl Instance {
             }
             // The ids of maintenance checks begin with an underscore.
             let is_maintenance = check.check_id.starts_with('_');
-            // A critical check without output usually has not run yet. But a TTL check, or a check
-            // without a type, gets its status from outside the agent. If it has changed since its
-            // registration, somebody has made it critical on purpose.
+            // A critical check without output usually has not run yet. The exceptions are TTL
+            // checks and checks without a type, whose status is set from outside the agent. If such
+            // a check was modified after its registration, somebody made it critical on purpose, so
+            // it counts as a real failure.
             let is_set_from_outside = matches!(&*check.kind, "" | "ttl");
             let was_set = is_set_from_outside && check.modify_index > check.create_index;
             check.output.is_empty() && !is_maintenance && !was_set
@@ -370,9 +371,12 @@ impl Target {
             .unwrap_or_else(PoisonError::into_inner) = reason;
     }
 
-    /// Reports the state and the statistics of the instance. The report's `out` says why the
-    /// instance receives no requests, and is empty if it does receive them. It names an ejection,
-    /// or the limit `open_max`, or else `other_reason`, which may be empty.
+    /// Reports the state and the statistics of the instance.
+    ///
+    /// The report's field `out` says why the instance gets no requests. This function detects two
+    /// reasons itself: the instance has been ejected after failures, or it already has `open_max`
+    /// requests in progress. If neither applies, `out` is `other_reason`. Pass an empty
+    /// `other_reason` for an instance that does get requests.
     pub fn status(&self, open_max: u32, now: Duration, other_reason: &str) -> BalancedInstance {
         let statistics = &self.statistics;
         let retry_in_ms = statistics
@@ -395,8 +399,9 @@ impl Target {
             other_reason.to_owned()
         };
         let [p50, p99] = statistics.latencies.p50_and_p99(now).map(Into::into);
-        // A `Target` does not know whether a check is critical. For such an instance,
-        // `Selection::status` fills in `out_for` itself.
+        // `out_for` is how long the instance has been out of use. It is computed here for an
+        // instance that is ejected or being drained. For an instance with a critical health check,
+        // `Selection::status` overwrites it, because a `Target` knows nothing about checks.
         let is_drained_out = self.instance.is_drained && !out.is_empty();
         let out_for = if is_ejected || is_drained_out {
             self.out_for(now)

@@ -20,9 +20,11 @@ const IPV6_NETWORK_MASK: u128 = u128::MAX << 64;
 #[derive(Debug)]
 pub struct ClientSlots {
     slots_max: usize,
-    /// How long a new connection or stream is safe from being closed to make room for another one.
-    /// For fairness, it is not safe if its client has at least two more open than the client that
-    /// needs room.
+    /// When the limit is reached, an existing connection or stream may be closed to make room for a
+    /// new one. One that is younger than this time is normally spared.
+    ///
+    /// The exception is for fairness. If client A holds at least two more slots than client B, a
+    /// newcomer from B can displace even a young connection of A.
     protection_time: Duration,
     occupants: Mutex<Occupants>,
 }

@@ -98,10 +98,12 @@ async fn send_signal(
     }
 }
 
-/// Begins an export of the state on a server, and returns its head and a stream of its parts. Each
-/// part is a request of its own, and a random id tells the server which export it belongs to.
+/// Starts a backup of the cluster's state on a server. Returns the backup's metadata, such as its
+/// index and size, and a stream of its data. The stream fetches each chunk with a separate request,
+/// in which a random id tells the server which backup is meant.
 ///
-/// These requests do not pass `admit`. They are small, and only one is pending at a time.
+/// These requests skip `ServerLink::admit`, which limits the total size of pending requests. They
+/// are small, and only one is pending at a time.
 async fn export(
     link: Arc<ServerLink>,
     read: &Read,
@@ -218,9 +220,10 @@ impl Cluster for ClientAgent {
     fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome> {
         Box::pin(async move {
             let send = |write| write_command(&self.link, command.clone(), write, AgentWork::Write);
-            // `write.note` holds the writer's address and reason. An older server cannot decode it,
-            // and answers `UnknownRequest`. The write is then sent again without the note. That
-            // second send also deals with a server that cannot decode the token.
+            // `write.note` holds the writer's address and the reason for the write. A server with
+            // an older version of Tribune cannot decode the note, and answers `UnknownRequest`. In
+            // that case, send the write again without the note. If the server is too old even for
+            // ACL tokens, `with_token` then repeats the write anonymously.
             let outcome_with_note = if write.note.is_some() {
                 Some(send(write.clone()).await)
             } else {
@@ -287,9 +290,13 @@ impl Cluster for ClientAgent {
             let kind = request_kind(&call);
             let is_internal = matches!(call, ServerCall::Datacenters | ServerCall::NameConflicts);
             self.link.check_rate(!is_internal)?;
-            // `with_token` would not help here, because a server that knows `Call` knows tokens.
+            // Most other requests are retried anonymously if the server is too old to decode ACL
+            // tokens. This one needs no such retry, because every version that supports
+            // `AgentWork::Call` also supports tokens.
             let work = agent_message::encode(&AgentWork::Call(caller, call));
-            // The priority only sets how full the queue may be. `Write` may use all of it.
+            // `admit` refuses a request if too many bytes are already waiting for the servers, with
+            // a limit that depends on the priority. This call need not be a write, but uses
+            // `Priority::Write` to get the highest limit.
             self.link.admit(Priority::Write, work.len())?;
             match self.link.request_reply(kind, work.into()).await?.as_ref() {
                 Reply::Called(outcome) => Ok(outcome.clone()),

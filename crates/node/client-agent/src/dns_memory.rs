@@ -99,9 +99,10 @@ impl Memory for AgentMemory {
     fn index(&self, query: &Query) -> Option<Index> {
         match self.find(query)? {
             CachedDnsAnswer::View(found) => Some(Index(found.version)),
-            // This answer came from a background blocking query. Use its arrival time as its
-            // version. Its index would not do, because a change of permissions can give a different
-            // answer at the same index.
+            // The caller needs a number that changes whenever the answer changes. This answer came
+            // from a background blocking query, so use the time at which it arrived. Its Raft index
+            // would not do, because a change of permissions can give a different answer at the same
+            // index.
             CachedDnsAnswer::Followed(_, arrived_at) => {
                 arrived_at.as_nanos().try_into().ok().map(Index)
             }
@@ -132,9 +133,10 @@ async fn follow(reader: Arc<Reader>, key: (Query, Caller), wait_max: Duration) {
         let permissions = store.permissions(caller, Consistency::Stale).await.ok();
         let is_denied = matches!(result, Err(ClusterError::Denied(_)));
         let answer = result.as_ref().ok().map(|shared| shared.answer().clone());
-        // `update` stores the answer. If the read has failed, the old answer stays, unless the
-        // token was denied or its changed permissions forbid that. `None` means that the query is
-        // no longer used.
+        // Store the new answer in the DNS cache. If the read has failed, `update` usually keeps the
+        // old answer, but drops it if the token was denied or may have lost permissions. `update`
+        // returns the index for the next blocking query, or `None` if DNS clients have stopped
+        // using this query.
         next_index = store.step(|state, context| {
             state.dns.update(
                 &state.cache,

@@ -59,8 +59,9 @@ impl fmt::Debug for Federation {
 /// that runs it.
 struct Link {
     agent: Arc<ClientAgent>,
-    /// Sends the current addresses of the remote datacenter's servers to `agent`. From the view of
-    /// that client, they are its own cluster, hence the type.
+    /// The channel through which `agent` learns the current addresses of the remote datacenter's
+    /// servers. The type is `OwnCluster` because `agent` is an ordinary `ClientAgent`, which treats
+    /// those servers as if they were its own.
     servers: watch::Sender<OwnCluster>,
     used_at: Instant,
     _task: AbortOnDropHandle<()>,
@@ -188,7 +189,8 @@ impl Federation {
         match conflicts {
             Ok(Ok(CallOutcome::NameConflicts(latest))) => list.conflicts = latest.into(),
             Ok(Err(ClusterError::UnknownRequest)) => list.conflicts = Arc::default(),
-            // After a timeout or any other error, the old conflicts stay.
+            // After a timeout or any other error, keep the previously fetched list of datacenter
+            // name conflicts.
             _ => {}
         }
         match datacenters {
@@ -202,7 +204,8 @@ impl Federation {
                 list.datacenters = Arc::default();
                 list.is_current = true;
             }
-            // After a timeout or any other error, the old datacenters stay.
+            // After a timeout or any other error, keep the previously fetched list of datacenters,
+            // but mark it as possibly outdated.
             _ => list.is_current = false,
         }
         list.refreshed_at = Some(Instant::now());
@@ -273,8 +276,9 @@ impl DatacenterList {
         {
             Some(datacenter) if !has_name_conflict => Ok(datacenter),
             None if self.is_current => Err(ClusterError::NoPathToDatacenter),
-            // The datacenter exists, or may exist, so it is reported as unavailable, not as
-            // missing.
+            // Either several clusters use this datacenter name, or the name is missing from a list
+            // that may be outdated. The datacenter may well exist, so report it as unavailable and
+            // not as unknown.
             _ => Err(ClusterError::NoLeader),
         }
     }
@@ -317,8 +321,9 @@ pub async fn or_anonymous<T, F: Future<Output = Result<T, ClusterError>>>(
     }
 }
 
-/// Keeps the client for the remote datacenter `name` supplied with that datacenter's current
-/// servers. Closes the client once it has been unused for `UNUSED_TIME_MAX`.
+/// A background task for our link to the remote datacenter `name`. It periodically updates the link
+/// with the current addresses of that datacenter's servers. It closes the link once no request has
+/// used it for `UNUSED_TIME_MAX`.
 async fn maintain_link(federation: Weak<Federation>, name: String) {
     loop {
         sleep(REFRESH_INTERVAL).await;

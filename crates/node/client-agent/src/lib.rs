@@ -92,7 +92,8 @@ impl ClientAgent {
         servers: watch::Receiver<OwnCluster>,
         remote: Remote,
     ) -> (ClientAgent, Task) {
-        // For this client, the remote datacenter takes the place of its own cluster.
+        // A `ClientAgent` normally talks to the servers of its own cluster. Give it the remote
+        // datacenter's servers in their place.
         ClientAgent::start_link(config, servers, Some(remote))
     }
 
@@ -214,8 +215,9 @@ impl ClientAgent {
         write: Write,
         origin: Option<Origin>,
     ) -> Result<Outcome, ClusterError> {
-        // With `WriteIfOwner`, a datacenter that is not the primary refuses the write and names the
-        // primary. The fallbacks below only reach servers that are too old to offer this check.
+        // First try `WriteIfOwner`. If the receiving datacenter is not the primary, it refuses such
+        // a write and names the primary. If the server is too old to know `WriteIfOwner`, the code
+        // below falls back to older requests that lack this check.
         let write_if_owner = |command, write| AgentWork::WriteIfOwner(origin, command, write);
         let mut outcome =
             cluster::write_command(&self.link, command.clone(), write.clone(), write_if_owner)

@@ -51,8 +51,10 @@ pub async fn promote(
         Ok(CallOutcome::Failed(reason)) => return Err(PromotionError::Failed(reason)),
         Ok(_) | Err(ClusterError::UnknownRequest) => {
             let error = PromotionError::EarlierVersion(name.to_owned());
-            // A plain dry run lists the old version as an obstacle. With `is_forced`, obstacles
-            // count as overridden, but force cannot override this one. So that case is an error.
+            // The datacenter `name` runs a version of Tribune that is too old to become the
+            // primary. A normal dry run reports that in its list of obstacles. A forced dry run
+            // must fail instead, because its report would suggest that forcing can overcome this
+            // obstacle.
             if options.is_dry_run && !options.is_forced {
                 return Ok(Promotion {
                     datacenter: name.to_owned(),
@@ -101,12 +103,13 @@ async fn poll_primaries(
 ) -> Result<(), PromotionError> {
     let unanswered = &report.unanswered;
     let statuses = federation.ask_all(|cluster, name| {
-        // Do not ask a datacenter for its primary if it was already unreachable before the change
-        // of primary began.
+        // Skip the datacenters that were already unreachable during the checks before the
+        // promotion. Asking them would probably just delay each poll until a timeout.
         let is_silent = unanswered.iter().any(|silent| silent == name);
         async move {
             if is_silent {
-                // Any error will do: it counts below as having reported no primary.
+                // The kind of error does not matter. The code below treats every error as "this
+                // datacenter has not said which one is the primary".
                 Err(ClusterError::NoLeader)
             } else {
                 let call = ServerCall::Copies(Box::new(CopyCall::FederationStatus));
@@ -141,9 +144,9 @@ fn note_followers(
         // switch.
         let is_independent = primary.as_ref() == Some(&name) && name != report.previous;
         if name == report.datacenter {
-            // This is the datacenter that we are making the primary. If it reports a third
-            // datacenter as the primary, neither itself nor the old one, then that datacenter was
-            // promoted at the same time and has won.
+            // `name` is the datacenter that we are promoting. It should report either itself or the
+            // old primary as the primary. If it reports some third datacenter, then the third one
+            // was promoted at the same time and has won.
             let third_primary = primary.filter(|primary| !follows && *primary != report.previous);
             if let Some(winner) = third_primary {
                 return Err(PromotionError::Overtaken(winner));

@@ -63,10 +63,11 @@ impl Reader {
             .await
     }
 
-    /// Runs a query with the token of `caller`. That is `read.caller`, unless the server is too old
-    /// to know tokens and the read is being repeated anonymously. `caller` goes into `key`, which
-    /// is sent to the server and identifies the last answer. Views and permissions use
-    /// `read.caller`.
+    /// Runs a query, and sends it to the server with the token of `caller`.
+    ///
+    /// `caller` is normally the same as `read.caller`. It is anonymous instead if the read is being
+    /// repeated for a server that is too old to know ACL tokens. A server's answer is cached under
+    /// `caller`, but the agent's own permission checks always use `read.caller`.
     async fn read_as(&self, query: &Query, read: &Read, caller: Caller) -> ReadResult {
         let key = &encode_query(query, &caller);
         self.link.admit(Priority::of_read(query, read), key.len())?;
@@ -119,8 +120,9 @@ impl Reader {
         key: &Bytes,
         read: &Read,
     ) -> ReadResult {
-        // This stays `None` without a wait, after a timeout, and if the agent is stopping. In all
-        // three cases, the client gets the current answer.
+        // For a blocking query, first wait for the data to change. `awaited_rows` stays `None` if
+        // the query is not blocking, if the wait times out, or if the agent is stopping. The code
+        // below then fetches the current answer without waiting.
         let mut awaited_rows = None;
         if let Some(wait) = effective_wait(query, read) {
             let change = self.request(key, read, RequestKind::Wait, wait.index.0);
@@ -131,8 +133,9 @@ impl Reader {
                 .await
                 .and_then(Result::ok);
         }
-        // `RequestKind::Stale` fails at once without a server. Unlike in `read_as`, `is_cached`
-        // does not select it, because there is no cache to fall back on.
+        // `RequestKind::Stale` makes a request fail at once if no server is reachable. Reads in our
+        // own datacenter also use it if the client accepts a cached answer (`read.is_cached`).
+        // Here, only stale reads use it, because the agent caches nothing from a remote datacenter.
         let is_stale = read.consistency == Consistency::Stale;
         let kind = if is_stale {
             RequestKind::Stale
@@ -275,7 +278,9 @@ impl Reading<'_> {
                     Some(answer) => return Ok(answer),
                     None => ReadInput::ViewUnusable,
                 },
-                // A stale answer reports its own age, so it cannot be shared with other reads.
+                // The agent's copy of the data may be stale. The answer must then report the copy's
+                // age, which is different for every read. So build a new answer, instead of reusing
+                // one that was built for an earlier read.
                 ReadStep::FromView(view, Some(age)) => match store.answer(&view, query, caller) {
                     Some(answer) => return Ok(stale_answer(answer, age)),
                     None => ReadInput::ViewUnusable,
@@ -339,7 +344,8 @@ impl Reading<'_> {
         // From now on, cached data is used only if it is at least as new as this answer.
         link.note_shown();
         let answer = rows.decode().await?;
-        // A feed query returns the changes after one position, which are of no use to a later read.
+        // Do not cache the answer to a `Query::Feed`. It only lists the changes since one
+        // particular point in the log, so a later read could not use it.
         if matches!(self.query, Query::Feed(_)) {
             return Ok(answer);
         }
@@ -360,7 +366,8 @@ impl Reading<'_> {
                 rows: rows.bytes.clone(),
                 confirmed,
                 permissions,
-                // Only an answer that was computed from a view has a version.
+                // `version` is only set if the agent computed the answer from its own copy of the
+                // data. This answer came from a server.
                 version: None,
             };
             store.lock().cache.answers.put(self.key.clone(), remembered);

@@ -75,9 +75,10 @@ pub async fn follow_pool(pool: PoolChanges, published: watch::Sender<OwnCluster>
             Ok(()) = knows_pool.changed() => {}
             name = found.recv() => match name {
                 Ok(name) => replacement.joined(&name),
-                // `found` reports the agents that `retry_join` has reached, which may lead to
-                // another cluster to switch to. Missing a few is harmless, because `retry_join`
-                // keeps running until this agent has a server.
+                // `found` is a broadcast channel with the names of the agents that `retry_join` has
+                // reached. If this agent's servers are gone, it uses those names to find another
+                // cluster. `Lagged` means that some names were lost. That is harmless, because
+                // `retry_join` keeps trying until this agent has a server.
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
             },

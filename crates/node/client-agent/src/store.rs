@@ -101,9 +101,11 @@ pub(super) struct StoreState {
     /// Wakes the blocking queries that wait for cached data, such as one service's instances, to
     /// change. When the data changes, its sender is dropped, which wakes all receivers.
     pub waiting: HashMap<FeedTopic, watch::Sender<()>>,
-    /// Answers that were computed from up-to-date views, each with the version of its view. They
-    /// only save computing the same answer again. The fallbacks for an outage are in
-    /// `cache.answers`.
+    /// Answers that the agent has computed from its up-to-date copies of server data. Identical
+    /// queries reuse an answer until the data changes, which the stored version number reveals.
+    ///
+    /// This cache only saves CPU time. The answers that the agent serves during a server outage are
+    /// kept separately, in `cache.answers`.
     shared_answers: Cache<Query, (u64, Arc<SharedAnswer>), ANSWERS_BYTES_MAX>,
 }
 
@@ -177,11 +179,11 @@ impl CacheStore {
         }
     }
 
-    /// Computes a new answer to a query from the view `found`, which may be stale. For a view that
-    /// is up to date, use `shared_answer`.
+    /// Computes a new answer to a query from `found`, the agent's copy of some server data. The
+    /// copy may be stale. If it is known to be up to date, use `shared_answer` instead.
     ///
-    /// `cache.answers` may hold an earlier answer to this query, as a fallback for server outages.
-    /// If that answer is outdated, it is replaced with the new one.
+    /// The agent also keeps the last answer to each query in `cache.answers`, to serve during a
+    /// server outage. If it has an outdated answer to this query there, this function replaces it.
     pub fn answer(&self, found: &Found, query: &Query, caller: &Caller) -> Option<Answer> {
         let answer = found.content.answer(query)?;
         // Free the query's compiled filter, which is large and no longer needed.
@@ -209,7 +211,8 @@ impl CacheStore {
         let Found {
             content, version, ..
         } = found;
-        // Later reads must not return data that is older than this view's last change.
+        // The client is about to see the cached data in `found`. Record the log position at which
+        // that data last changed, so that later reads never return anything older.
         self.link.note_shown_at(content.changed_at.0);
         let cached = self
             .lock()
@@ -244,8 +247,9 @@ impl CacheStore {
         // Another datacenter has its own ACL settings, and its permissions are never cached.
         if self.link.dialer.remote.is_some() {
             let rules = self.link.request_rules(caller, consistency).await?;
-            // No rules means that ACLs are disabled there. Otherwise, that datacenter's default
-            // policy applies.
+            // The remote datacenter's server returns no rules if it has ACLs disabled, and
+            // everything is then allowed. Otherwise, use the rules with the remote datacenter's
+            // default policy, not ours.
             return Ok(rules.map_or(Permissions::All, |rules| {
                 self.resolver.compile(caller, rules)
             }));
@@ -309,8 +313,9 @@ impl CacheStore {
             }
             rules => rules?,
         };
-        // This agent's own default policy replaces the server's. Without rules, as when the server
-        // has ACLs disabled, that default alone decides.
+        // Build the permissions from the token's ACL rules, but with this agent's default policy
+        // instead of the server's. If the server sent no rules, for example because it has ACLs
+        // disabled, the agent's default policy decides everything.
         let permissions = self.resolver.with_own_default(caller, rules);
         self.lock()
             .cache
@@ -322,15 +327,17 @@ impl CacheStore {
     /// Periodically drops the cached server data that nobody has used recently, and saves the rest
     /// to the cache file.
     pub async fn maintain(self: &Arc<Self>) {
-        // The access revision rises when a token gains or loses access to a view. The data revision
-        // rises when the content of a view changes.
+        // Two counters show whether the cache has changed since it was last saved. The access
+        // revision rises when a token gains or loses access to some cached data. The data revision
+        // rises when the cached data itself changes.
         let (mut saved_access_revision, mut saved_data_revision) =
             self.lock().cache.views.revisions();
         let mut saved_at = Duration::ZERO;
         loop {
             sleep(MAINTENANCE_INTERVAL).await;
             let ((access_revision, data_revision), now) = self.step(|state, context| {
-                // Keep unused views during an outage, because they could not be fetched again.
+                // `sweep` drops the cached data that nobody has used recently. Skip it while no
+                // server is reachable, because the data could not be fetched again.
                 if context.is_connected {
                     state.cache.views.sweep(context.now);
                 }
@@ -369,7 +376,9 @@ impl CacheStore {
             heard: last_heard,
             ..
         } = self.link.context();
-        // The file records how old the data is, counted from the last message of a server.
+        // The cache file records the age of the cached data. Data that a server keeps up to date
+        // was last known to be current when the server's last message arrived, so pass the age of
+        // that message.
         let saved = self
             .lock()
             .cache

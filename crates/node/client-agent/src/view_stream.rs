@@ -29,8 +29,10 @@ const OVERLOAD_PAUSE: Duration = Duration::from_secs(10);
 /// Restarts the stream whenever it ends, for as long as the cache needs it.
 pub(super) async fn run(store: Arc<CacheStore>, id: StreamId) {
     while let Some((query, caller)) = store.step(|state, _| state.cache.views.subscription(&id)) {
-        // The stream of a view has exactly one topic. The stream of a token has none, so a denial
-        // of that stream revokes the token's access to all views.
+        // Most streams keep one piece of cached data up to date, such as one service's instances,
+        // and `topic` names that data. A stream that only watches a token's permissions has no
+        // topic. If the server denies the stream, the code below revokes the token's access to
+        // `topic`, or to all cached data if `topic` is `None`.
         let topic = query.topics.first().cloned();
         let result = follow(&store, &id, query, &caller).await;
         let is_overloaded = matches!(
@@ -42,7 +44,9 @@ pub(super) async fn run(store: Arc<CacheStore>, id: StreamId) {
             cache.views.lose(&id, context.heard);
             match result {
                 Ok(()) | Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}
-                // Keep the data, but wake the blocking queries that would miss its changes.
+                // The server is too busy to run this stream, so the cached data that the stream
+                // updates gets no changes for a while. Keep that data, but wake the blocking
+                // queries that wait on it, because they would not notice a change.
                 Err(_) if is_overloaded => cache.views.delay(&id),
                 // If the server does not know the token, the token loses access to all cached data,
                 // and not only to the data that this stream updates.
@@ -56,7 +60,8 @@ pub(super) async fn run(store: Arc<CacheStore>, id: StreamId) {
                         ?topic, %error,
                         "a local view is unavailable: its reads go to the servers"
                     );
-                    // Drop the data, and do not cache it again for a while.
+                    // The server has failed the stream for some other reason. Drop the cached data
+                    // that the stream was updating, and do not cache that data again for a while.
                     cache.views.refuse(context.now, &id);
                 }
             }
@@ -85,23 +90,27 @@ async fn follow(
     let wants_seals = store.config.is_keeper;
     let (mut answers, _active_request) =
         store.link.stream(&AgentWork::Follow { query, wants_seals });
-    // Only a request that was sent to two servers has an uncertain outcome. A stream never is.
+    // The agent sometimes resends a request to a second server, and a failure then leaves it
+    // uncertain whether the first server has applied the request. That cannot happen here, because
+    // a streaming request is never resent.
     let is_uncertain = false;
     while let Some(answer) = answers.recv().await {
         match answer.into_result(is_uncertain)? {
             ReceivedAnswer::Rows(rows) => {
                 let batch = batch_of(rows.decode().await?)?;
                 let log_position = batch.shared().answer().at;
-                // `lock` is enough to change cached permissions. A change to a view needs `step`,
-                // which also starts and stops streams and wakes blocking queries.
+                // Drop the token's cached permissions if this batch shows that they have changed.
+                // Taking the lock is enough for that. Applying the batch to the cached data,
+                // further below, must go through `store.step`, which also wakes blocking queries
+                // and starts or stops streams.
                 let has_changed_permissions = store
                     .lock()
                     .cache
                     .forget_changed_permissions(caller, &batch);
-                // A token may not read data that changed long after the token was last confirmed.
-                // This task may run late on a busy machine, and the current time would then make
-                // the change look too new. So use the time at which the server's last message
-                // arrived.
+                // The cache records when each change arrived. It hides a change from a token if the
+                // change arrived long after a server last confirmed the token's permissions. On a
+                // busy machine this task may run late, so using the current time could hide the
+                // change wrongly. Use the time at which the server's last message arrived instead.
                 let received_at = store.link.context().heard.at;
                 let may_continue = store.step(|state, _| {
                     state

@@ -39,9 +39,10 @@ pub enum ServerCall {
     Keyring(KeyringRequest),
     /// Replaces the signing root of the built-in CA with a new one.
     RotateRoot,
-    /// Asks the server to sign a permit for the client agent whose certificate has this hash. With
-    /// the permit, the agent may share cached service instances with other client agents while no
-    /// server is reachable. Such an agent is called a keeper, and its permit a `Note`.
+    /// Asks the server to authorize a client agent to exchange cached service instances with other
+    /// client agents during a server outage. The value is the hash of the agent's certificate.
+    ///
+    /// The server answers with a signed `Note`, which the agent shows to other agents as proof.
     KeeperNote([u8; 32]),
     /// Backs up the current data before a restore replaces it. The value is the id of the restore.
     /// Repeat the call while it returns `Pending`.
@@ -114,9 +115,11 @@ pub enum CallOutcome {
     Done,
     Failed(String),
     Keyring(Vec<PoolReport>),
-    /// A permit for a client agent to share cached service instances with other client agents while
-    /// no server is reachable. The fields are the permit, the server's signature of it, and the
-    /// public keys that verify the signatures of servers.
+    /// Authorizes a client agent to exchange cached service instances with other client agents
+    /// during a server outage. The fields are:
+    /// - the `Note`, which names the agent's certificate and says when the authorization expires;
+    /// - the server's signature over that `Note`;
+    /// - the public keys with which the agent can verify signatures of servers.
     KeeperNote(Note, Bytes, ServerKeys),
     /// The server is still working on the request, for example saving a backup. The caller should
     /// repeat the call.
@@ -128,7 +131,8 @@ pub enum CallOutcome {
     Executed(Result<Execution, PreparedError>),
     Replication(ReplicationStatus),
     Report(DatacenterReport),
-    /// The answer to `WhyDatacenter` and `TestLinks`.
+    /// The results of testing the connectivity between two datacenters, such as gossip, the server
+    /// port and TLS. This answers the calls `WhyDatacenter` and `TestLinks`.
     Links(Vec<LinkTest>),
     /// The answer to `ExecuteForWatch`, `ExecuteForDns` and `ExecuteForProxy`.
     ExecutedForWatch(Result<(Execution, Dependencies), PreparedError>),
@@ -166,12 +170,16 @@ pub enum CopyCall {
     /// Asks the primary datacenter to step down, so that the datacenter named in the `Claim` can
     /// become the primary.
     HandOver(Claim),
-    /// Asks for a fingerprint (a hash) of this datacenter's ACL replication token. When another
-    /// datacenter restores a backup, it uses the fingerprint to recognise this token and keep it
-    /// valid.
+    /// Asks for a hash of the ACL token with which this datacenter replicates data from others.
+    ///
+    /// A datacenter sends this call to the others before it restores a backup. The restore replaces
+    /// its ACL tokens, and the hashes tell it which tokens to keep so that replication goes on
+    /// working.
     TokenFingerprint,
-    /// After old values of the keys under this prefix were erased from the local KV history, lists
-    /// the replicating datacenters that may not have erased them yet.
+    /// Asks which other datacenters may still hold old values of the keys under this prefix.
+    ///
+    /// An operator can erase old values from a key's history in this datacenter. Datacenters that
+    /// replicate the key keep those values until the erasure has reached them.
     Unreached(Key),
     /// Waits briefly until this datacenter has replicated the KV prefix `keys` from the datacenter
     /// `source`, up to and including `write`. This call needs no token.
@@ -195,9 +203,9 @@ pub struct PromoteOptions {
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum CopyOutcome {
     Done,
-    /// Which datacenter the answering one considers the primary. It is `None` while any server of
-    /// the answering datacenter runs a version of Tribune that is too old to track replicated
-    /// writes.
+    /// Says which datacenter is the primary, according to the datacenter that was asked. It is
+    /// `None` while any server in that datacenter runs a version of Tribune that is too old to
+    /// track replicated writes.
     FederationStatus(Option<Box<FederationStatus>>),
     Differences(Differences),
     Promotion(Box<Promotion>),

@@ -95,8 +95,11 @@ impl SharedAnswer {
         }
     }
 
-    /// Returns the answer with WAN addresses, for callers in another datacenter. A translated
-    /// answer always has a `contact`, which is the default if this answer has none.
+    /// Returns the answer with its addresses translated to WAN addresses, for callers in another
+    /// datacenter.
+    ///
+    /// A translated answer always carries information about the server's contact with the leader.
+    /// If the original answer has none, the translated one gets `Contact::default()`.
     pub fn with_wan_addresses(self: Arc<Self>) -> Arc<SharedAnswer> {
         if !matches!(self.answer().body, Body::Catalog(_)) {
             return self;
@@ -187,8 +190,11 @@ impl SharedAnswer {
         Ok(self.cache_named(name, render()?))
     }
 
-    /// Stores an encoding, and evicts the oldest if the cache is full. The answer's counted size
-    /// only grows, so it still includes evicted encodings.
+    /// Caches `bytes`, this answer serialized in the format called `name`. If too many formats are
+    /// cached, the oldest is evicted.
+    ///
+    /// The bytes are added to the answer's memory accounting. They are not subtracted on eviction,
+    /// so that accounting can overstate the real size.
     fn cache_named(&self, name: &str, bytes: Bytes) -> Bytes {
         self.answer.add_bytes(name.len() + bytes.len());
         let mut named = self.named.write().unwrap_or_else(PoisonError::into_inner);

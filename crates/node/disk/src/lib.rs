@@ -34,8 +34,9 @@ const PREFILL_BYTES: usize = 4 << 10;
 /// While a large new file is written to its full length in advance, it is synced after this many
 /// bytes. The number is small because a sync of the Raft log must wait for a sync in progress.
 const PREFILL_SYNC_BYTES: u64 = 256 << 10;
-/// A new file is filled to its full length when it is created. A file of at most this length is
-/// filled in one go, without a sync after every `PREFILL_SYNC_BYTES`.
+/// A new file is written to its full length when it is created, so that its disk space is
+/// allocated. A long file is synced after every `PREFILL_SYNC_BYTES` of that. A file of at most
+/// this length is written without those intermediate syncs.
 const PREFILL_UNSYNCED_BYTES_MAX: u64 = 4 * PREFILL_SYNC_BYTES;
 /// The multiplier of the 128-bit PCG generators, which gives the longest period.
 const GENERATOR_MULTIPLIER: u128 = 0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645;
@@ -59,8 +60,11 @@ struct Shared {
 struct OpenFile {
     file: Arc<File>,
     path: PathBuf,
-    /// The minimum length that this file must have. A shorter file was truncated by somebody else.
-    /// Once that is noticed, this becomes `u64::MAX`, until `Disk::truncate` sets a new length.
+    /// The length that this file must at least have, given what we have written to it. If the file
+    /// is shorter, another process has truncated it.
+    ///
+    /// Once that has happened, this is set to `u64::MAX`, so that the check keeps failing even if
+    /// the file grows again. `Disk::truncate` sets a real length again.
     len_min: u64,
 }
 
@@ -216,8 +220,9 @@ impl FileDisk {
             DiskError::NotFound { .. } => DiskError::Removed,
             other => other,
         })?;
-        // The new file is about to be filled to its full length, which is slow. So add it to the
-        // map of open files first, and release the map's lock.
+        // Next, `prefill` writes the new file to its full length. That is slow, and must not block
+        // other threads that need the map of open files. So add the file to the map now, and
+        // release the map's lock before writing.
         let file = Arc::new(file);
         let open = OpenFile {
             file: Arc::clone(&file),

@@ -67,7 +67,8 @@ impl PoolKeys {
             if is_awaited {
                 answers.insert(node, Some(answer));
             }
-            // Nobody else was asked, so the first answer is this agent's own, and the only one.
+            // The keyring request was not sent to any other agent. So the answer that just arrived
+            // is this agent's own, and there are no more to wait for.
             if is_local_only {
                 return answers;
             }
@@ -104,7 +105,8 @@ pub async fn carry_out(pools: &[(bool, &PoolKeys)], request: &KeyringRequest) ->
         let encoded_key = STANDARD.encode(key);
         let received_lists = lists.iter_mut().flat_map(Answers::values_mut).flatten();
         for list in received_lists {
-            // Turn each list into the answer that the member would give to the real request.
+            // `list` is one member's reply to the `List` request above. Work out from it whether
+            // `action` would fail on that member, and store the predicted error in the reply.
             list.failure = predict_failure(action, &encoded_key, list);
         }
         let predictions = reports(pools, lists);
@@ -149,8 +151,9 @@ fn reports(pools: &[(bool, &PoolKeys)], answers: Vec<Answers>) -> Vec<PoolReport
 /// Returns the error that a member would report for `action`, judging by its list of keys.
 fn predict_failure(action: KeyAction, key: &str, list: &KeyAnswer) -> Option<String> {
     if let Some(message) = &list.failure {
-        // The member could not list its keys. If that is because its keyring is empty, a request to
-        // change the keyring would fail with a different message, so predict that message.
+        // The member could not list its keys, so `action` would fail there too, usually with the
+        // same error. The exception is an empty keyring, for which listing and changing the keys
+        // have different error messages.
         return match KeyError::decode(message) {
             Some(KeyError::Empty) => Some(KeyError::NothingToModify.to_string()),
             _ => Some(message.clone()),
@@ -191,8 +194,9 @@ fn report(is_wan: bool, answers: Answers) -> PoolReport {
                 primary_key,
                 ..
             }) => {
-                // A keyring of Tribune has at most `KEYS_MAX` keys. The cap bounds what a member
-                // that lists far more can add to the report.
+                // Count how many members have each key. A Tribune agent has at most `KEYS_MAX`
+                // keys. Take at most twice that many from each member, so that a member with a huge
+                // list cannot bloat the result.
                 for key in member_keys.into_iter().take(2 * KEYS_MAX) {
                     let is_primary = key == primary_key;
                     let (installed, used) = keys.entry(key).or_default();

@@ -139,8 +139,8 @@ impl Gossip {
             members: members.clone(),
             keyring,
         };
-        // `key_requests` goes the other way: the driver passes on the keyring requests that this
-        // agent receives, and `keys::serve` carries them out.
+        // When another agent sends a keyring request by gossip, the gossip thread puts it into the
+        // channel `key_requests`. The task `keys::serve` takes it from there and carries it out.
         let (key_requests, key_inbox) = mpsc::channel(REQUESTS_MAX);
         runtime.spawn(boxed(keys::serve(keys.clone(), key_file, key_inbox)));
         let keyring_changes = keys.keyring.subscribe();

@@ -90,7 +90,9 @@ pub(super) async fn serve(listener: std::net::TcpListener, requests: mpsc::Sende
 /// Subtracts the connections whose tasks have finished from the counts of their IP addresses.
 fn uncount_finished(connections: &mut TaskSet<IpAddr>, open_by_ip: &mut HashMap<IpAddr, usize>) {
     while let Some(finished) = connections.try_join_next() {
-        // A task returns its address even if the connection fails. Only a panic loses the count.
+        // Each connection's task returns the peer's IP address when it ends, even if the connection
+        // failed. Only a task that panics returns no address, and its connection then stays
+        // counted.
         if let Ok(ip) = finished
             && let Some(count) = open_by_ip.get_mut(&ip)
         {

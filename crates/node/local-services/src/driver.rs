@@ -85,8 +85,10 @@ impl Driver {
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut heartbeat_write = TaskSet::default();
         loop {
-            // The heartbeat is a timestamp on disk, by which the next start judges whether the
-            // saved check results are recent. It pauses while the disk still has outdated results.
+            // The agent periodically writes a timestamp to disk, the heartbeat. At the next start,
+            // that timestamp shows whether the check results saved on disk are recent. So no
+            // heartbeat may be written while the disk still holds outdated results, or they would
+            // look recent.
             let is_heartbeat_wanted = self.disk.is_some() && self.core.may_write_heartbeat();
             let deadline = self.core.next_deadline().map(|at| self.began + at);
             let far_future = self.began + Duration::from_secs(u64::from(u32::MAX));
@@ -287,7 +289,8 @@ impl Driver {
     /// denial or is normal at startup, when there may be no leader or token yet.
     fn propose(&mut self, command: Command) {
         let cluster = self.cluster.clone();
-        // `core` has chosen the ACL token for the items in this write.
+        // `self.core` built `command`, and has also chosen the ACL token with which to send it. The
+        // token depends on which services and checks the command writes.
         let caller = self.core.caller_of_write();
         let is_starting = self.is_starting();
         let awaits_token = self.awaits_token.clone();

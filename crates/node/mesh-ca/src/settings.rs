@@ -191,7 +191,9 @@ impl CaSettings {
             );
         }
 
-        // "Own" means that the active root uses the key or certificate that the operator supplied.
+        // `active` is the CA's current signing root. `has_own_key` is true if it uses the private
+        // key that the operator supplied in these settings. `has_own_root` says the same of its
+        // certificate.
         let own_key = keys::pkcs8(&self.private_key);
         SharedSettings {
             values,
@@ -222,7 +224,9 @@ impl CaSettings {
             return Ok(built_in::root_row(created)?);
         }
 
-        // Unlike `trust_domain_id`, `cluster_of` has no fallback: the URI must contain the UUID.
+        // The operator's `RootCert` must be a single certificate with this cluster's id in its
+        // SPIFFE URI, `spiffe://<id>.consul`. Read that id with `cluster_of`, because
+        // `trust_domain_id` would substitute the nil UUID for an id that is not a UUID.
         let is_single_root_of_cluster =
             built_in::cluster_of(pem) == Some(cluster) && pem.matches("-----BEGIN").count() == 1;
         match key {

@@ -78,9 +78,12 @@ impl Family {
         self.counters.load().get(value).cloned().unwrap_or(fresh)
     }
 
-    /// Prepares each counter for the reporting interval number `next`: folds its oldest count into
-    /// its all-time total, and starts again at zero. Also removes the counters that have long been
-    /// idle.
+    /// Prepares each counter for the reporting interval with the number `next`.
+    ///
+    /// A counter stores the counts of only a few recent intervals, so the new interval takes the
+    /// slot of the oldest one. This adds that slot's count to the counter's all-time total, and
+    /// then sets the slot to zero. It also removes the counters that have been idle for a long
+    /// time.
     pub fn fold(&self, next: usize) {
         let counters = self.counters.load_full();
         let mut idle: Vec<&Arc<str>> = Vec::new();

@@ -140,8 +140,10 @@ impl Registry {
     pub fn rotate(&self) {
         let metrics = self.metrics();
         let next = self.shared.epoch.now().wrapping_add(1);
-        // Each metric reuses the storage of an old interval for the next one. Clear that storage
-        // before switching to the next interval, or new values would be erased with the old ones.
+        // Each metric has a few slots for the values of recent intervals, and the next interval
+        // reuses the oldest slot. `fold` clears that slot. Do this before announcing the new
+        // interval. Otherwise other threads could already record values in the slot, and `fold`
+        // would clear those too.
         for series in metrics.counters.iter().chain(&metrics.samples) {
             series.fold(next);
         }

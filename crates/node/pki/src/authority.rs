@@ -170,10 +170,13 @@ impl Authority {
         // rcgen cannot write every issuer name or sign with every key. So it only makes a draft
         // with a stand-in issuer, and `sign_as_issuer` then puts in the real issuer and signature.
         let mut stand_in = CertificateParams::default();
-        // If the CA has no key identifier, its extension is off, and the empty default is unused.
+        // The new certificate names its issuer by the CA's key identifier. If the CA has none
+        // (`key_id` is `None`), the code above has turned that X.509 extension off, so the empty
+        // value used here never appears in the certificate.
         stand_in.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
         let draft = params.signed_by(key, &Issuer::new(stand_in, KeyPair::generate()?))?;
-        // `sign_as_issuer` gives no reason, so a failure of the key gets this message too.
+        // `sign_as_issuer` returns `None` both if the certificate is too large and if signing with
+        // the CA's key fails. The two cases cannot be told apart, so both get this message.
         let signed = self
             .sign_as_issuer(draft.der())
             .ok_or(AuthorityError::Unusable("the certificate is too large"))?;

@@ -43,9 +43,10 @@ pub struct CertificateRequest {
     pub datacenter: String,
     /// The agent's ACL token, which must have `node:write`.
     pub caller: Caller,
-    /// Set if the agent is new and wants an ACL token of its own. It holds a shared token that is
-    /// allowed to add nodes, and the node's id. If the token in the `caller` field does not exist
-    /// yet, the server creates it for this node.
+    /// Set if the agent is new, and asks the server to create the ACL token in `caller` for it. The
+    /// tuple holds:
+    /// - a setup token, which all new machines share, and which allows adding nodes;
+    /// - the id of the agent's node.
     pub new_node: Option<(Caller, String)>,
     /// A PKCS #10 signing request, which proves that the agent has the private key.
     pub signing_request: Vec<u8>,
@@ -110,9 +111,11 @@ pub fn root_row(root: super::PemPair) -> Result<CaRoot, AuthorityError> {
     })
 }
 
-/// Reads the cluster id from a root's URI, `spiffe://<id>.consul`. After a restore, that may be the
-/// id of another cluster than the current one. Only the last URI counts, and the result is `None`
-/// unless its id is a UUID. `trust_domain_id` has a fallback for that case.
+/// Reads the cluster id from the SPIFFE URI of a root certificate, `spiffe://<id>.consul`. If the
+/// certificate has several URIs, the last one is used. Returns `None` if the id is not a UUID.
+///
+/// The result need not be the id of the current cluster, because the root may have been restored
+/// from another cluster's backup.
 pub fn cluster_of(root: &str) -> Option<Uuid> {
     let mut certificate = CertificateInfo::parse_pem(root.as_bytes()).pop()?;
     let uri = certificate.uris.pop()?;

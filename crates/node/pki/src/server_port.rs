@@ -73,8 +73,8 @@ pub enum Purpose {
 /// Which restrictions apply to an accepted peer because of its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerRole {
-    /// The certificate, if there is one, adds no restrictions: the peer is not limited to acting
-    /// for one node.
+    /// The peer may act on behalf of any node. Either it presented no certificate, or its
+    /// certificate is not tied to a single node.
     Any,
     /// The peer's certificate is from the built-in CA, and is only valid for one node.
     Node(CertificateInfo),

@@ -166,11 +166,13 @@ impl ClientCertVerifier for ClientVerifier {
 }
 
 /// Lets the TLS handshake succeed with any client certificate, or with none, so that the
-/// certificate can be verified afterwards.
+/// certificate can be verified afterwards. It is used in two places:
 ///
-/// On the server port, `PortTls::admit` verifies it once the peer has said what the connection is
-/// for. Between client agents, the peer sends a server's signature that vouches for its
-/// certificate.
+/// - On the server port, the peer announces the kind of connection after the handshake, for example
+///   Raft or a client agent's requests. `PortTls::admit` then verifies the certificate by the rules
+///   for that kind.
+/// - Client agents connect to each other with self-signed certificates. After the handshake, each
+///   side presents a statement in which a server vouches for its certificate.
 #[derive(Debug)]
 pub struct LaterVerifier {
     pub algorithms: WebPkiSupportedAlgorithms,

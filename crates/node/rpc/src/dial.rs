@@ -33,8 +33,9 @@ pub async fn connect(
 /// Sends a client agent's first message to a server, and reads the reply. Returns the reason if the
 /// server refuses the agent.
 ///
-/// `hop` is set only for a connection to another datacenter. It either asks the server to relay the
-/// connection, or says that a server has opened it.
+/// `hop` is `None` unless the connection goes to another datacenter:
+/// - `Hop::To` asks the local server to relay the connection to a server over there.
+/// - `Hop::FromServer` tells the remote server that the caller is a server of another datacenter.
 pub async fn greet(
     stream: &mut Stream,
     greeting: &Greeting,

@@ -35,7 +35,9 @@ pub(super) async fn permissions(
     let is_up_to_date = role.caught_up && !role.is_stuck();
     let has_no_leader = role.leader == 0;
     let may_use_local_state = consistency == Consistency::Stale && (has_no_leader || is_up_to_date);
-    // `Permissions::All` does not come from a token, so a newer state could not change it.
+    // This server's copy of the ACL data may lag behind the leader's, so use it only if a stale
+    // result is acceptable. The exception is `Permissions::All`. That result does not depend on any
+    // stored token, so newer ACL data could not change it.
     if let Some(permissions) = known_permissions(server, &caller)
         && (may_use_local_state || permissions == Permissions::All)
     {
@@ -67,9 +69,13 @@ pub(super) async fn await_level(server: &Server, level: level::Level) -> bool {
 
 const LEVEL_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Checks that the caller's token allows `signal`, a request for data in the leader's memory.
-/// Returns false if the check needs the node of a session that does not exist. A caller that may do
-/// everything needs no such check, and learns of a missing session from the leader.
+/// Checks that the caller's token allows `signal`, a request for data that only the leader holds in
+/// memory. Returns `Ok(true)` if it does, and an error if it does not.
+///
+/// Returns `Ok(false)` if `signal` renews a session that does not exist. The required permission
+/// depends on the session's node, so it cannot be checked in that case. For a caller with
+/// unrestricted permissions, the session is not looked up, and the leader reports a missing session
+/// instead.
 pub(super) async fn check_signal(
     server: &Server,
     signal: &Signal,
@@ -77,8 +83,9 @@ pub(super) async fn check_signal(
 ) -> Result<bool, ClusterError> {
     let permissions = permissions(server, caller, Consistency::Stale).await?;
 
-    // The permission to renew a session depends on the session's node. Other signals, and callers
-    // that may do everything, need no node. For them the name stays empty.
+    // Renewing a session requires a permission for the session's node, so look that node up. The
+    // name stays empty for other kinds of request, and for a caller with unrestricted permissions,
+    // because the check does not use it then.
     let mut node_of_session = NodeName::default();
     if let (Signal::SessionRenew(id), Permissions::Of(_)) = (signal, &permissions) {
         let mut node = server

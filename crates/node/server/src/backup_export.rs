@@ -45,11 +45,14 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
     }
 
     let view = server.view();
-    // With ACLs enabled, a backup always includes the CA's secrets. Without ACLs anybody may save
-    // one, so it includes them only for a mesh, which needs them after a restore.
+    // Decide whether the backup includes secrets, such as the CA's private keys. With ACLs enabled,
+    // it always does. With ACLs disabled, anybody may take a backup. The secrets are then included
+    // only if the cluster uses the service mesh, which cannot work after a restore without them.
     let has_mesh =
         view.mesh_endpoint_count() + view.entries().count() > 0 || view.mesh_ca().config.is_some();
-    // ACL data shows that ACLs once protected the secrets, so they must not become public.
+    // If ACLs are disabled but the state still holds ACL data, then ACLs used to protect the CA's
+    // private keys and the tokens. Leave those secrets out of the backup, because anybody could
+    // otherwise download them.
     let has_acl_data = || view.acl().all().next().is_some();
     let has_unprotected_mesh = has_mesh && !has_acl_data();
     let has_secrets = shared.acl().settings.is_enabled || has_unprotected_mesh;

@@ -184,15 +184,18 @@ impl DataDir {
         }
 
         identity.node_id = options.node_id.unwrap_or(identity.node_id);
-        // If a client agent later starts as a server, its missing log must not count as lost.
+        // A client agent has no Raft log. Record that, so that if this agent is later restarted as
+        // a server, it does not mistake the missing log for lost data and refuse to start.
         identity.had_no_log = options.is_client && !has_log(path);
-        // The log mark is a position that the log is known to have reached, and a shorter log is
-        // refused. So drop the mark if the operator accepts a loss.
+        // The log mark is a saved position that the Raft log is known to have reached. The server
+        // refuses to start with a shorter log, because entries must have been lost. If the operator
+        // has allowed such a loss with `-accept-missing`, remove the mark.
         if options.has_accepted(LOG_DIR) {
             log_mark::remove(path);
         }
         identity.log_mark = log_mark::read(path, identity.raft_id());
-        // Count this start, forget the last clean stop, and save the identity.
+        // Update `identity.json` for this run. That increments the count of starts, and clears the
+        // record of the last clean shutdown.
         identity.begin(&mut root)?;
         Ok(DataDir {
             identity,
@@ -308,8 +311,9 @@ fn identity_for_start(
         return Ok(Identity::fresh(node_id_to_keep));
     };
     let is_log_lost = accepted_loss.is_some();
-    // Keep the identity if `check_files` has passed a complete directory, if the agent needs no
-    // log, or if the log exists.
+    // `saved` holds the node id and the Raft id from the last run. Keep using both unless this
+    // server has to start a new Raft log. No new log is needed if the directory is complete
+    // (`check_files` has verified that), if the agent is a client, or if a log exists.
     if !is_log_lost && (saved.is_complete || options.is_client || has_log(path)) {
         return Ok(saved);
     }
@@ -365,7 +369,8 @@ fn check_without_identity(
     Ok(Some(IDENTITY_FILE))
 }
 
-/// Continues the message of `DataDirError::Missing` for the log, after "is missing,".
+/// A fragment of the error message for a missing Raft log. `DataDirError::Missing` inserts it after
+/// the log's path and the words "is missing,".
 const MISSING_LOG_TEXT: &str = "or has no wal- file: it contains all keys, sessions and services";
 
 /// Checks that no file is missing from a data directory that has an `identity.json`. If the log is

@@ -88,7 +88,10 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         let until = self.clock.now() + wait;
         while let Some(remaining) = until.checked_sub(self.clock.now()) {
             match self.jobs.recv_timeout(remaining)? {
-                // Unlike `take`, this also clears the request, so that the next write asks again.
+                // A client's write has asked this thread to run Raft and the state machine. Only
+                // one `DiskJob::Turn` is queued at a time, which a flag ensures.
+                // `take_on_disk_thread` does the work, and also clears that flag, so that the next
+                // write queues a new job.
                 DiskJob::Turn => self.replica.turns.take_on_disk_thread(),
                 job => return Ok(job),
             }
@@ -102,7 +105,9 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         prefill_thread: &mut Option<JoinHandle<()>>,
     ) -> Result<(), AppendError> {
         loop {
-            // While this thread is marked as busy for too long, new writes wake another thread.
+            // Record that this thread is idle while it waits for a job. Incoming writes are
+            // normally processed on this thread. If it has been marked as busy with the disk for
+            // too long, they wake the Raft thread instead.
             self.replica.turns.set_disk_busy(false);
             let wait = self.writer.wait_max().unwrap_or(IDLE_INTERVAL);
             let job = self.next_job(wait);
@@ -119,7 +124,8 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
             let mut handle_output = |output| match output {
                 LogOutput::Event(event) => {
                     log_event(event);
-                    // Unlike `send`, `push` wakes no other thread.
+                    // Queue the event for Raft. Use `push`, which does not wake the Raft thread,
+                    // because this thread processes the queue itself in the next statement.
                     replica.push(ReplicaJob::Input(Input::Log(event)));
                     // Run the replica on this thread, so that it handles the event at once.
                     replica.turns.take();

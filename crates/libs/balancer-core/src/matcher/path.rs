@@ -93,15 +93,18 @@ pub fn in_all_readings<T: PartialEq>(path: &str, decide: impl Fn(&str) -> T) -> 
 /// `;parameters`, decode `%2F`, merge slashes and resolve dots, and each does so in its own order.
 fn readings(path: &str) -> BTreeSet<String> {
     let steps: [fn(&str) -> String; 6] = [
-        // An application may clean the path up before it decodes it.
+        // This step imitates a backend that simplifies the path before it decodes `%` escapes. Such
+        // a backend drops `;parameters`, merges repeated slashes, and resolves `.` and `..`.
         |path| without_dots(&merged(&without_parameters(path))),
-        // Decoding can reveal new `;`, `/` and `..`, so the same steps follow one by one.
+        // This step decodes `%` escapes, which can reveal a new `;`, `/` or `..` in the path. The
+        // steps after it deal with each of those in turn.
         |path| recoded(path, |byte| byte.is_ascii_graphic()),
         without_parameters,
         merged,
         without_dots,
-        // Slashes may be merged before or after dots are resolved. `/a//../b` becomes `/b` in the
-        // first case, and `/a/b` in the second.
+        // `merged` collapses repeated slashes. It is in this list twice, because a backend may do
+        // that before or after it resolves `..`, and the order matters. `/a//../b` becomes `/b` if
+        // slashes are merged first, and `/a/b` if they are merged last.
         merged,
     ];
     // Each step may be applied or skipped, so it adds a variant of every reading found so far.

@@ -124,8 +124,9 @@ impl Selection {
         now: Duration,
     ) -> Selection {
         let mut selection = self.rebuild_from_rows(rows, departed_nodes, now);
-        // Record the state of each instance's agent. If the instance disappears later, that state
-        // tells a restart from a deregistration. The key is `Instance::id` in its two parts.
+        // Record whether each instance has a running agent, by node name and service id. This
+        // matters if the instance later disappears from the catalog. An instance that had an agent
+        // may be missing only because that agent is restarting, and then stays in use for a while.
         let has_agent_by_instance: BTreeMap<(&str, &str), bool> = rows
             .iter()
             .map(|row| ((&*row.node.node, &*row.service.id), has_running_agent(row)))
@@ -167,8 +168,10 @@ impl Selection {
             .chain(exempt_from_checks.into_iter().map(Instance::of_any))
             .collect();
         let critical: Vec<_> = checked.into_iter().filter_map(Instance::critical).collect();
-        // A grace period that is already running keeps its end. Once it is over, `update_all` drops
-        // all instances from use. No new period follows, because only instances in use can be kept.
+        // If a service loses all its healthy instances, the balancer keeps using those whose agents
+        // may only be restarting. `away_until` is the deadline for that. An existing deadline is
+        // never extended. Once it has passed, the balancer stops using those instances until they
+        // are healthy again.
         let away_until = self.away_until.unwrap_or(now + AWAY_TIME_MAX);
         if !usable.is_empty() || now >= away_until {
             return self.update_all(usable, critical, now);
@@ -186,7 +189,8 @@ impl Selection {
             .filter(|(instance, _)| !away_ids.contains(instance.id.as_str()))
             .collect();
         Selection {
-            // `update_all` always ends the grace period, so set its end again.
+            // `away_until` is the deadline for using instances whose agents may only be restarting.
+            // `update_all` resets that field to `None`, so put the deadline back.
             away_until: Some(away_until),
             ..self.update_all(away, excluded, now)
         }
@@ -208,9 +212,10 @@ impl Selection {
             (Some(row), _) => Instance::is_unchecked(row),
             (None, AgentState::NoneOrFailed) => false,
             (None, AgentState::Running) => departed_nodes.contains(&target.instance.node),
-            // The instance's agent left the cluster earlier, and may be restarting. A restarted
-            // agent registers its node first and its services a little later. So even if the node
-            // is back without this instance, do not assume that the instance was deregistered.
+            // Keep using this instance, although the catalog does not list it. Its agent has left
+            // the cluster, and may be restarting. A restarted agent registers its node first and
+            // its services a little later. So even if the node is back without the instance, that
+            // does not prove that the instance was deregistered.
             (None, AgentState::LeftGracefully) => true,
         };
         self.targets()
@@ -226,10 +231,10 @@ impl Selection {
     }
 
     /// Works like [`Selection::update`], but also takes `out`: the instances that must get no
-    /// requests, each with the reason. They stay in the selection, so that their statistics are not
-    /// lost.
+    /// requests, each with the reason. The returned `Selection` still tracks the instances in
+    /// `out`, so that their statistics are not lost.
     ///
-    /// The result has no grace period: `away_until` is `None`.
+    /// The result has no deadline after which its instances go out of use (`away_until` is `None`).
     #[must_use]
     pub fn update_all(
         &self,
@@ -311,10 +316,11 @@ impl Selection {
         by_id
     }
 
-    /// Returns a selection with the instances of `earlier` and the settings of `self`.
+    /// Returns a new `Selection` that has the settings of `self`, and balances over the service
+    /// instances that `earlier` has in use.
     ///
-    /// The instances with a critical check are left out. They get no requests, and the next catalog
-    /// read lists them again.
+    /// Instances with a critical health check are not copied, because they get no requests anyway.
+    /// They reappear when the balancer next reads the service from the catalog.
     #[must_use]
     pub fn take_over(&self, earlier: &Selection, now: Duration) -> Selection {
         let settings = self.settings.clone();
@@ -390,8 +396,9 @@ impl Selection {
         let mut instances = Vec::new();
         for group in &self.groups {
             for target in &group.targets {
-                // The closest usable group gets the requests, so its `reason` is empty. That holds
-                // even for drained instances, which form the last group.
+                // `reason` explains why this instance gets no requests. It is empty if the balancer
+                // has no usable instance that is closer, because this one then does get requests.
+                // An instance that is being drained counts as the most distant of all.
                 let reason = if !has_usable_closer {
                     ""
                 } else if target.instance.is_drained {
@@ -534,12 +541,13 @@ fn is_in_maintenance(row: &CheckServiceNode) -> bool {
 /// How long the last known instances of a service stay in use while their agents are unreachable or
 /// restarting. This is long enough for a machine to reboot.
 const AWAY_TIME_MAX: Duration = Duration::from_secs(120);
-/// The most nodes that the balancer looks up in the catalog after all healthy instances of a
-/// service have disappeared.
+/// The maximum number of nodes that the balancer looks up in the catalog after all healthy
+/// instances of a service have disappeared.
 ///
-/// The lookup shows why an instance is gone. If its node is still there, the instance was
-/// deregistered. If its node is gone too, the agent may only be restarting, so the instance stays
-/// in use. One usable instance keeps the service available, so a few lookups are enough.
+/// Looking up an instance's node shows why the instance is gone. If the node is still there, the
+/// instance was deregistered. If the node is gone too, its agent may only be restarting, so the
+/// balancer keeps using the instance. There is no need to look up every node, because keeping a
+/// single instance in use is enough to keep the service available.
 const LOOKUPS_MAX: usize = 16;
 /// How many times the balancer tries round robin or least requests on one group of instances, such
 /// as those in its own zone. A try fails if the chosen instance cannot take the request. If all

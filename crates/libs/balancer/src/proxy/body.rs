@@ -142,7 +142,8 @@ impl ResponseBody {
         let ResponseBody::Instance { body, lease, .. } = std::mem::take(self) else {
             return;
         };
-        // `refused` holds the request's body if the instance's status was not 2xx.
+        // If the backend answered with a status other than 2xx, `lease.refused` holds the body of
+        // the client's request. If the client is still uploading that body, abort the upload.
         let aborts_upload = lease.refused.is_some_and(|upload| !upload.is_complete());
         match (body, lease.owner) {
             (InstanceBody::Http1(connection), _) if aborts_upload => connection.abort_upload(),
@@ -151,8 +152,9 @@ impl ResponseBody {
                 logins.keep(service, connection);
             }
             (InstanceBody::Http2(body), _) if !aborts_upload => body.continue_upload(),
-            // Dropping an HTTP/2 body aborts its upload. Dropping an HTTP/1 connection, which
-            // nobody may reuse, closes it.
+            // In the remaining cases, `body` is simply dropped. For HTTP/2, that aborts the upload
+            // of the request's body. For HTTP/1, it closes the connection to the backend, which is
+            // intended, because this connection must not be reused.
             _ => {}
         }
     }
@@ -281,7 +283,9 @@ fn with_status(
             }
             false
         }
-        // A reset is passed on to the client as a reset, so it needs no status.
+        // An error normally ends the gRPC response, and the proxy must then add the missing status
+        // trailers. The exception is when the backend has reset its HTTP/2 stream. The proxy then
+        // resets the client's stream too, and sends no trailers.
         Some(Err(error)) => !is_reset(error),
         None => true,
     };

@@ -67,8 +67,8 @@ pub(super) struct Answer {
     pub is_cancelled: bool,
 }
 
-/// Who has produced the response to a request: an instance, or the proxy itself, as for a redirect.
-/// An error response of the proxy is a `Refusal` instead. Each of the three becomes an `Answer`.
+/// The response to a request, by who produced it: either a backend instance, or the proxy itself,
+/// as for a redirect. The proxy's own error responses are not included, and use the type `Refusal`.
 enum ResponseSource {
     Instance(Response<ResponseBody>),
     Proxy(Reply),
@@ -124,7 +124,9 @@ impl Worker {
     pub async fn close_unused(self: Rc<Self>) {
         loop {
             sleep(CLOSE_UNUSED_INTERVAL).await;
-            // These pools serve the balancer's own settings, and not a `Family` of backends.
+            // `close_unused` can take a `Family` (a group of backends) whose connections it must
+            // keep open. The connection pools of the balancer's configured services belong to no
+            // such group.
             let no_family = None;
             self.current().close_unused(no_family);
             self.routed.close_unused();
@@ -151,8 +153,9 @@ impl Worker {
         let interim = Interim::new(channel, &mut parts);
         let is_connect = parts.method == hyper::Method::CONNECT;
         let is_http2 = parts.version == Version::HTTP_2;
-        // `forward` fills in these two. They live here because the other futures below watch
-        // `exchange` while `forward` runs, and because it is needed even if `forward` fails.
+        // `forward` stores the request's observer in `exchange`, and its time limit in `deadline`.
+        // It cannot simply return them. Other futures in the `select!` below read `exchange` while
+        // `forward` is still running, and `exchange` is also needed if `forward` fails.
         let exchange = OnceCell::new();
         let mut deadline = None;
         let request = Request::from_parts(parts, body.clone());
@@ -171,8 +174,10 @@ impl Worker {
             body: &body,
             is_answered: false,
         };
-        // `biased` polls `forward` first, so the other branches see an `exchange` that it has just
-        // set. The last two never complete: they only do their work while the request runs.
+        // `biased` makes `select!` poll `forward` first. `forward` stores the request's observer in
+        // `exchange`, and the later branches then find the observer in the same poll. The two
+        // branches named `never` do not complete. They run only for their side effects: sending
+        // `100 Continue`, and noticing that the client has closed its sending side.
         let forwarded = tokio::select! {
             biased;
             result = self.forward(request, client, &interim, &exchange, &mut deadline) => result,
@@ -225,7 +230,8 @@ impl Worker {
                 (answer, problem)
             }
         };
-        // Report the response to the observer, which may still edit its headers.
+        // If the routing code has registered an observer for this request (`exchange`), show it the
+        // response. The observer may still edit the response's headers.
         if let Some(exchange) = &exchange {
             exchange.answer(
                 answer.response.status(),
@@ -259,7 +265,8 @@ impl Worker {
             Prepared::Forward(pools, route) => (pools, route),
             Prepared::Respond(reply) => return Ok(ResponseSource::Proxy(reply)),
         };
-        // `route.exchange` is the same observer as the one in the `exchange` cell.
+        // If the routing code has registered an observer for this request, make the request's body
+        // report to the observer how many bytes arrive.
         if let Some(exchange) = &route.exchange {
             body.report_to(exchange);
         }
@@ -345,10 +352,11 @@ impl Worker {
 }
 
 /// Completes if a request in progress loses its authorization, for example because permissions have
-/// changed. `exchange` reports when that happens.
+/// changed. This function learns of that from the request's observer, which the routing code stores
+/// in the `OnceCell` named `exchange`.
 ///
-/// While the `exchange` cell is still empty, this future registers no waker. It needs none, because
-/// the task that polls it is also the one that fills the cell.
+/// While no observer is stored, this future returns `Pending` without registering a waker. It needs
+/// none, because the observer is stored by the same task that polls this future.
 async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
     poll_fn(|context| match exchange.get() {
         Some(exchange) => exchange.poll_revoked(context),

@@ -319,16 +319,19 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
                 return tcp::serve(handler, stream, addresses).await;
             }
             Some(ConnectionHandler::Http(handler)) => Some(handler),
-            // HTTP without a handler: the listener's latest settings route each request.
+            // An HTTP connection need not have a routing handler. Each of its requests is then
+            // routed by the listener's latest settings.
             None => None,
         };
         connection::serve(worker, stream, addresses, permit, http_handler).await;
     });
 }
 
-/// Returns the handler for a new connection, for a listener that routes by its own settings. Only a
-/// TCP connection gets one. An HTTP connection gets `None`, so that each of its requests is routed
-/// by the latest settings, even after a reload.
+/// Returns the routing handler for a new connection. This is used if the listener has no custom
+/// code that supplies handlers, so that the balancer's settings decide where traffic goes.
+///
+/// Only a TCP connection gets a handler. An HTTP connection gets `None`, so that each of its
+/// requests is routed by the latest settings, even after a reload.
 fn handler_by_settings(current: Rc<RulesAndPools>) -> Option<ConnectionHandler> {
     match current.rules.settings.protocol {
         Protocol::Http => None,

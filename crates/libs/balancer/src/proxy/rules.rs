@@ -71,7 +71,9 @@ impl Rules {
         let route_services = settings.routes.iter().map(|route| &route.service);
         for name in route_services.chain([&settings.service]) {
             if !name.is_empty() && name != BY_HOST {
-                // `get` adds the service, and sends its handle to `needed_services`.
+                // `get` is called for its side effect. It registers the service with the balancer,
+                // and sends a message on the channel `needed_services`, which asks our caller to
+                // supply the service's instances.
                 services.get(name);
             }
         }
@@ -104,8 +106,8 @@ impl Rules {
     /// Builds the configuration of a balancer in which `acceptor` decides which clients may
     /// connect, and creates the handlers that route their requests.
     ///
-    /// An `Acceptor` is the simple form of an `Admission`: the proxy performs the TLS handshake for
-    /// it.
+    /// The proxy performs the TLS handshake with each client. To perform the handshake yourself,
+    /// use `Rules::of_admission` instead.
     pub fn of_acceptor(
         acceptor: Arc<dyn Acceptor>,
         limits: Limits,

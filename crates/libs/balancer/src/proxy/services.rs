@@ -63,8 +63,9 @@ pub(super) struct Service {
 #[derive(Clone, Debug)]
 pub struct Instances {
     service: String,
-    /// The service in which the instances are published. It is gone once the balancer no longer
-    /// needs it.
+    /// The balancer's record of the service, in which this handle stores the instances for requests
+    /// to use. The reference is weak, because the balancer drops the record when it stops needing
+    /// the service.
     published: Weak<Service>,
     /// This channel closes when the balancer drops the service.
     changes: watch::Receiver<Arc<Selection>>,
@@ -178,7 +179,8 @@ impl Services {
             successor.selection.send_if_modified(|current| {
                 let awaits_first_read = !current.is_known;
                 if awaits_first_read {
-                    // Combine the earlier instances with the new settings.
+                    // Until the catalog has been read, use the instances that were known before the
+                    // reload, but with the new settings.
                     *current = Arc::new(current.take_over(&earlier, now()));
                 }
                 awaits_first_read
@@ -255,17 +257,21 @@ fn now_ms() -> u64 {
 }
 
 impl Service {
-    /// Returns false if this entry must be replaced, so that the catalog is asked again. That is
-    /// the case for a service that did not exist, once `MISSING_MS_MAX` has passed.
+    /// Returns true if requests may keep using this cached `Service`.
+    ///
+    /// If the catalog has no service of this name, the balancer remembers that only until
+    /// `MISSING_MS_MAX` after the lookup began. After that, this returns false, and the caller
+    /// creates a new `Service`, which asks the catalog again.
     fn is_reusable(&self, now_ms: u64) -> bool {
         self.is_followed() || now_ms < self.created_at_ms + MISSING_MS_MAX
     }
 
-    /// Returns false once nobody watches the catalog for this service's instances. The watcher
-    /// holds a receiver of `selection`, and drops it if the catalog has no service of this name.
+    /// Returns true while a task watches the catalog for this service's instances. That task holds
+    /// a receiver of `selection`, and drops the receiver if the catalog has no service of this
+    /// name.
     ///
-    /// A request that waits for the first catalog read holds a receiver too, and so counts for up
-    /// to `FIRST_READ_TIME_MAX`.
+    /// A request that waits for the first catalog read holds a receiver too. So this can stay true
+    /// for up to `FIRST_READ_TIME_MAX` after the task has stopped.
     fn is_followed(&self) -> bool {
         self.selection.receiver_count() > 0
     }
@@ -345,8 +351,11 @@ impl Instances {
     }
 
     /// Updates the instances from the rows of a `health/service` response. `departed_nodes`
-    /// contains the nodes that have left the cluster. Returns false if the balancer no longer needs
-    /// the service. That includes a service that was chosen by host name and has no instances.
+    /// contains the nodes that have left the cluster.
+    ///
+    /// Returns false if the caller should stop watching this service, because the balancer has
+    /// dropped it. A balancer that takes service names from the host names of requests also returns
+    /// false for a service without instances, since a client may have made that name up.
     pub fn set_rows(&self, rows: &[CheckServiceNode], departed_nodes: &BTreeSet<String>) -> bool {
         let is_hidden = false;
         self.publish(rows, departed_nodes, is_hidden)
@@ -385,9 +394,12 @@ impl Instances {
         is_needed.then_some(UPDATE_PAUSE_MIN)
     }
 
-    /// Publishes the instances in `rows`. `is_hidden` says that the token may not read any
-    /// instance. Returns false if the watch should end: the balancer has dropped the service, or
-    /// the service was chosen by host name and has no instances.
+    /// Makes the instances in `rows` available to the balancer's requests. `is_hidden` is true if
+    /// the balancer's ACL token may not read any instance.
+    ///
+    /// Returns false if the caller should stop watching the service in the catalog. That is the
+    /// case if the balancer has dropped the service. It is also the case if the service's name came
+    /// from a request's host name, and the service has no instances.
     fn publish(
         &self,
         rows: &[CheckServiceNode],
@@ -404,9 +416,9 @@ impl Instances {
         selection.is_hidden = is_hidden;
         let has_no_instances = rows.is_empty() && selection.targets().next().is_none();
         service.selection.send_replace(Arc::new(selection));
-        // If services are chosen by the request's host name, a client can name a service that does
-        // not exist. So stop watching the catalog for a service without instances. A later request
-        // starts a new lookup.
+        // If service names come from the host names of requests, a client can make up any name.
+        // Each watched service costs a blocking query, so stop watching a service that has no
+        // instances. A later request for the same name starts a new lookup.
         !(self.by_host && has_no_instances)
     }
 

@@ -41,11 +41,13 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
     let exchange = exchange.as_deref();
     let forwarding = async {
         let (rules, service, dialer) = match &destination {
-            // A custom handler has chosen a backend, which may add bytes such as a PROXY header.
+            // Custom routing code has chosen a backend. Its dialer gets the client's addresses,
+            // because it may have to send them to the instance in a PROXY protocol header.
             Destination::Backend(backend) => {
                 (&backend.rules, &backend.service, backend.dialer(addresses))
             }
-            // The balancer's own settings have chosen the service.
+            // No custom routing code has chosen a backend, so the connection goes to the service
+            // that the balancer's configuration names.
             Destination::Service { pools, service } => {
                 (&pools.rules, service, pools.rules.dialer())
             }
@@ -62,7 +64,9 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
         if let Some(exchange) = exchange {
             exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
         }
-        // The probes let the tunnel see that a side has died, without reading from that side.
+        // A `Probe` checks whether a socket is still connected, without reading from it. The tunnel
+        // needs one for the client and one for the instance, because it stops reading from a peer
+        // that has half-closed, and would otherwise not notice if that peer died.
         let client_probe = socket_of(&client).probe();
         let instance_probe = instance_probe(&instance);
         let instance = WatchedInstance {

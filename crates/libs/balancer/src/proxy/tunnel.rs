@@ -104,9 +104,10 @@ async fn finish(first_end: End, remaining: Pin<&mut impl Future>, first_sender: 
             _ = remaining => {}
             () = first_sender.closed() => {}
         },
-        // The other side has failed, and `first_sender` is still alive. Allow some time to deliver
-        // the failed side's last data to it. If the time runs out, `first_sender` may be stuck
-        // writing data that nobody reads, so reset its connection.
+        // A write to one peer has failed. `first_sender` is the opposite peer, which is still
+        // connected. Allow some time to pass on to `first_sender` what the failed peer sent last.
+        // If the time runs out, `first_sender` may be stuck writing data that nobody reads, so
+        // reset its connection.
         End::ReceiverFailed => {
             if timeout(first_sender.dead_after, remaining).await.is_err() {
                 first_sender.reset_on_close();
@@ -123,10 +124,13 @@ impl Side {
         }
     }
 
-    /// Sets `has_failed` if a write has consumed the kernel's only report of a failure.
+    /// Call this when a write to this peer has failed. If the error shows that the connection is
+    /// broken, this sets `has_failed`. The kernel reports a broken connection only once, so a later
+    /// read would otherwise look like a normal end of the stream.
     fn note_write_error(&self, error: &io::Error) {
-        // These two errors are not that report. They mean that the side had already closed its
-        // connection, or that a read has already reported the failure.
+        // `BrokenPipe` and `NotConnected` do not reveal a new failure. They mean that the peer had
+        // already closed its connection, or that an earlier read has already returned the real
+        // error.
         if !matches!(
             error.kind(),
             ErrorKind::BrokenPipe | ErrorKind::NotConnected

@@ -33,8 +33,9 @@ use crate::limits::Limits;
 pub struct RequestBody {
     /// The shared state of the body, or `None` if the request has no body.
     upload: Option<Rc<Upload>>,
-    /// Where in `Upload::buffer` the data begins that this handle has not passed to the instance.
-    /// It is 0 again after a restart, and after the buffer has been given up.
+    /// The offset in `Upload::buffer` of the first byte that the current attempt has not yet sent
+    /// to the backend. It goes back to 0 when the request is retried, and when the buffer is freed
+    /// because the body is too long to keep.
     buffer_offset: usize,
     has_sent_trailers: bool,
     /// The number of the delivery attempt that this handle belongs to.
@@ -55,10 +56,9 @@ pub struct Deadline {
     body: RequestBody,
 }
 
-/// The state that all handles to one request body share.
-///
-/// `poll_data` reads from the client, and records the progress. `RequestBody::poll_frame` and
-/// `gather` fill `buffer`. `restart` begins the next attempt.
+/// The state of one request body. Each attempt to send the request to a backend has its own
+/// `RequestBody`, and all of them share this state. It includes the data received so far, so that a
+/// retry can send that data again.
 struct Upload {
     /// The part of the body that has not been read from the client. `None` after the body's end.
     source: RefCell<Option<Source>>,
@@ -162,8 +162,9 @@ impl RequestBody {
     /// Buffers a body of unknown length for a moment, so that a short one can be sent with a
     /// `Content-Length`. Old servers require that header.
     ///
-    /// This may buffer more than `buffer_bytes_max`. The body can still be sent again, because that
-    /// limit is only applied when more data arrives later.
+    /// This function ignores `buffer_bytes_max`, the limit on how much of a body is kept for
+    /// retries. If it buffers more than that, the request can still be retried as long as no
+    /// further data arrives.
     ///
     /// # Errors
     /// Fails if the client sends an invalid or incomplete body.
@@ -283,9 +284,10 @@ impl Deadline {
         if let Some(completed_at) = upload.completed_at.get() {
             return Some(completed_at);
         }
-        // The proxy only starts to read the body once it has connected to a service instance. If it
-        // has not started yet, the delay is not the client's fault, so the timeout runs from the
-        // start of the request.
+        // A request's timeout normally does not run while the client is still uploading the body.
+        // But the proxy only starts to read the body once it has connected to a backend. Until
+        // then, the delay is not caused by the client, so let the timeout run from the start of the
+        // request.
         let has_asked_for_body = upload.has_begun.get() || upload.waits_for_client.get();
         if has_asked_for_body {
             None
@@ -331,8 +333,9 @@ impl Upload {
         self.has_begun.set(true);
         self.last_progress_at.set(Instant::now());
         self.active_at.set(self.last_progress_at.get());
-        // An HTTP/2 client may have sent all the announced bytes, but not yet its trailers or the
-        // end of its stream. The body then counts as complete, while the source stays open.
+        // An HTTP/2 client may have sent all the bytes that it announced, but not yet its trailers
+        // or the end of its stream. The body then already counts as complete, but the proxy keeps
+        // reading from the stream until it ends.
         if has_ended || source.bytes_left() == Some(0) {
             self.completed_at.set(Some(self.last_progress_at.get()));
         }
@@ -503,7 +506,7 @@ pub(super) fn head_of<B>(request: &Request<B>) -> Request<()> {
     head
 }
 
-/// The allowance of a body without a limit. No body is long enough to use it up.
+/// The size limit that is used for a request body if no limit is configured. No body can reach it.
 const NO_BYTE_LIMIT: u64 = u64::MAX;
 const TOO_LONG: &str = "the body is longer than its limit";
 /// `RequestBody::gather` stops waiting for the end of a body once it has buffered this much.

@@ -31,16 +31,19 @@ pub async fn before_write() {
     let events_at_entry = count_yield_event();
     tokio::task::yield_now().await;
     let events_at_exit = count_yield_event();
-    // This task has incremented the counter once before yielding. If that is the only change, no
-    // other task was about to write, and the yield was wasted.
+    // The point of the yield was to group this task's write with those of other tasks. Every task
+    // increments `YIELD_EVENTS` before and after its yield. If the counter has risen only by this
+    // task's own first increment, no other task was about to write, and the yield was wasted.
     let was_alone = events_at_exit == events_at_entry + 1;
     if was_alone {
         SKIPS_LEFT.set(SKIPPED_WRITES);
     }
 }
 
-/// Increments `YIELD_EVENTS`, and returns its previous value. `before_write` calls this before and
-/// after it yields, to detect whether other tasks are writing at the same time.
+/// Increments the thread's counter `YIELD_EVENTS`, and returns its previous value.
+///
+/// `before_write` calls this before and after it yields. If the two results differ by more than
+/// one, another task has called `before_write` in between, and so is about to write too.
 fn count_yield_event() -> u64 {
     YIELD_EVENTS.replace(YIELD_EVENTS.get() + 1)
 }

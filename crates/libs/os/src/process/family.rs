@@ -103,7 +103,8 @@ impl Processes {
     pub fn include_detached(&self, adoption: &Adoption) {
         match &self.tracking {
             Tracking::Groups(groups, _) => groups.include_detached(adoption),
-            // Daemons are descendants too, so here they get every signal from the start.
+            // In this mode, signals always go to all descendants of this process. That already
+            // includes daemons, so there is nothing to do.
             #[cfg(linux_forms)]
             Tracking::Descendants { .. } => {}
         }
@@ -116,7 +117,9 @@ impl Processes {
         if let Some(loan) = self.loan() {
             loan.end();
         }
-        // Each poll also sends the signals that an exited parent has failed to forward.
+        // Wait until no process of the child program is left. `poll` also has a side effect: if one
+        // of those processes has exited without forwarding a SIGINT or SIGTERM to its own children,
+        // `poll` sends the signal to those children.
         while self.poll() {
             sleep(POLL_INTERVAL).await;
         }
@@ -153,12 +156,13 @@ impl Processes {
         self.loan().is_some()
     }
 
-    /// Returns true if the exit status suggests that the program got a Ctrl-C or Ctrl-\ which this
-    /// process did not see.
+    /// Returns true if the child program's exit status suggests that the user stopped it with
+    /// Ctrl-C or Ctrl-\. This process does not receive those keys while the child is in the
+    /// terminal's foreground, so it has to infer them.
     ///
-    /// Use this to decide whether to stop the program's remaining processes. A guess is enough for
-    /// that, so an exit code such as 130 counts. To pass the signal on, use the stricter
-    /// `interrupt`.
+    /// The result is only a guess, because an exit code such as 130 counts too. That is good enough
+    /// for deciding whether to stop the child's remaining processes. To decide whether to forward
+    /// the signal, use the stricter method `interrupt`.
     pub fn was_interrupted(&self, status: ExitStatus) -> bool {
         // Shells and many other programs exit with 128 plus the number of the signal.
         let signal = status.signal().or(status.code().map(|code| code - 128));
@@ -193,9 +197,9 @@ impl Processes {
 
     /// Returns true while the child program or any of its descendants is running.
     ///
-    /// This also delivers missed signals. `send` leaves it to a parent process to forward SIGINT or
-    /// SIGTERM to children in other process groups. If the parent has exited since, this signals
-    /// those groups directly.
+    /// This may also send signals. If a descendant runs in its own process group, `send` does not
+    /// give it a SIGINT or SIGTERM, but relies on the descendant's parent to forward the signal. If
+    /// that parent has exited since, this function sends the signal to the group directly.
     fn poll(&self) -> bool {
         match &self.tracking {
             Tracking::Groups(groups, _) => groups.poll(),

@@ -44,17 +44,18 @@ impl FollowedGroups {
 
     /// Returns true while any process of the child program is running.
     ///
-    /// This also delivers missed signals. `send` leaves it to a parent process to forward SIGINT or
-    /// SIGTERM to children in other process groups. If the parent has exited since, this signals
-    /// those groups directly.
+    /// This may also send signals. If one of those processes runs in its own process group, `send`
+    /// does not give it a SIGINT or SIGTERM, but relies on its parent to forward the signal. If
+    /// that parent has exited since, this function sends the signal to the group directly.
     pub fn poll(&self) -> bool {
         let (mut groups, table) = self.refresh();
         for (group, signal) in groups.take_missed(&table) {
             send_to_group(group, signal);
         }
-        // An ordinary Linux build (`linux_forms`) uses the process table, because it omits zombies.
-        // In a container, nobody may ever reap them, so their groups would exist forever. The table
-        // is empty only if it cannot be read.
+        // A process group still exists if it contains only zombies. In a container, nobody may ever
+        // reap those, so waiting for the group to disappear could take forever. On Linux, `table`
+        // lists the processes without the zombies, so look for a live process there instead.
+        // `table` is empty only if it could not be read.
         if cfg!(linux_forms) && !table.is_empty() {
             return table.values().any(|entry| groups.contains(entry.group));
         }
@@ -74,14 +75,16 @@ impl FollowedGroups {
         let mut groups = lock_and_prune(&self.0);
         let mut table = process_table::all();
         if groups.includes_detached() {
-            // "Detached" processes are those in other sessions, such as daemons. Ignore those that
-            // we may not signal, because waiting for them could take forever. A process in our own
-            // session, as under `sudo`, is the program's own work, and is always waited for.
+            // We are also tracking processes in other sessions, such as daemons that the child
+            // program has started. Ignore such a process if we lack permission to signal it,
+            // because waiting for it could take forever. Never ignore a process in our own session,
+            // such as a command that runs under `sudo`.
             let own_session = table.get(&getpid().as_raw_pid()).map(|entry| entry.session);
             table.retain(|id, entry| Some(entry.session) == own_session || may_signal(*id));
         }
-        // Start `forget_ended` when the program gets a group besides the one in which it was
-        // started.
+        // When the child program creates its first additional process group, spawn `forget_ended`.
+        // That task removes groups from our list once they have exited, so that a later signal
+        // cannot hit an unrelated process that has reused a group's id.
         let had_other_groups = groups.has_others();
         groups.extend(&table);
         let has_other_groups = groups.has_others();

@@ -79,8 +79,12 @@ impl Groups {
         self.by_id.retain(|group, _| exists(*group));
     }
 
-    /// Adds the groups of all processes that members of the known groups have started. Also forgets
-    /// the groups that are in another session, unless `include_detached` has been called.
+    /// Updates the set of process groups that belong to the child program. `table` lists all
+    /// processes on the machine.
+    ///
+    /// If a process in one of the recorded groups has started a process in a new group, that new
+    /// group is added. Groups in another session are removed, unless `include_detached` has been
+    /// called.
     pub fn extend(&mut self, table: &Table) {
         let Some(this_process) = table.get(&self.own_id) else {
             return;
@@ -133,12 +137,14 @@ impl Groups {
         new_groups
     }
 
-    /// Returns the process groups that should get `signal` now. A group is skipped if the process
-    /// that started it is alive and can forward the signal. The group would otherwise get the
-    /// signal twice, and many programs abandon their cleanup at a second SIGTERM.
+    /// Returns the process groups to which `signal` should be sent now.
     ///
-    /// A SIGINT or SIGTERM that a group does not get is recorded, for `take_missed` to return
-    /// later.
+    /// A group is left out if its parent process is still alive and can forward the signal. The
+    /// group would otherwise get the signal twice, and many programs abandon their cleanup at a
+    /// second SIGTERM.
+    ///
+    /// If a group is left out for SIGINT or SIGTERM, this function records that. `take_missed`
+    /// returns the group later if its parent exits.
     pub fn recipients(&mut self, table: &Table, signal: Signal) -> Vec<i32> {
         let with_parent = self.groups_with_parent(table);
         let mut recipients = Vec::new();
@@ -189,11 +195,14 @@ impl Groups {
         parents.any(|parent| self.contains(parent.group))
     }
 
-    /// Returns the process groups to which one of the program's processes could forward a signal. A
-    /// group qualifies if the parent of one of its members is in a different group of the program.
-    /// The group in which the program was started is never included.
+    /// Returns the process groups that can expect to get signals from a parent, so that we need not
+    /// signal them directly.
     ///
-    /// The result may contain groups outside the program. Callers only look up known groups in it.
+    /// For example, `timeout` may run its command in a new process group, and forwards signals to
+    /// that group. So a group is included if one of its members has its parent in a different group
+    /// that `self` tracks. The group in which our child was started is never included.
+    ///
+    /// The result may also contain groups that `self` does not track. Callers ignore those.
     fn groups_with_parent(&self, table: &Table) -> BTreeSet<i32> {
         let mut groups = BTreeSet::new();
         for entry in table.values() {

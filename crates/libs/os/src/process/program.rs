@@ -17,8 +17,9 @@ static AT_START: LazyLock<Option<Location>> = LazyLock::new(|| {
 /// Records where this program's file is. Call this first in `main`, before a symbolic link or the
 /// working directory can change.
 pub fn remember() {
-    // On Linux (`linux_forms`), the kernel can report the path of our executable at any time. On
-    // other systems, the path must be looked up right now.
+    // On Linux, the kernel can report the path of our executable at any time, so the lookup can
+    // wait until the path is needed. On other systems, the result depends on symbolic links and the
+    // working directory, so look the path up before those can change.
     if cfg!(not(linux_forms)) {
         LazyLock::force(&AT_START);
     }

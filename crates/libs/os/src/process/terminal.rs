@@ -157,24 +157,28 @@ impl Job {
                 Some(()) = signals.child_changed.recv() => self.stop_signal(),
                 Some(()) = signals.stop_requested.recv() => Some(Signal::TSTP),
                 () = sleep(GROUP_SCAN_INTERVAL) => {
-                    // Record any process groups that the program has created since the last scan.
+                    // Record any process groups that the child process has created since the last
+                    // scan.
                     self.groups.note();
                     None
                 }
             };
             let Some(stop) = stop else { continue };
-            // Any stop other than SIGTSTP is SIGTTIN or SIGTTOU: the child has tried to use the
-            // terminal. From then on, it gets the terminal whenever this process has it.
+            // The child was stopped by the signal `stop`. Anything other than SIGTSTP is SIGTTIN or
+            // SIGTTOU, which means that the child tried to use the terminal from the background.
+            // Remember that, so that the child is put in the foreground from now on whenever
+            // possible.
             let has_tried_terminal = stop != Signal::TSTP;
             self.wants_terminal |= has_tried_terminal;
-            // If either of us is in the foreground, such a child can have the terminal and continue
-            // at once. Otherwise, suspend this process too, so that the shell sees the whole job as
-            // stopped.
+            // If the child stopped because it needs the terminal, it can continue at once, provided
+            // that this process or the child is in the foreground. In every other case, suspend
+            // this process too, so that the user's shell sees the whole job as stopped.
             let is_terminal_available =
                 is_in_foreground(getpgrp()) || is_in_foreground(self.first_group);
             let can_continue = has_tried_terminal && is_terminal_available;
             if !can_continue {
-                // This call blocks until the shell continues the job.
+                // This call stops our own process. It returns when the user's shell resumes us, for
+                // example after `fg`.
                 self.suspend(stop);
             }
             self.resume();

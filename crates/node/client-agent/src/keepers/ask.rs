@@ -25,9 +25,11 @@ use tribune_state::cache::Cache;
 use super::credentials;
 use super::credentials::KeeperCredentials;
 
-/// How long an agent waits for an answer from a keeper.
+/// During a server outage, an agent can ask other client agents for their cached instances of a
+/// service. This is how long it waits for each reply.
 const ASK_TIME_MAX: Duration = Duration::from_secs(1);
-/// How long an agent reuses what the keepers have sent, before it asks them again.
+/// During a server outage, an agent can fetch a service's instances from other client agents. It
+/// reuses the result for this long before it asks them again.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The memory for caching the lists of service instances that other client agents supply during a
@@ -40,8 +42,8 @@ const LIST_FIXED_BYTES: usize = 1 << 10;
 /// server outage.
 type Rounds = Cache<ServiceName, Arc<Round>, LISTS_BYTES_MAX>;
 
-/// One attempt to fetch a service's instances from its keepers. All reads of that service share the
-/// result.
+/// One attempt to fetch a service's instances from the other client agents that cache them for
+/// server outages. All reads of that service share the result.
 struct Round {
     asked_at: Duration,
     /// The service's instances as previously fetched from other agents. They stay in use unless
@@ -67,22 +69,26 @@ impl Round {
 /// agent that stores services for others to use while no server is reachable.
 #[derive(Default)]
 pub struct Keepers {
-    /// The addresses of the live keepers, by node name.
+    /// The addresses of the live keepers, by node name. A keeper is a client agent that caches
+    /// services for other agents to use during a server outage.
     pub(super) living: ArcSwap<BTreeMap<String, SocketAddr>>,
-    /// The last known addresses of the keepers. They are used while gossip lists no live keeper, as
-    /// after this agent has left the gossip pool. They are updated only while this agent knows of a
-    /// server.
+    /// The last known addresses of the client agents that cache services for others during a server
+    /// outage. This list is the fallback for when gossip shows no such agent alive, as after this
+    /// agent has left the gossip pool. It is updated only while this agent knows of a server.
     pub(super) remembered: ArcSwap<BTreeMap<String, SocketAddr>>,
-    /// This agent's credentials: its certificate, and the `Note` in which a server vouches for it.
-    /// `None` if this agent has none.
+    /// The credentials with which this agent authenticates to other client agents: a certificate,
+    /// and a server-signed `Note` that vouches for the certificate. `None` if no server has issued
+    /// credentials, or if they were withdrawn.
     pub(super) pass: ArcSwapOption<KeeperCredentials>,
     rounds: Mutex<Rounds>,
 }
 
 impl Keepers {
-    /// Returns when this agent's credentials expire, and whether the server checked its ACL token
-    /// before issuing them (`is_checked`, false if ACLs were disabled). Returns `None` if it has
-    /// none.
+    /// Describes the credentials with which this agent can fetch service instances from other
+    /// client agents. Returns `None` if the agent has no credentials.
+    ///
+    /// The result says when the credentials expire, and whether the server checked the agent's ACL
+    /// token before issuing them. That check is skipped if ACLs are disabled.
     pub fn access(&self) -> Option<KeeperAccess> {
         let note = &self.pass.load_full()?.note;
         Some(KeeperAccess {
@@ -102,7 +108,9 @@ impl Keepers {
             if keepers.is_empty() {
                 keepers = self.remembered.load_full();
             }
-            // Each service is assigned to only a few of the keepers, which are called its holders.
+            // `keepers` lists the client agents that cache services for others during a server
+            // outage. Each service is cached by only a few of them, and `holders` computes which
+            // ones.
             let holder_names = holders(service, keepers.keys().map(String::as_str));
             let addresses = holder_names
                 .into_iter()
@@ -112,8 +120,9 @@ impl Keepers {
 
             let candidates = answers.into_iter().flatten().chain(round.earlier.clone());
             let newest = candidates.max_by_key(SealedRows::recency);
-            // `round` was put into the cache before the instances had been fetched, so its recorded
-            // size is outdated. Insert it again with the right size.
+            // `round` is the cache entry for this fetch. It was inserted before the instances
+            // arrived, so the cache has recorded the wrong size for it. Insert it again with the
+            // right size.
             let bytes = cached_bytes(service, newest.as_ref());
             self.rounds().insert(service.clone(), round.clone(), bytes);
             newest
@@ -121,9 +130,10 @@ impl Keepers {
         round.newest.get_or_init(ask_all).await.clone()
     }
 
-    /// Returns the current `Round` for a service: one attempt to fetch its instances from other
-    /// client agents, which concurrent reads share. Creates a new one if there is none, or if the
-    /// last one is older than `ASK_INTERVAL`.
+    /// Returns the current `Round` for a service. A `Round` is one attempt to fetch the service's
+    /// instances from other client agents. Concurrent reads of the service share the same `Round`.
+    ///
+    /// Creates a new `Round` if there is none, or if the last one is older than `ASK_INTERVAL`.
     fn current_round(&self, now: Duration, service: &ServiceName) -> Arc<Round> {
         let mut rounds = self.rounds();
         let earlier = match rounds.find(service, |round| Some(round.clone())) {

@@ -35,8 +35,9 @@ use crate::cache_file;
 const FILE: &str = "keeper-note.bin";
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// The size limit for two kinds of message that one client agent sends to another: its
-/// server-signed permit, and its request for a service's instances.
+/// The size limit for the two short messages that one client agent sends to another. The first
+/// proves that a server has authorized the agent to connect, and the second asks for a service's
+/// instances.
 pub(super) const SHORT_BYTES_MAX: usize = 4 << 10;
 
 /// During a server outage, a client agent can fetch a service's instances from another client
@@ -45,11 +46,12 @@ pub(super) const SHORT_BYTES_MAX: usize = 4 << 10;
 pub(super) struct KeeperCredentials {
     certificate: Vec<u8>,
     key: Vec<u8>,
-    /// The server's statement about `certificate`. `note.is_checked` is true if the server verified
-    /// this agent's ACL token, and false if ACLs were disabled.
+    /// A statement, signed by a server, that the holder of `certificate` may connect to other
+    /// client agents until a given time. `note.is_checked` is true if the server verified this
+    /// agent's ACL token first, and false if ACLs were disabled.
     pub note: Note,
-    /// A server's signature of `note`, the permit that lets the holder of `certificate` exchange
-    /// service instances with other client agents.
+    /// A server's signature over the `note` field. Other client agents verify this signature before
+    /// they accept a connection with this agent.
     signature: Bytes,
     pub servers: ServerKeys,
 }
@@ -186,8 +188,10 @@ impl KeeperCredentials {
     /// Returns true if `note`, the permit that another agent has presented, is valid. It must name
     /// that agent's `certificate`, must not have expired, and must be signed by a server.
     fn admits(&self, certificate: &[u8], note: &Note, signature: &[u8], wall_ms: u64) -> bool {
-        // `is_checked` means that a server verified the agent's ACL token before issuing its
-        // permit. If that was done for this agent, require it of the peer too.
+        // `self.note` is this agent's server-signed authorization, and `note` is that of the agent
+        // at the other end of the connection. `is_checked` means that the server verified the
+        // agent's ACL token before signing. If our token was verified, require the same of the
+        // other agent.
         let lacks_acl_check = self.note.is_checked && !note.is_checked;
         note.certificate == hash(certificate)
             && wall_ms < note.until_ms

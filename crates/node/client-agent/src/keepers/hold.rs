@@ -129,7 +129,8 @@ impl Keeper {
                 .hand_out(name, own_name, living.keys().map(String::as_str))
                 .is_some()
         };
-        // A service has one view for each set of ACL permissions, so its topic can repeat.
+        // Count each service only once. The cache holds a separate copy of a service for each set
+        // of ACL permissions, so `topics()` can yield the same service several times.
         views
             .topics()
             .filter(is_held)
@@ -185,8 +186,9 @@ impl Keeper {
         let mut stream = own_credentials.accept(socket).await?;
         let service: ServiceName = credentials::read(&mut stream, SHORT_BYTES_MAX).await?;
         let living = self.keepers.living.load_full();
-        // `hand_out` checks that the service is still assigned to this agent. If it is not, the
-        // cached list may be outdated.
+        // Each service is cached for outages by only a few of the agents in `living`, and that
+        // assignment changes as agents come and go. `hand_out` returns `None` unless this agent is
+        // one of those few. An agent that has lost a service may have stopped updating its copy.
         let keeper_names = living.keys().map(String::as_str);
         let signed_list = self
             .store

@@ -35,7 +35,8 @@ use super::store::CacheStore;
 use crate::cache_file;
 use crate::keepers::credentials::KeeperCredentials;
 
-/// The file in the data directory with the last known addresses of the keepers.
+/// The file in the data directory with the last known addresses of the keepers. A keeper is a
+/// client agent that caches services for other agents to use during a server outage.
 const ADDRESSES_FILE: &str = "keepers.bin";
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -60,8 +61,12 @@ pub struct KeeperConfig {
     pub listener: Option<TcpListener>,
 }
 
-/// Tracks which keepers are alive, and renews the credentials for connecting to them. If this agent
-/// is a keeper, also caches and serves its share of the services.
+/// Runs the background work for keepers, which are client agents that cache services for other
+/// agents to use during a server outage.
+///
+/// Every agent tracks which keepers are alive, and renews the credentials that it needs to connect
+/// to them. If this agent is a keeper itself, it also caches the services that are assigned to it,
+/// and serves them to other agents.
 pub(super) async fn run(
     agent: &dyn Cluster,
     store: &Arc<CacheStore>,
@@ -77,17 +82,23 @@ pub(super) async fn run(
     if let Some(data_dir) = &data_dir
         && let Some(saved) = KeeperCredentials::load(data_dir)
     {
-        // An agent filters a keeper's list by the caller's ACL rules. So it saves the rules of its
-        // DNS token and default token, and trusts them for as long as its credentials last.
+        // During a server outage, this agent can fetch service instances from other client agents,
+        // but must filter them by ACL rules itself. For that purpose, it has saved the rules of its
+        // DNS token and its default token on disk. Those rules are trusted only until the
+        // credentials in `saved` expire.
         let is_still_valid = wall_ms() < saved.note.until_ms;
         if is_still_valid {
             own_permissions::load(store, &tokens.borrow(), data_dir);
         }
-        // Expired credentials do no harm here: both sides check the expiry before they use them.
+        // `saved` holds the credentials for connecting to other client agents. It is safe to
+        // install them even if they have expired, because the agent at the other end of a
+        // connection checks the expiry.
         keepers.pass.store(Some(Arc::new(saved)));
     }
     let is_keeper = listener.is_some();
-    // Becomes true once this agent knows of a keeper. Until then, it requests no credentials.
+    // Becomes true once this agent knows of a keeper (a client agent that caches services for
+    // others during a server outage). Until then, the agent does not ask the servers for the
+    // credentials that it would need to connect to a keeper.
     let has_keepers = watch::Sender::new(is_keeper);
     let keeping = async {
         if let Some(listener) = listener {
@@ -110,8 +121,11 @@ pub(super) async fn run(
     tokio::join!(following, renewing, keeping);
 }
 
-/// Watches the gossip pool, and publishes the live keepers in `keepers.living`. `remembered` keeps
-/// the last non-empty list, also on disk, for when gossip lists no keeper.
+/// Watches the gossip pool for keepers, which are client agents that cache services for others
+/// during a server outage. Stores the live ones in `keepers.living`.
+///
+/// The last non-empty list is also stored in `keepers.remembered` and on disk, as a fallback for
+/// when gossip shows no live keeper.
 async fn follow_pool(
     keepers: &Keepers,
     dialer: &Dialer,
@@ -149,7 +163,9 @@ async fn follow_pool(
         let living = Arc::new(living);
         keepers.living.store(living.clone());
 
-        // Without a known server, an outage may be under way. Keep the list from before it.
+        // `remembered` is the fallback list of the agents that cache services for a server outage.
+        // Update it only while this agent knows of a server. Otherwise the outage may already have
+        // begun, and the list from before the outage must not be overwritten.
         let has_server = !own_cluster.borrow().servers.is_empty();
         if has_server && !living.is_empty() {
             let previous = keepers.remembered.swap(living.clone());
@@ -167,7 +183,9 @@ async fn follow_pool(
     }
 }
 
-/// Periodically asks a server for new credentials. Does nothing until the gossip pool has a keeper.
+/// Periodically asks a server for the credentials with which this agent authenticates to keepers. A
+/// keeper is a client agent that caches services for others during a server outage. This function
+/// does nothing until the gossip pool contains a keeper.
 async fn renew_credentials(
     agent: &dyn Cluster,
     store: &Arc<CacheStore>,
@@ -194,9 +212,10 @@ async fn renew_credentials(
                 RENEWAL_INTERVAL
             }
             Err(error @ (ClusterError::Denied(_) | ClusterError::UnknownRequest)) => {
-                // The agent token has lost its right to credentials. The saved ACL rules belong to
-                // other tokens and may stay: without credentials, the next start does not load
-                // them.
+                // If the server has denied the agent's ACL token, this agent may not exchange
+                // services with other client agents any more, so delete its credentials for that.
+                // The file of ACL rules that `own_permissions` wrote can stay, because it is only
+                // loaded together with credentials.
                 if matches!(error, ClusterError::Denied(_)) {
                     keepers.pass.store(None);
                     if let Some(data_dir) = &data_dir {

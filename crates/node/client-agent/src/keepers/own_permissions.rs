@@ -25,8 +25,8 @@ type SavedRules = Vec<(Vec<u8>, TokenRules)>;
 pub(super) async fn renew(store: &Arc<CacheStore>, tokens: &AgentTokens, data_dir: Option<&Path>) {
     let mut by_hash = SortedMap::new();
     for (hash, caller) in hashed_tokens(tokens) {
-        // Refresh the token's rules in the cache. Ignore a failure, because the previously cached
-        // rules can still be written to the file.
+        // Refresh the token's ACL rules in the cache, before they are saved to disk below. Ignore a
+        // failure, because the previously cached rules can be saved instead.
         let _ = store.permissions(&caller, Consistency::Stale).await;
         let cached = store.step(|state, context| state.cache.permissions.last(context, &caller));
         if let Some(rules) = cached.and_then(|permissions| Some(permissions.rules()?.clone())) {

@@ -44,13 +44,14 @@ impl ReceivedAnswer {
 
     /// Turns a failure reply into an `Err`.
     ///
-    /// `is_uncertain` means that the request was also sent to another server, which may have
-    /// applied it. A failure then becomes `LeadershipLost`, which tells the caller that the outcome
-    /// is unknown.
+    /// `is_uncertain` means that the request was also sent to a second server, which may have
+    /// applied it. Any failure then becomes `LeadershipLost`, which tells the caller that the
+    /// outcome is unknown.
     ///
-    /// With `is_uncertain`, the reply that another datacenter owns the data also becomes
-    /// `LeadershipLost`. The caller would otherwise forward the write to the owner, and it could be
-    /// applied twice. The other server may still apply it if this datacenter becomes the primary.
+    /// In that case, the reply "another datacenter owns this data" becomes `LeadershipLost` too.
+    /// Otherwise the caller would forward the write to the owning datacenter, and the write could
+    /// be applied twice. The second server may still hold the write, and would accept it if its own
+    /// datacenter became the primary and thus the owner.
     pub fn into_result(self, is_uncertain: bool) -> Result<ReceivedAnswer, ClusterError> {
         let is_rejected = self.is_failure() || self.is_owned_elsewhere();
         if is_uncertain && is_rejected {

@@ -87,8 +87,9 @@ pub struct Dialer {
     pub greeting: Greeting,
     /// The cluster of this agent, and its servers.
     pub own_cluster: watch::Receiver<OwnCluster>,
-    /// Why this agent could not use a server, for error messages: a refusal, or a failure to reach
-    /// another datacenter. `ServerLink` clears it once a server accepts this agent.
+    /// The text that error messages use to explain why this agent has no server. It is set when a
+    /// server refuses this agent, and when this agent cannot connect to a remote datacenter.
+    /// `ServerLink` clears it once a server accepts this agent.
     pub refusal: Mutex<Option<String>>,
     /// The last server that had the data of another cluster.
     pub foreign_server: watch::Sender<Option<SocketAddr>>,
@@ -110,7 +111,9 @@ impl Dialer {
     /// Connects to a server, greets it, and checks that it belongs to this agent's cluster.
     pub async fn open(&self, address: SocketAddr) -> io::Result<OpenConnection> {
         if let Some(remote) = &self.remote {
-            // Record every error here, because it may be a relay's explanation of what went wrong.
+            // For a server in our own datacenter, only refusals are saved for later error messages.
+            // For a remote datacenter, save every error. The connection may be relayed by a local
+            // server, and the error may hold that server's explanation of what went wrong.
             let opened = Box::pin(self.open_remote(remote, address)).await;
             if let Err(error) = &opened {
                 self.record_refusal(format!("cannot use the server {address}: {error}"));
@@ -121,8 +124,9 @@ impl Dialer {
         let mut connection = match self.access.dial(address, CLIENT_AGENTS).await {
             Ok(connection) => connection,
             Err(error) => {
-                // Any other error only means that the server does not answer. `why_no_leader`
-                // reports that by itself, with the addresses of all servers.
+                // If the server has refused this agent, save the reason, so that later "no leader"
+                // errors can show it. Other errors only mean that the server does not answer. They
+                // need not be saved, because "no leader" errors report unreachable servers anyway.
                 if error.kind() == ErrorKind::PermissionDenied {
                     self.record_refusal(format!("cannot use the server {address}: {error}"));
                 }

@@ -385,7 +385,9 @@ impl ServerLink {
     /// first, so the status is there when the read completes.
     pub async fn refresh_status(self: &Arc<Self>) -> Result<(), ClusterError> {
         let read = || self.request_own(&Query::System, &Caller::Anonymous, Consistency::Stale);
-        // A status request needs an open connection. A read waits while one is being opened.
+        // The request for the cluster's status can only be sent on an open connection. If there is
+        // none yet, first make a dummy read, because a read waits while a connection is being
+        // opened.
         if !self.state().requests.is_connected() {
             read().await?;
         }
@@ -406,8 +408,9 @@ impl ServerLink {
     ) -> ReadResult {
         let query = encode_query(query, caller);
         let seen_at = self.state().contact.seen_at;
-        // The priority only sets how full the queue may be. `Write` may use all of it, so the reads
-        // of clients are refused before this one.
+        // `admit` refuses a request if too many bytes are already waiting for the servers, with a
+        // limit that depends on the priority. `Priority::Write` has the highest limit. Use it here,
+        // so that under overload the reads of clients are refused before the agent's own reads.
         self.admit(Priority::Write, query.len())?;
         let read = AgentRead {
             query,
@@ -415,8 +418,9 @@ impl ServerLink {
             after: ANSWER_AT_ONCE,
             seen_at,
         };
-        // `RequestKind::Stale` only makes the read fail at once without a server. The server still
-        // obeys `consistency`.
+        // `RequestKind::Stale` makes the read fail at once if no server is reachable, instead of
+        // waiting for one. Despite its name, it does not allow a stale answer: the server still
+        // follows the `consistency` in `read`.
         self.request_rows(RequestKind::Stale, Source::Agent, read)
             .await?
             .decode()
@@ -518,10 +522,12 @@ impl ServerLink {
         let tls = has_tls.then_some(true);
         tracing::info!(%address, datacenter, tls, "connected to a server");
         self.clear_refusal();
-        // `on_closed` sets `is_loss_reported` when an outage begins, so the flag also marks the
-        // outage.
+        // `is_loss_reported` is set when all servers become unreachable. If it is set, this new
+        // connection ends such an outage.
         let ends_outage = std::mem::take(&mut self.state().is_loss_reported);
-        // Tell the server that this agent's version can decode "permission denied" errors.
+        // Tell the server that this agent supports ACL tokens. Otherwise the server assumes an
+        // older version of Tribune, which cannot decode "permission denied" errors, and sends
+        // `UnknownRequest` in their place.
         self.state()
             .send_work(id, UNUSED_REQUEST_NUMBER, &AgentWork::KnowsTokens);
         self.step(|state, now| state.requests.connected(now, id));

@@ -11,9 +11,9 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 
-/// Only the bytes of a server's answer beyond this length count against the memory limit
-/// `PROCESS_BUDGET`. The uncounted bytes cannot pile up in many half-received answers, because a
-/// server sends only one long answer at a time.
+/// The first `FREE_BYTES` of each answer from a server do not count against the memory limit
+/// `PROCESS_BUDGET`. A server sends only one long answer at a time, so the agent never holds many
+/// half-received answers that each use this much uncounted memory.
 const FREE_BYTES: usize = 8 << 20;
 
 /// The process-wide memory limit for answers from servers that are longer than `FREE_BYTES`. It is

@@ -133,19 +133,23 @@ impl Traffic {
                 }
                 true
             }
-            // `stream` only finds streaming requests, and those never have this kind of recipient.
+            // This arm is never reached. `self.requests.stream` only finds streaming requests, and
+            // those always have a `Recipient::Stream`.
             Some(Recipient::Once(_)) => true,
             None => false,
         };
-        // Finish the request. A streaming request gets here if its channel could not take the
-        // answer, for example because it was full. The stream is then cancelled, and its consumer
-        // opens a new one from the last change that it received.
+        // Finish the request. A streaming request only gets this far if `try_send` above has
+        // failed, for example because the consumer is slow and the channel is full. The stream is
+        // then cancelled, and the consumer opens a new one from the last change that it received.
         let finished = if received.is_failure() && !is_stream {
-            // The request keeps waiting if a second server may still answer it. A stream is never
-            // resent, so its failure is final, like any answer.
+            // The server has reported a failure. If the request was also sent to another server
+            // that has not replied yet, `refused` keeps the request waiting for that reply. Streams
+            // are never sent to two servers, so a failed stream takes the last branch and ends.
             self.requests.refused(id, number)
         } else if received.is_owned_elsewhere() {
-            // Works like `refused`, but this server has certainly not applied the write.
+            // The server has refused the write because another datacenter owns the data. `declined`
+            // records that this server has certainly not applied the write. If the write was also
+            // sent to another server, it keeps waiting for that server's reply.
             self.requests.declined(id, number)
         } else {
             self.requests.answered(id, number)
@@ -162,8 +166,9 @@ impl Traffic {
 
     /// Handles a report of the cluster's status that a server has sent without being asked.
     ///
-    /// `status_leader` stays as it is. If the report names a new leader, the next answer therefore
-    /// makes the agent ask for the status itself.
+    /// This deliberately does not update `status_leader`, the leader as of the last status that the
+    /// agent asked for. The agent compares that field with the leader named in each reply to a
+    /// request. So after a change of leader, the agent still asks for the status itself.
     fn receive_report(
         &mut self,
         now: Duration,
@@ -175,7 +180,9 @@ impl Traffic {
             return Ok(PendingWork::Handled);
         };
         let has_same_leader = head.leader != NO_LEADER && head.leader == self.contact.leader;
-        // A routine report, with the same leader, also postpones the next status request.
+        // The agent polls its server for the cluster's status. If the server has just sent the
+        // status unasked, and the leader has not changed, `reported_status` postpones the next
+        // poll.
         let is_from_current_server = self.requests.reported_status(now, id, has_same_leader);
         if !is_from_current_server {
             return Ok(PendingWork::Handled);
@@ -208,7 +215,9 @@ impl Traffic {
         let answer = parts.entry(number).or_default();
         answer.add(part);
 
-        // The part was added first, because `has_room` judges the size that the answer now has.
+        // Fail a read whose answer has outgrown the memory limit. This check must come after
+        // `answer.add(part)` above, because `has_room` only looks at the bytes that `answer`
+        // already holds.
         let is_read = matches!(
             self.requests.kind(number),
             Some(RequestKind::Read | RequestKind::Stale | RequestKind::Wait)
@@ -285,7 +294,9 @@ impl Traffic {
     pub fn send_work(&self, id: ConnectionId, number: u64, work: &AgentWork) {
         let request = SentRequest {
             number,
-            // The number up to which the agent needs no answers to its writes. 0 releases none.
+            // In a request, `answered: n` tells the server that the agent has stopped waiting for
+            // its writes numbered up to `n`. A control message has nothing to report, so it sends
+            // 0.
             answered: 0,
             remaining: Duration::ZERO,
             body: agent_message::encode(work).into(),

@@ -32,9 +32,9 @@ pub(super) struct DirectReaders(Mutex<BTreeMap<u64, SleepingReader>>);
 struct SleepingReader {
     position: Position,
     send_now: SendNow,
-    /// The subscriber's task sleeps until this sender is dropped. Once this field is `None`, no
-    /// more changes are written to the subscriber's connection from here, and its task must send
-    /// them itself.
+    /// The subscriber's task sleeps until this sender is dropped. While the field is `Some`,
+    /// `DirectReaders` writes new changes to the subscriber's connection. Once it is `None`, the
+    /// subscriber's task is awake and must write them itself.
     waker: Option<oneshot::Sender<()>>,
 }
 
@@ -54,8 +54,11 @@ impl DirectReaders {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers a subscriber, so that new changes are written to its connection through `send_now`
-    /// while its task sleeps. It stays registered until the returned guard is dropped.
+    /// Registers a subscriber that is waiting for changes to the cluster's data. While it is
+    /// registered, each new batch of changes is passed to `send_now`, which writes the batch to the
+    /// subscriber's connection. That saves waking the subscriber's task.
+    ///
+    /// The subscriber stays registered until the returned guard is dropped.
     pub fn add<'a>(&'a self, position: &'a mut Position, send_now: SendNow) -> DirectReader<'a> {
         let (waker, woken) = oneshot::channel();
         let mut readers = self.lock();

@@ -28,9 +28,12 @@ pub(crate) use self::direct::SendNow;
 use crate::shared_answer::{Rows, SharedAnswer};
 use crate::{Cluster, ClusterError, Read, Wait};
 
-/// While nothing changes, a subscriber still gets a newer position at this interval, so that it can
-/// resume from a recent point after a disconnect. The streams that update the caches of client
-/// agents do not need this, and use the longer `VIEW_WAIT_TIME`.
+/// A client that subscribes to changes remembers how far it has read, so that it can resume after a
+/// disconnect. While its data does not change, it is still sent a newer resume point at this
+/// interval, so that the point does not grow too old.
+///
+/// The streams that update the caches of client agents do not need this, and use the longer
+/// `VIEW_WAIT_TIME`.
 pub const BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
 const VIEW_WAIT_TIME: Duration = Duration::from_secs(600);
 
@@ -60,8 +63,9 @@ pub struct Feeds(Arc<Mutex<HashMap<GroupKey, Weak<Group>>>>);
 struct Group {
     source: FeedSource,
     latest: watch::Receiver<Latest>,
-    /// The subscribers that are asleep. The group's background task (`_task`) writes new changes
-    /// straight to their connections, without waking them.
+    /// The subscribers that are up to date and are waiting for the next change. The background task
+    /// in `_task` writes new changes straight to their connections, which saves waking each
+    /// subscriber's own task.
     direct: Arc<DirectReaders>,
     _task: AbortOnDropHandle<()>,
 }
@@ -78,11 +82,12 @@ struct Latest {
     /// The most recently fetched changes, or `None` before the first ones. After an error, no more
     /// changes are fetched, and all subscribers get the error.
     fetched: Result<Option<FetchedBatch>, ClusterError>,
-    /// The position in the change stream at which the subscribed data last changed. If it has not
-    /// changed yet, this is the position at which the subscription began.
+    /// The point in the stream of changes since which the subscribed data has not changed. That is
+    /// the point of its last change, or the start of the subscription if there has been no change
+    /// yet.
     quiet_from: Position,
-    /// The position up to which the change stream has been read. The subscribed data did not change
-    /// between `quiet_from` and here.
+    /// The point up to which the stream of changes has been read. The subscribed data did not
+    /// change between `quiet_from` and `quiet_until`.
     quiet_until: Position,
     /// Counts how often the servers may have lost writes that were already passed to subscribers.
     /// When it rises, each subscriber checks its position with the leader.
@@ -96,12 +101,13 @@ struct FetchedBatch {
 }
 
 impl Latest {
-    /// Returns true if a new subscriber can join this shared subscription. `reader` is the
-    /// subscriber's position in the change stream.
+    /// Subscribers with the same query share one task that fetches changes, and `self` is that
+    /// task's latest result. Returns true if a new subscriber can use this task too. `reader` says
+    /// how far the subscriber has read.
     ///
-    /// Until the first changes have been fetched, a subscriber cannot join if its position is older
-    /// than the start of the subscription. It would not notice that it has missed changes, because
-    /// it detects a gap by comparing its position with the latest fetched changes.
+    /// A subscriber notices that it has missed changes by comparing `reader` with the last batch
+    /// that the task fetched. If there is no batch yet, it could not notice. So in that case, it
+    /// must not be behind the point at which the task started.
     fn serves(&self, reader: Position) -> bool {
         match &self.fetched {
             Ok(Some(_)) => true,
@@ -115,8 +121,8 @@ impl Latest {
 #[derive(Clone, Copy, Debug)]
 pub struct ReaderStart {
     position: Position,
-    /// True if `position` is further along the change stream than the server that answered had
-    /// reached. The subscriber must then check with the leader whether the cluster has lost writes.
+    /// True if the subscriber has already seen changes that the answering server does not have. The
+    /// subscriber must then check with the leader whether the cluster has lost writes.
     is_ahead: bool,
 }
 
@@ -136,9 +142,10 @@ pub struct FeedReader {
     group: Arc<Group>,
     latest: watch::Receiver<Latest>,
     position: Position,
-    /// This subscriber's copy of `Latest::rewind_count`, which counts how often the servers may
-    /// have lost writes. If the two differ, the subscriber may have received changes that no longer
-    /// exist, so it fetches its next changes from the leader.
+    /// The value of `Latest::rewind_count` that this subscriber last saw. That counter rises
+    /// whenever the cluster may have lost writes, as in a restore from a backup. If it has risen,
+    /// the subscriber may have received changes that do not exist any more, so it fetches its next
+    /// changes from the leader.
     rewind_count: u64,
     /// A query in progress with which this subscriber fetches changes that it has missed. It is
     /// stored here so that it continues even if the caller cancels a call of `next`.
@@ -158,8 +165,11 @@ pub async fn read(
     batch_of(cluster.ask(Query::Feed(Box::new(query)), read).await?)
 }
 
-/// Extracts the list of changes from the answer to a `Query::Feed`, without copying it. An answer
-/// of any other type is reported as `AnswerTooLong`, whatever its length.
+/// Extracts the list of changes from the answer to a `Query::Feed`, without copying it.
+///
+/// If the subscriber needs a full snapshot and that snapshot would be too large, the server sends
+/// an answer of another type instead. This function therefore reports any other type as
+/// `AnswerTooLong`.
 pub fn batch_of(answer: Arc<SharedAnswer>) -> Result<Rows<Batch>, ClusterError> {
     let batch = Rows::of(answer, |body| {
         if let Body::Feed(batch) = body {
@@ -215,9 +225,11 @@ impl FeedReader {
         reader
     }
 
-    /// Makes this subscriber fetch its next changes from the leader. Call this if the subscriber
-    /// may be ahead of the cluster, as after a restore from a backup. If the leader lacks writes
-    /// that the subscriber has seen, it sends a full snapshot.
+    /// Makes this subscriber fetch its next changes from the leader.
+    ///
+    /// Call this if the subscriber may have seen writes that the cluster has since lost, as in a
+    /// restore from a backup. If the leader really lacks those writes, the leader responds with a
+    /// full snapshot of the subscribed data.
     fn check_position(&mut self) {
         let source = self.group.source.clone();
         let after = self.position;
@@ -234,8 +246,11 @@ impl FeedReader {
         self.send_now = Some(send_now);
     }
 
-    /// Returns this subscriber's position in the change stream. It has received every change up to
-    /// that position. The position first advances past any writes that did not affect its data.
+    /// Returns the point in the stream of changes up to which this subscriber has received
+    /// everything.
+    ///
+    /// If later writes are known not to have affected the subscribed data, this first moves the
+    /// subscriber's position past them, so that the result is as recent as possible.
     pub fn position(&mut self) -> Position {
         let Latest {
             quiet_from,
@@ -247,16 +262,22 @@ impl FeedReader {
         if may_have_lost_writes {
             return self.position;
         }
-        // The subscribed data did not change between `quiet_from` and `quiet_until`. If our
-        // position is in that range, it can advance to `quiet_until` without missing anything.
-        // `whole_index` is the last write that was received completely, and `index` may be one that
-        // was received in part.
+        // The subscribed data did not change between `quiet_from` and `quiet_until`. If this
+        // subscriber has read up to some point in that range, it can skip to `quiet_until` without
+        // missing anything.
+        //
+        // One write can make several changes, and the subscriber may have received only some of
+        // them. So compare the start of the range with `whole_index`, the last write that it has
+        // received completely.
         let is_in_quiet_stretch = quiet_from.index <= self.position.whole_index()
             && self.position.index <= quiet_until.index;
-        // `place` is set only for a position in the middle of a write with several changes.
+        // One write can make several changes. `quiet_until.place` is `Some` if only some of the
+        // last write's changes have been read, and `None` if all of them have.
         let ends_after_whole_write = quiet_until.place.is_none();
         let is_catching_up = self.catching_up.is_some();
-        // A scope names the cluster, and the ACL permissions with which the data was read.
+        // `scope` records from which cluster, and with which ACL permissions, the changes were
+        // read. Skipping ahead is only safe if they were the same for this subscriber and for
+        // `quiet_until`.
         let has_same_scope = self.position.scope == quiet_until.scope;
         if is_in_quiet_stretch && ends_after_whole_write && !is_catching_up && has_same_scope {
             self.position = quiet_until;
@@ -287,12 +308,12 @@ impl FeedReader {
         }
     }
 
-    /// Returns the latest batch of changes that was fetched for this subscriber's group, if it is
-    /// the next batch that the subscriber needs.
+    /// Subscribers with the same query and token share one task that fetches changes. This returns
+    /// the latest batch from that task, if it is the next batch that this subscriber needs.
     ///
     /// Otherwise this returns `None`, and the caller should try again. If the subscriber has missed
-    /// changes, this first sets `catching_up` to a query for them. If it is up to date, this first
-    /// waits for a new batch.
+    /// changes, this first sets `catching_up` to a query for them. If the subscriber is up to date,
+    /// this first waits for a new batch.
     async fn next_of_group(&mut self) -> Result<Option<Rows<Batch>>, ClusterError> {
         let (last_batch, rewind_count) = {
             let latest = self.latest.borrow_and_update();
@@ -326,11 +347,14 @@ impl FeedReader {
             return Ok(None);
         }
         if let Some(send_now) = &self.send_now {
-            // When this guard is dropped, it moves `self.position` past the changes that were sent.
+            // Let the shared background task write new changes straight to this subscriber's
+            // connection. `reader` is a guard. Dropping it ends that arrangement, and advances
+            // `self.position` past the changes that the task has written in the meantime.
             let mut reader = self.group.direct.add(&mut self.position, send_now.clone());
-            // The group's background task will write future changes straight to this subscriber's
-            // connection. It does not do so for changes that arrived before the `add` above, so
-            // sleep only if there are none.
+            // From now on, a shared background task writes new changes straight to this
+            // subscriber's connection, so the subscriber can sleep. But a batch that arrived just
+            // before the `add` above would never be written that way. Sleep only if no batch has
+            // arrived.
             if matches!(self.latest.has_changed(), Ok(false)) {
                 reader.woken().await;
                 return Ok(None);
@@ -496,10 +520,14 @@ async fn follow(
                 return;
             }
         };
-        // Nothing changed between `quiet_from` and `position`, so this batch also follows on from
-        // `quiet_from`. Subscribers that have not been woken since are still at that position.
+        // The batch was read starting at `position`. But announce it as starting at `quiet_from`,
+        // the point of the previous change. That is equivalent, because nothing changed in between.
+        // It matters because subscribers are only woken for changes, so many of them are still at
+        // `quiet_from`.
         let from = latest.borrow().quiet_from;
-        // A rewind comes with a snapshot, so its batch is never empty and wakes the subscribers.
+        // `is_rewind` is true if the cluster may have lost writes that subscribers have already
+        // received, as in a restore. The batch then holds a full snapshot of the data. So it never
+        // counts as empty, and the subscribers are always woken below.
         let is_rewind = batch.rewinds(position);
         position = batch.end;
         let has_news = !batch.is_empty();

@@ -51,8 +51,8 @@ pub enum ConsulProtocol {
     Calls,
     /// Saves or restores one snapshot.
     Snapshot,
-    /// A connection on which a Consul agent makes one RPC call, to get its TLS certificate through
-    /// `auto_encrypt`.
+    /// A Consul agent that uses `auto_encrypt` requests a TLS certificate for itself. The
+    /// connection carries only that one RPC call.
     AutoEncrypt,
     /// gRPC, which Consul 1.10 and later use to stream the health of services.
     Streaming,
@@ -67,9 +67,10 @@ impl ConsulProtocol {
             SNAPSHOT => Some(ConsulProtocol::Snapshot),
             AUTO_ENCRYPT => Some(ConsulProtocol::AutoEncrypt),
             STREAMING => Some(ConsulProtocol::Streaming),
-            // gRPC directly in TLS begins with `PRI`, the preface of HTTP/2. Consuming these bytes
-            // does no harm, because the server only notes a streaming connection and never serves
-            // it.
+            // A Consul agent may start gRPC right after the TLS handshake, without a protocol byte.
+            // The stream then begins with the HTTP/2 preface, `PRI`. It does no harm to consume
+            // these bytes, because Tribune does not serve this protocol. It only records the
+            // attempt and closes the connection.
             b'P' if has_tls => {
                 let second_byte = stream.read_u8().await?;
                 (second_byte == b'R').then_some(ConsulProtocol::Streaming)
@@ -112,7 +113,8 @@ pub(super) async fn accept(
     let role = match access.admit(tls, &stream, protocol.purpose()) {
         Ok(role) => role,
         Err(fault) => {
-            // Remember the agent, so that the cluster's diagnosis can name it.
+            // The Consul agent's certificate was rejected. Record its address, so that Tribune's
+            // report of cluster problems can list the agents that lack a valid certificate.
             access.note_uncertified(peer);
             return Err(refuse(
                 &fault.explain("the agent", &tls.settings.server_name),

@@ -261,8 +261,10 @@ impl PortAccess {
     ) -> io::Result<OpenConnection> {
         let mut tls_changes = self.tls.clone();
         let tls = tls_changes.borrow_and_update().clone();
-        // `WITH_WAN_KEY` needs no wait: this connection or an earlier one has already tried
-        // `CLIENT_AGENTS`, and has waited then.
+        // With `auto_encrypt`, a client agent must have received its TLS certificate before it
+        // opens a connection for requests (`CLIENT_AGENTS`). Connections of the kind `WITH_WAN_KEY`
+        // carry requests too, but need not wait. They are only opened after an attempt with
+        // `CLIENT_AGENTS`, which has already waited.
         if tls.settings.has_auto_encrypt && purpose == CLIENT_AGENTS {
             // Wait until this agent has received its certificate. The wait cannot fail, because the
             // sender lives as long as the settings.
@@ -309,7 +311,9 @@ impl PortAccess {
                 authenticate(stream).await
             };
             match over_tls.await {
-                // Any error leads to plain text. A wrong gossip key just fails there again.
+                // TLS is optional, so after any error, connect again without TLS. There is no need
+                // to single out errors that have nothing to do with TLS, such as a wrong gossip
+                // key. They simply recur on the second connection.
                 Err(error) if !needs_tls => {
                     tracing::debug!(%address, %error, "connecting to a server without TLS");
                     authenticate(Stream::Plain(connect(address).await?)).await
@@ -413,7 +417,9 @@ impl PortAccess {
         }
 
         let (purpose, peer_challenge) = read_purpose(&mut stream).await?;
-        // For the certificate check, the purpose bytes fall into three groups.
+        // `purpose` is the byte with which the peer has announced what the connection is for.
+        // Certificates are checked differently for three kinds of connection: a client agent's
+        // requests, a request for a certificate, and traffic between servers.
         let tls_purpose = match purpose {
             CLIENT_AGENTS | WITH_WAN_KEY => Purpose::Requests,
             CERTIFICATES => Purpose::Certificate,
@@ -529,7 +535,9 @@ impl PortAccess {
             Err(error) => error,
         };
 
-        // Without its own certificate, this server fails before it has seen the peer's.
+        // The TLS handshake has failed, so work out why. If this server has no certificate of its
+        // own, that must be the cause, because the handshake then fails before the peer sends its
+        // certificate.
         let lacks_own_certificate = tls.settings.own.0.borrow().is_none();
         let fault = if lacks_own_certificate {
             Some(TlsFault::NoCertificate)
@@ -568,9 +576,11 @@ impl PortAccess {
         if endpoints.peer_may_be_at(old_addresses) {
             return Ok(());
         }
-        // The peer's address is not that of an agent with an older version of Tribune. Accept the
-        // peer anyway if such agents exist and unencrypted gossip is allowed. In that case no key
-        // is needed to connect, so checking the address would protect nothing.
+        // Older versions of Tribune cannot prove that they know the gossip key, so they are
+        // recognized by their addresses in the gossip pool. This peer's address is not one of
+        // those. Accept the peer anyway if the pool contains older agents and allows unencrypted
+        // gossip. In that case no key is needed to connect, so checking the address would protect
+        // nothing.
         if accepts_plain_gossip && !old_addresses.is_empty() {
             return Ok(());
         }

@@ -122,7 +122,9 @@ pub(super) async fn call(
                 Box::pin(links::test_all(&local, &name, &caller)).await,
             ))
         }
-        // Other servers send this call without a token, to answer `WhyDatacenter`.
+        // When an operator runs `tribune why datacenter`, the server that handles the command asks
+        // other servers to test their connections too. It sends them this call without a token, so
+        // no permission is checked.
         ServerCall::TestLinks(name) => Ok(CallOutcome::Links(links::test_own(&local, &name).await)),
         ServerCall::RemoveDatacenter(name) => {
             permissions.await?.require(Resource::Operator.write(""))?;
@@ -181,7 +183,9 @@ pub(super) async fn call(
             let permissions = permissions.await?;
             permissions.require(Resource::Service.read("").and_below())?;
             permissions.require(Resource::Node.read("").and_below())?;
-            // A client agent has `Permissions::All` only if ACLs are disabled.
+            // `is_checked` tells other agents that this agent's ACL token has passed the two checks
+            // above. It is false if ACLs are disabled, which is the only case in which a client
+            // agent has `Permissions::All`.
             let is_checked = permissions != Permissions::All;
             sign_keeper_permit(server, certificate, is_checked).ok_or(ClusterError::NoLeader)
         }
@@ -337,9 +341,11 @@ async fn change_keys(
     Ok(CallOutcome::Keyring(keys::carry_out(&pools, request).await))
 }
 
-/// Signs a permit for the client agent with this certificate. The permit lets it share cached
-/// service instances with other agents during an outage, in both directions. `is_checked` is true
-/// if ACLs are enabled, so that the agent's token was checked.
+/// Signs a permit for the client agent with this certificate. During a server outage, the permit
+/// lets the agent fetch cached service instances from other client agents, and supply them to other
+/// client agents.
+///
+/// `is_checked` is true if the agent's ACL token was verified, and false if ACLs are disabled.
 ///
 /// Returns `None` if this server knows no leader, or cannot sign with the CA's active root.
 fn sign_keeper_permit(
@@ -359,8 +365,9 @@ fn sign_keeper_permit(
     };
     let view = server.view();
     let root = view.connect().active()?;
-    // Do not sign without a leader. This server's state may then be outdated, and the agent's token
-    // may have lost its permissions.
+    // Refuse to sign the client agent's permit (`note`) while this server knows no leader. The
+    // server's ACL data may then be outdated, and the agent's token may already have lost its
+    // permissions.
     if !server.contact().known_leader {
         return None;
     }
@@ -427,11 +434,12 @@ pub(super) async fn sign(
     issue(server, request).await
 }
 
-/// Checks that the agent belongs to this datacenter, and that its token has `node:write` for its
-/// node.
+/// Checks that the agent that requests a certificate belongs to this datacenter, and that its ACL
+/// token has `node:write` for its node.
 ///
-/// A new agent's token may not exist yet. It is created here if the request also contains a shared
-/// token that is allowed to add nodes (`new_node`).
+/// A new agent's token may not exist yet. Such an agent can send a second token in
+/// `request.new_node`: a setup token that all new machines share, and that allows adding nodes.
+/// This function then creates the agent's own token first.
 async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<(), AgentRefusal> {
     let CertificateRequest {
         node,
@@ -450,7 +458,9 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
     let caller = caller.clone().of_client_agent();
     let resolve_permissions = || server.permissions(caller.clone(), Consistency::Default);
     let permissions = match (resolve_permissions().await, new_node) {
-        // The agent's token is not accepted, so try to create it with the shared token.
+        // The agent's own ACL token was denied, probably because it does not exist yet. But the
+        // agent has also sent `shared_token`, a setup token that allows adding nodes. Use that to
+        // create the agent's token, and then look up the permissions again.
         (Err(ClusterError::Denied(_)), Some((shared_token, node_id))) => {
             add_node(
                 server,
@@ -585,7 +595,9 @@ async fn add_node(
     let may_add = token_rows.iter().flat_map(AclRow::grants).any(|grant| {
         matches!(grant, Grant::Link { kind: AclKind::Policy, name, .. } if is_new_node_policy(name))
     });
-    // A secret that is not a UUID gets the same refusal as a missing policy.
+    // Refuse unless `shared_token` has the policy that allows adding nodes. Also refuse if
+    // `new_secret`, the secret that the agent has chosen for its new token, is not a UUID. Both
+    // cases get the same error message.
     if !may_add || !is_uuid(new_secret.expose()) {
         return Err(format!("auto_encrypt.token lacks the policy {NEW_NODE_POLICY}").into());
     }
@@ -617,7 +629,9 @@ async fn add_node(
                 return Ok(());
             }
             Outcome::Refused(refusal) => return Err(refusal.to_string().into()),
-            // The outcome is `Done` if the token already exists, so the name is taken.
+            // No token was created, because one with this accessor id already exists. The accessor
+            // id is derived from the node name, so another agent has already claimed that name.
+            // Fall through to the error below.
             _ => {}
         }
     }

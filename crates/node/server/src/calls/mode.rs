@@ -194,7 +194,8 @@ async fn carry_out(
         ..Write::default()
     };
     let outcome = server.propose(command, write).await?;
-    // The state refuses this command only if some server is too old to understand it.
+    // The state machine refuses to change the cluster's mode only if some server runs a version of
+    // Tribune that is too old to understand the command.
     if let Outcome::Refused(_) = outcome {
         return Ok(Err(ModeRefusal::EarlierVersion));
     }
@@ -246,12 +247,16 @@ async fn prepare_pool(
     Ok(())
 }
 
-/// Returns the Consul servers that agents must stop using. If `change` makes this cluster take over
-/// (`Mode::Serving`), these are all of them. Otherwise they are those that the operator has listed
-/// as stopped. `probe` then checks that they really have stopped.
+/// During a migration, returns the Consul servers that agents must stop using. The caller must then
+/// check with `probe` that they really have stopped.
 ///
-/// A takeover is refused here if a living Consul server is not listed as stopped, or if one of
-/// Tribune's servers would not answer Consul's client agents.
+/// If `change` switches this cluster to `Mode::Serving`, Tribune replaces Consul, and the result
+/// has all Consul servers. For any other mode, the result has only the servers that the operator
+/// has listed as stopped.
+///
+/// Switching to `Mode::Serving` is refused in two cases:
+/// - A Consul server is alive, and the operator has not listed it as stopped.
+/// - Consul's client agents are in the pool, and a Tribune server is not configured to serve them.
 fn stopped_servers<'a>(
     change: &ModeChange,
     census: &'a PoolCensus,
@@ -345,10 +350,12 @@ async fn await_tags(pool: &PoolHandle, serves: bool) {
     drop(timeout(TAGS_WAIT_MAX, members.wait_for(have_all_switched)).await);
 }
 
-/// True if the gossip tags of `server` match the cluster's new mode. `serves` is true if the
-/// cluster has started to accept writes. The tags must then show Consul's agents that `server` is a
-/// server, provided that it has `serve_consul_agents` enabled. If `serves` is false, the tags must
-/// hide that it is a server.
+/// After the cluster's mode has changed, returns true if `server` has updated its gossip tags to
+/// match.
+///
+/// - `serves` is true if the cluster has started to accept writes. The tags must then present
+///   `server` to Consul's agents as a server, unless it has `serve_consul_agents` disabled.
+/// - If `serves` is false, the tags must not present it to Consul's agents as a server.
 fn has_switched(server: &ModeServer, serves: bool) -> bool {
     if serves {
         server.offered || !server.serves_consul_agents
@@ -415,9 +422,10 @@ fn census(server: &Server) -> PoolCensus {
 /// Lists Tribune's servers for the response of `operator/mode`. `raft_members` contains the names
 /// of the servers that take part in Raft.
 ///
-/// A failed server is listed only if it is a Raft member, or may belong to another cluster. The
-/// reason is that `tribune migrate` takes any listed server that is not a Raft member for a server
-/// of a second Tribune cluster.
+/// If `tribune migrate` finds a server in this list that is not a Raft member, it concludes that a
+/// second Tribune cluster exists. A failed server that was removed from our own cluster would
+/// mislead it. So a failed server is listed only if it is a Raft member, or may really belong to
+/// another cluster.
 fn reported_servers(members: &Members, own_name: &str, raft_members: &[&str]) -> Vec<ModeServer> {
     let mut reported = servers(members);
     reported.retain(|server| {
@@ -430,8 +438,11 @@ fn reported_servers(members: &Members, own_name: &str, raft_members: &[&str]) ->
     reported
 }
 
-/// True if gossip tags show that the members `name` and `own_name` are in different clusters, or
-/// leave that open. A member whose tag says that it has no cluster is in no other one.
+/// Returns true if the gossip member `name` may belong to a different cluster than this server,
+/// `own_name`. That is the case if their gossip tags name different clusters, or if either cluster
+/// is unknown.
+///
+/// Returns false if the tag of `name` says that it has not joined any cluster yet.
 fn may_be_in_other_cluster(members: &Members, name: &str, own_name: &str) -> bool {
     let tag = cluster_tag(members, name);
     if tag == ClusterTag::Empty {
@@ -463,8 +474,10 @@ fn mode_server(member: &Member) -> Option<ModeServer> {
         address: server_address(member)?.to_string(),
         name: member.name.to_string(),
         alive: member.status != MemberStatus::Failed,
-        // `offered` is true if Consul's agents treat this node as a server. Only pools that they
-        // can join use the tag `TRIBUNE_ROLE`, so without it the node is offered to nobody.
+        // `offered` is true if Consul's agents treat this node as a server, which they decide by
+        // the tag `ROLE`. Tribune only sets `TRIBUNE_ROLE` in a gossip pool that Consul's agents
+        // can join. If that tag is missing, no Consul agent can see this node, so `offered` is
+        // false.
         offered: tags.get(ROLE) == Some(ROLE_SERVER) && tags.get(TRIBUNE_ROLE).is_some(),
         serves_consul_agents: tags.get(SERVES_CONSUL).is_some(),
     })

@@ -43,9 +43,11 @@ enum Purpose {
     /// A watch. Instances are not shuffled, because every new order would look like a changed
     /// result.
     Watch,
-    /// A mesh proxy looks up the instances of an upstream. They are not shuffled. If the query
-    /// returns sidecars or gateways, the health of the service behind them also counts in the
-    /// decision to fail over.
+    /// The query is run for a mesh proxy that needs the instances of an upstream. The instances are
+    /// not shuffled.
+    ///
+    /// The instances may be sidecars or gateways in front of the real service. In that case, the
+    /// decision to fail over also considers the health of the real service.
     Upstream,
 }
 
@@ -95,7 +97,9 @@ pub(super) async fn call(
     let result = execute(server, request, caller, consistency, purpose).await?;
     Ok(match call {
         ServerCall::Execute(..) => CallOutcome::Executed(result.map(|(execution, _)| execution)),
-        // DNS lookups and proxies need the `Dependencies` too, which only this variant has.
+        // DNS lookups and proxies get the same kind of reply as watches. Besides the query's
+        // result, that reply has the indexes of all data that the query read. The caller needs
+        // those indexes to notice later changes.
         _ => CallOutcome::ExecutedForWatch(result),
     })
 }
@@ -226,7 +230,8 @@ async fn candidate(
         ..service_read.clone()
     });
     let response = cluster.ask(wanted.query.into(), read.clone()).await?;
-    // A query for instances always gets this kind of body, so the error is only a stand-in.
+    // The answer lists the instances, unless the read has exceeded its limit on work
+    // (`CatalogBody::TooCostly`). Report that case as `AnswerTooLong`.
     let Body::Catalog(CatalogBody::Instances(registered)) = &response.answer().body else {
         return Err(ClusterError::AnswerTooLong);
     };

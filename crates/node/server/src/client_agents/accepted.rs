@@ -214,9 +214,9 @@ struct CountedConnection {
 impl CountedConnection {
     /// Counts a new connection, or refuses it if its IP address has too many.
     ///
-    /// The limit per address does not apply to agents of other datacenters. Their own servers relay
-    /// their connections, so many of them have the same address. Together they may have
-    /// `REMOTE_AGENTS_MAX` connections.
+    /// Agents of other datacenters are exempt from the limit per address. They connect through the
+    /// servers of their own datacenter, so many agents appear to come from one address. Instead,
+    /// all of them together may have `REMOTE_AGENTS_MAX` connections.
     fn of(
         counts: &ConnectionCounts,
         first: &FirstMessage,

@@ -93,8 +93,9 @@ impl<W: AsyncWrite + Unpin> Frames<W> {
     /// Writes the queued frames until the connection fails.
     pub async fn write(&self, mut outgoing: mpsc::Receiver<Vec<u8>>) -> io::Result<()> {
         loop {
-            // Wait until a frame is queued, or until a sender that bypassed the queue leaves its
-            // frame partly written.
+            // Wait for one of two kinds of work. Either a frame is queued, or another task has
+            // tried to write a frame directly to the stream and could write only part of it. This
+            // task must then write the remainder.
             let (first_frame, mut dequeued) = tokio::select! {
                 Some(queued) = outgoing.recv() => (queued, 1),
                 () = self.has_remainder.notified() => (Vec::new(), 0),

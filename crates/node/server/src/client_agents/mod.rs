@@ -246,8 +246,10 @@ impl AgentConnection {
         };
         let bytes = work.len();
         let work = agent_message::decode(&work);
-        // Note the sender now, because every write is converted to `WriteOf` below. On the wire,
-        // only older secondaries send `WriteOf`, and newer ones send `WriteIfOwner`.
+        // Servers of secondary datacenters forward writes with `WriteIfOwner`, or with `WriteOf` if
+        // they run an older version of Tribune. Record now which kind of sender this is, because
+        // all writes are converted to `WriteOf` below. The sender matters later: a forwarded write
+        // is never forwarded again, and an older server cannot decode the refusal `NotOwner`.
         let sender = match work {
             Ok(AgentWork::WriteOf(..)) => WriteSender::EarlierSecondary,
             Ok(AgentWork::WriteIfOwner(..)) => WriteSender::Secondary,
@@ -276,8 +278,9 @@ impl AgentConnection {
                 return;
             }
             Ok(work) => {
-                // `answered` tells the state which of the agent's writes will not be retried: those
-                // whose number is at most this value.
+                // `Origin` identifies a write, so that a retry of it is not applied twice. The
+                // agent will not retry any write whose number is at most `answered`, so the servers
+                // can forget the results of those writes.
                 let own_origin = Origin {
                     process: self.agent.process,
                     sequence: number,
@@ -299,9 +302,12 @@ impl AgentConnection {
     }
 }
 
-/// Converts the short form of a request to its full form, for example `Signal` to `SignalOf`. The
-/// full form adds either the caller, which defaults to anonymous, or the id of the write, which
-/// defaults to `own_origin`.
+/// Fills in the defaults of a request, so that later code has fewer variants to handle.
+///
+/// - `Signal` and `Export` carry no ACL token. They become `SignalOf` and `ExportOf` with an
+///   anonymous caller.
+/// - Every write becomes `WriteOf`, which includes an `Origin`: the id that keeps a retried write
+///   from being applied twice. A write that has no `Origin` yet gets `own_origin`.
 fn with_caller_and_origin(work: AgentWork, own_origin: Origin) -> AgentWork {
     match work {
         AgentWork::Signal(signal) => AgentWork::SignalOf(Caller::Anonymous, signal),
@@ -324,8 +330,9 @@ struct RequestHandler {
 impl RequestHandler {
     /// Carries out `work`, and answers it. `remaining` is how much longer the agent will wait.
     ///
-    /// Every caller goes through `of_client_agent`, which makes one that claims to be a server
-    /// anonymous.
+    /// A client agent must not gain a server's privileges by sending `Caller::Server` in place of a
+    /// token. So each `Caller` in `work` is passed through `of_client_agent`, which turns that
+    /// value into `Caller::Anonymous`.
     async fn run(
         self,
         work: AgentWork,
@@ -445,7 +452,9 @@ impl RequestHandler {
             Err(_) => {}
             Ok(Err(error)) => self.fail(error).await,
             Ok(Ok(answer)) => {
-                // An answer's index is at least 1, so only a blocking query can be unchanged.
+                // If a blocking query has timed out without a change, reply `Unchanged` instead of
+                // sending the same rows again. This never happens for a non-blocking read, because
+                // `after` is then 0, and an answer's index is at least 1.
                 let is_unchanged =
                     answer.answer().index <= after && permissions() == permissions_before;
                 if is_unchanged {
@@ -563,9 +572,13 @@ impl RequestHandler {
     }
 
     fn status_frame(&self) -> Vec<u8> {
-        // Build the header before reading the status, so that the status is never the older of the
-        // two. The agent refreshes its status only when a header names a new leader. It would keep
-        // an old status that arrived with the new leader's header.
+        // Every reply has a header that names the current leader, and this reply's body holds the
+        // cluster's status. Build the header first, so that the status is at least as new as the
+        // header.
+        //
+        // The agent asks for the status again when a header names a new leader. If an outdated
+        // status arrived under a header that already names the new leader, the agent would see no
+        // reason to ask again.
         let head = self.head(Content::Reply);
         let reply = Reply::Status(Box::new(self.agent.server.status()));
         frame::of_parts(&head, &agent_message::encode(&reply))

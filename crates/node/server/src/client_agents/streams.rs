@@ -70,9 +70,10 @@ async fn follow(
     let service_to_seal = if wants_seals { single_service } else { None };
     let sends_seals = service_to_seal.is_some();
     if !sends_seals {
-        // This task has no signed instance list to send after each batch of changes. So let the
-        // changes go straight to the agent's connection, without waking this task. `reader.next`
-        // then yields only the batches that could not be sent at once.
+        // Some agents ask for a signed list of a service's instances after each batch of changes,
+        // which this task must produce. This agent gets no such lists. So let the changes go
+        // straight to its connection, without waking this task. `reader.next` then yields only the
+        // batches that could not be sent at once.
         let handler = handler.clone();
         reader.send_directly(Arc::new(move |rows| handler.send_now(rows)));
     }
@@ -139,8 +140,9 @@ fn signed_seal(server: &Server, service: &ServiceName, caller: &Caller) -> Optio
     let role = server.shared.role();
     let view = server.shared.view();
     let permissions = known_permissions(server, caller)?;
-    // The signed list states the time at which it was up to date. A server knows that time only if
-    // it has a leader and has caught up with it.
+    // This function signs a list of the service's instances, together with the time at which that
+    // list was up to date. A server knows that time only if it has a leader and has caught up with
+    // the leader.
     let is_current = contact.known_leader && role.caught_up && !role.is_stuck();
     if !is_current || !permissions.reads_catalog() {
         return None;

@@ -165,7 +165,9 @@ impl ServerPort {
             let _total_permit = limits.total.acquire().await;
             let accepted = self.peers.access.accept(socket).await?;
             self.accepted.incr();
-            // `None` stands for a Consul agent, whose connection is served elsewhere.
+            // `accept` returns `None` if the peer is a Consul agent. It has then already handed the
+            // connection to the code that speaks Consul's protocol, so there is nothing left to do
+            // here.
             let Some(mut open) = accepted else {
                 return Ok(None);
             };

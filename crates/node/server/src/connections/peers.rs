@@ -137,7 +137,9 @@ impl Peers {
         let mut old_peers = std::mem::take(&mut *peers);
         for (id, address) in servers {
             let old_peer = old_peers.remove(id);
-            // The flag survives a change of address. `keep_found` checks the new address later.
+            // `is_found` is true if the gossip pool lists this server, which keeps us connected to
+            // it even when Raft does not need it. Carry that over even if the server's address has
+            // changed. `keep_found` later checks the new address against the gossip pool.
             let is_found = old_peer.as_ref().is_some_and(|peer| peer.is_found);
             let at_same_address = old_peer.filter(|peer| peer.address == *address);
             let mut peer = at_same_address.unwrap_or_else(|| Peer::dial(self, *id, address));
@@ -152,10 +154,10 @@ impl Peers {
         // The peers that are still in `old_peers` are not in the new list.
         for (id, mut peer) in old_peers.into_iter().filter(|(_, peer)| peer.is_found) {
             if peer.is_listed {
-                // The consensus core has forgotten everything about this peer, but the peer is
-                // still in the gossip pool. Open a new connection, so that the peer identifies
-                // itself again and the core learns about it anew. The new `Peer` starts as not
-                // listed.
+                // Raft has just dropped this peer from the servers that it needs, and has forgotten
+                // everything about it. But the peer is still in the gossip pool. Open a new
+                // connection, so that the peer identifies itself again and Raft learns about it
+                // anew. The new `Peer` starts with `is_listed` false, so this happens only once.
                 peer = Peer::dial(self, id, &peer.address);
                 peer.is_found = true;
             }

@@ -128,7 +128,9 @@ impl SnapshotTransfers {
             let index = request.try_get_u64_le()?;
             let term = request.try_get_u64_le()?;
             let offset = request.try_get_u64_le()?;
-            // The length was checked above, so only an old, shorter request ends here.
+            // The request's last field is the Raft id of the server that wants the snapshot.
+            // Reading it fails only for a request from Tribune's first version, which lacks that
+            // field. Requests of any other wrong length were rejected above.
             let may_copy = match request.try_get_u64_le() {
                 Ok(requester) => self.access.snapshot_readers().contains(&requester),
                 // A request in the first version of the protocol has no Raft id. Allow it if this
@@ -222,7 +224,9 @@ impl SnapshotTransfers {
         offset: u64,
     ) -> Result<SnapshotPart, FetchError> {
         let RemoteSnapshot { index, term, .. } = snapshot;
-        // Only a server of Tribune's first version skips the proof of the gossip key (`is_proven`).
+        // `is_proven` says whether the other server has proved in the handshake that it knows the
+        // gossip key. Only Tribune's first version does not, so below, `is_proven` also selects the
+        // request format.
         let OpenConnection {
             stream, is_proven, ..
         } = match connection {

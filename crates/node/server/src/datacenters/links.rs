@@ -28,18 +28,23 @@ use super::LocalServer;
 /// sides know the gossip key. It equals the limit for requests, so that a slow link that works is
 /// not reported as broken.
 const DIAL_TIME_MAX: Duration = DIAL_LONGEST;
-/// The time limit for asking another server whether it can connect to the servers of the opposite
-/// datacenter. It covers our connection to that server, its own connection attempts, and the
-/// request and reply.
+/// To test the link between two datacenters, this server asks other servers to try connecting
+/// across that link. This is the time limit for one such request. It allows `DIAL_TIME_MAX` for
+/// connecting to the other server, `DIAL_TIME_MAX` for that server's connection attempts, and one
+/// second for the request and the reply.
 const ASK_TIME_MAX: Duration = DIAL_TIME_MAX
     .saturating_mul(2)
     .saturating_add(Duration::from_secs(1));
 /// Replication between datacenters is reported as broken if it lags by more than this many seconds.
 const LAG_S_MAX: u64 = 15;
-/// The key prefix with which `ServerCall::Report` covers everything that is replicated.
+/// `ServerCall::Report` reports on the replication of the KV keys under a given prefix. This empty
+/// prefix makes it report on all replicated keys.
 const ALL_PREFIXES: &str = "";
-/// The stages of opening a connection to a server, in the order in which they happen. `test_peer`
-/// relies on `Link` being ordered in the same way.
+/// The steps of opening a connection to a server, in order: reaching the port, the TLS handshake,
+/// and proving the gossip key.
+///
+/// The variants of `Link` must be declared in this same order. `test_peer` compares them with `>`
+/// to find the steps that come after a failed one.
 const STAGES: [Link; 3] = [Link::Port, Link::Tls, Link::Key];
 
 /// The direction in which a link between two datacenters is tested.
@@ -274,9 +279,10 @@ async fn within_dial_time<T>(dial: impl Future<Output = io::Result<T>>) -> io::R
     dialled.unwrap_or_else(|_| Err(io::Error::other("it does not answer")))
 }
 
-/// The stage of opening a connection at which `error` occurred. The handshake fails with
-/// `PermissionDenied` for a wrong gossip key or a refused TLS setup, and only the first is an
-/// `OtherKey`.
+/// Returns the step of opening a connection at which `error` occurred.
+///
+/// A wrong gossip key and a refused TLS setup both give `PermissionDenied`. They can be told apart
+/// because the error for a wrong gossip key has `OtherKey` as its cause.
 fn broken_stage(error: &io::Error) -> Link {
     if OtherKey::is_cause_of(error) {
         Link::Key
@@ -308,7 +314,8 @@ async fn ask_server(
         node: format!("a server of {home}"),
         datacenter: direction.from.to_owned(),
     };
-    // Only a connection that crosses datacenters announces a `Hop`.
+    // If the server that we are asking is in another datacenter, add `Hop::FromServer` to the
+    // greeting. That tells it that the connection comes from a server outside its own datacenter.
     let hop = (direction.from != home).then_some(Hop::FromServer);
     if let Some(refusal) = greet(&mut stream, &greeting, hop).await? {
         return Err(io::Error::other(refusal));
@@ -378,12 +385,16 @@ async fn test_data(
         .wan
         .map(|(pool, _)| pool.members_in(outbound.to))
         .unwrap_or_default();
-    // `LocalServer::primary` is set exactly if ACLs are enabled.
+    // `server.primary` is `None` if ACLs are disabled and `Some` if they are enabled, so it serves
+    // as the test for ACLs.
     let has_acl_here = server.primary.is_some();
     let has_acl_there = members.iter().any(has_acl);
-    // Check that both datacenters name the same primary. One without ACLs counts as having none
-    // (""), so that different values of `acl.enabled` show up as a disagreement. If neither has
-    // ACLs, they are compared only if both report a primary, as they may for the mesh.
+    // Check that both datacenters name the same primary datacenter. A datacenter with ACLs disabled
+    // is treated as naming none (""), so that different values of `acl.enabled` show up as a
+    // disagreement.
+    //
+    // There is one exception. The service mesh can have a primary even without ACLs. So if ACLs are
+    // disabled on both sides and both name a primary, compare those names.
     let are_both_set = !local_report.primary.is_empty() && !remote_report.primary.is_empty();
     let compares_without_acl = are_both_set && !has_acl_here && !has_acl_there;
     let primary_here = if has_acl_here || compares_without_acl {

@@ -93,8 +93,9 @@ pub(super) async fn remove(server: &LocalServer<'_>, name: &str) -> Result<(), R
     }
     let (pool, _) = server.wan.ok_or(RemovalError::Unknown)?;
     let members = pool.members_in(name);
-    // The CA may still keep old roots for a datacenter that has left the pool. Accept such a name,
-    // because the caller then removes it from the CA with `ledger::forget`.
+    // A datacenter can be removed even if none of its servers is left in the WAN gossip pool,
+    // provided that the mesh CA still keeps old roots for it. After this function succeeds, the
+    // caller deletes the CA's record of that datacenter with `ledger::forget`.
     let ca_ledger = server.view.connect().ledger();
     let is_known_to_mesh_ca = ca_ledger.datacenters.contains_key(name);
     if members.is_empty() && !is_known_to_mesh_ca {

@@ -72,7 +72,8 @@ async fn carry_out(
             purge_progress::await_write(server, &source, &keys, write).await?;
             CopyOutcome::Done
         }
-        // Lists the datacenters that a purge of the history of `keys` may not have reached.
+        // An operator can erase old values from the history of `keys`. This call lists the
+        // datacenters that replicate those keys and may still hold the erased values.
         CopyCall::Unreached(keys) => {
             permissions().await?.require(Resource::Key.read(&keys))?;
             CopyOutcome::Unreached(purge_progress::unreached(server, &keys, &caller).await)
@@ -140,7 +141,9 @@ async fn promote(
     permissions: &Permissions,
     options: PromoteOptions,
 ) -> Result<Promotion, CallError> {
-    // A promotion needs the tracking of writes, which begins once all servers support it.
+    // Before this datacenter can become the primary, it must know which writes it has made and
+    // which it has replicated from other datacenters. It only starts to record that once all of its
+    // servers run a version that supports it.
     if !server.view().copies().has_begun() {
         let name = &server.profile.datacenter;
         return Err(format!("{name} has servers before version 0.5: see `tribune members`").into());
@@ -165,13 +168,17 @@ async fn promote(
     if promotion::is_outdated(current.context(), &report) {
         return Err(PRIMARY_CHANGED.into());
     }
-    // There is no claim if this datacenter is already the primary, and the others agree.
+    // `claim` is the record that announces this datacenter as the new primary. It is `None` if this
+    // datacenter is already the primary, and all reachable datacenters know that. There is then
+    // nothing to do.
     let Some(claim) = promotion::claim(current.context(), &peers) else {
         return Ok(report);
     };
     let old_primary = &report.previous;
-    // The old primary is reachable, so ask it to step down. An unforced promotion returns in this
-    // block. A forced one goes on to take over, whatever the old primary answers.
+    // If the old primary is reachable, ask it to step down. Unless the operator has forced the
+    // change, the function then returns, either with success or with the old primary's error. With
+    // force, it carries on and makes this datacenter the primary, whatever the old primary
+    // answered.
     if promotion::is_planned(current.context(), &peers) {
         match hand_over(server, old_primary, &claim, caller).await {
             Ok(()) if !options.is_forced => {
@@ -179,9 +186,12 @@ async fn promote(
                 return Ok(report);
             }
             Ok(()) => {
-                // The operator may have forced this promotion because the replication token is
-                // broken. If fetching the old primary's last changes fails with that token, try the
-                // operator's token. `current` is outdated by now, but supplies only the token.
+                // Fetch the old primary's last changes, using this datacenter's replication token.
+                // The operator may have forced the change of primary precisely because that token
+                // is broken. So if the fetch fails, try again with the operator's token.
+                //
+                // `current` was read before the old primary stepped down. That does no harm,
+                // because only the replication token is taken from it.
                 let has_caught_up =
                     reconcile::catch_up(server, old_primary, &current.context().token()).await;
                 if !has_caught_up {
@@ -193,9 +203,11 @@ async fn promote(
         }
     }
 
-    // Make this datacenter the primary right away, instead of leaving that to the background task.
-    // The command is conditional, so build it again and retry if a concurrent write has changed the
-    // state.
+    // The promotion is forced, so make this datacenter the primary right away. Normally a
+    // background task would do that later.
+    //
+    // The state machine ignores the command if the replication setup has changed since the command
+    // was built. In that case, build the command again and retry.
     for _ in 0..ATTEMPTS_MAX {
         let command =
             promotion::take_over(CurrentContext::of(server).context(), Some(claim.clone()));
@@ -305,8 +317,10 @@ async fn hand_over(
 
 /// Records in this datacenter's state that `claim.primary` is the new primary datacenter.
 async fn follow_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
-    // Only the check at the start of an iteration detects success, whoever made the write. So a
-    // write that succeeds in the last iteration is still reported as a failure.
+    // Each iteration first checks whether `claim` is already stored, by this call or by a
+    // concurrent one, and otherwise tries to store it. Success is only detected by the next
+    // iteration's check. So if storing succeeds in the last iteration, this function still returns
+    // an error.
     for _ in 0..ATTEMPTS_MAX {
         let current = CurrentContext::of(server);
         if current.context().claim() == Some(claim) {

@@ -147,8 +147,11 @@ impl ClientIo {
         Poll::Ready(())
     }
 
-    /// Returns true if a half-closed client may wait for a response. A request that was cut off in
-    /// the middle can never complete, and a `half_close_timeout` of zero allows no wait.
+    /// The client has closed its sending side. Returns true if that must be hidden from hyper,
+    /// which would otherwise drop the request before the client has its response.
+    ///
+    /// Hiding is pointless if no response is outstanding, or if the client stopped in the middle of
+    /// its request. A `half_close_timeout` of zero turns it off.
     fn should_hide_half_close(&self) -> bool {
         let is_request_cut_off = self.requests.is_inside();
         self.link.is_busy() && !is_request_cut_off && !self.half_close_timeout.is_zero()
@@ -279,12 +282,14 @@ impl AsyncWrite for ClientIo {
         Pin::new(&mut this.stream).poll_flush(context)
     }
 
-    /// Closes the sending side, and discards the rest of the request. The two run side by side, and
-    /// both must finish. `has_shut_down` remembers the end of the first between polls.
+    /// Shuts down the sending side of the connection to the client. If the client is still sending
+    /// a request, this also reads and discards the rest of that request. Both steps make progress
+    /// in every poll, and the result is `Ready` only when both are done.
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if !this.has_shut_down {
-            // A shutdown waits until the kernel has sent all data, so it counts as a pending write.
+            // The shutdown does not finish until the kernel has sent all data to the client. Set
+            // `is_writing` until then, so that the proxy does not take the connection for idle.
             this.link.is_writing.store(true, Relaxed);
             this.has_shut_down = Pin::new(&mut this.stream)
                 .poll_shutdown(context)?

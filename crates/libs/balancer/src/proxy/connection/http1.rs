@@ -203,7 +203,8 @@ impl Body for ClientBody {
             exchange,
             ..
         } = &mut *self;
-        // The flag only changes what `exchange` is told, so it is not read without one.
+        // `has_client_closed` only affects what is reported to `exchange`, the optional observer of
+        // this request. If there is no observer, skip looking up whether the client has closed.
         let has_client_closed = exchange.is_some() && request.link.has_ended();
         let mut watched = WatchedBody {
             body,

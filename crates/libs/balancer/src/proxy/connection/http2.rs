@@ -90,7 +90,9 @@ pub async fn serve(
         let Some(pause) = reading_pause(client, since_shutdown, &last_undelivered_at) else {
             return false;
         };
-        // A client that has never sent a request has no response to read.
+        // During a shutdown, keep the connection open while the client may still be reading a
+        // response. There is no need to wait if the client has never sent a request, or if it has
+        // stopped reading for too long.
         has_had_request.get() && !client.pause_limit.is_over(pause)
     };
     let streams = Streams {
@@ -113,11 +115,12 @@ pub async fn serve(
     .await?)
 }
 
-/// During a shutdown, estimates how long the client has read nothing. Returns `None` if the proxy
-/// should not wait for the client to read.
+/// While a connection is shutting down, the proxy gives the client time to read the remaining data.
+/// This function estimates how long ago the client last read any of it. It returns `None` if the
+/// proxy should not wait for this client at all.
 ///
-/// This function sets `last_undelivered_at` whenever it finds data that has not reached the
-/// client's kernel. Like `since_shutdown`, that time counts from the start of the shutdown.
+/// Whenever it finds data that has not reached the client's kernel, it stores the current time in
+/// `last_undelivered_at`. That time and `since_shutdown` both count from the start of the shutdown.
 fn reading_pause(
     client: &Client,
     since_shutdown: Duration,
@@ -128,14 +131,16 @@ fn reading_pause(
         last_undelivered_at.set(since_shutdown);
         return Some(pause);
     }
-    // All data has reached the client's kernel, but many clients do not read from an idle
-    // connection. Do not wait for such a client if the proxy has reached `max_connections`.
+    // All data has reached the client's kernel. The proxy would normally keep the connection open
+    // until the client has read that data. But many clients never read from an idle connection, so
+    // the wait can be long. Skip it if the proxy has reached `max_connections`.
     if client.pause_limit.limiter.is_full() {
         return None;
     }
-    // The proxy cannot see whether the client reads the delivered data, so the time since the
-    // delivery counts as a pause. A client that reads also acknowledges the final ping of the
-    // HTTP/2 shutdown, which closes the connection.
+    // The proxy cannot see whether the client reads data that is already in the client's kernel. So
+    // assume that the client has read nothing since the last data arrived there. If the client does
+    // read, it acknowledges the last ping of the HTTP/2 shutdown, and the connection then closes
+    // without waiting for a timeout.
     Some(since_shutdown - last_undelivered_at.get())
 }
 

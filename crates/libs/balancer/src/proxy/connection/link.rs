@@ -22,8 +22,8 @@ pub struct Http1Link {
     is_answering: AtomicBool,
     /// True once the client has closed its sending side.
     pub(super) has_ended: AtomicBool,
-    /// True if the client has closed its sending side, and the proxy has then had no response data
-    /// to send to it for a while.
+    /// True once the client has closed its sending side and a short delay has passed in which the
+    /// proxy had no response data for it. The proxy then passes the half-close on to the backend.
     pub(super) has_half_closed: AtomicBool,
     /// True if the socket must close with a TCP reset, so that the client notices a truncated body.
     pub(super) needs_reset: AtomicBool,
@@ -49,9 +49,11 @@ impl Http1Link {
         }
     }
 
-    /// Call this before handing the final response to hyper. If hyper is still writing the response
-    /// to an earlier request, this discards the queued interim (1xx) responses. hyper would write
-    /// both final responses back to back, leaving no gap in which to insert them.
+    /// Call this before handing a request's final response to hyper. It discards the request's
+    /// queued interim (1xx) responses if they cannot be sent before that final response.
+    ///
+    /// This happens if hyper is still writing the response to the previous request. hyper then goes
+    /// straight on to the new response, so the proxy gets no chance to write anything in between.
     pub fn end_interim(&self) {
         if self.is_writing.load(Relaxed) {
             drop(self.take_interim());

@@ -128,8 +128,9 @@ fn append_hop(headers: &mut HeaderMap, this_hop: Hop) {
     let mut forwarded_for = joined(headers, &X_FORWARDED_FOR);
     // An invalid `Forwarded` header is treated as absent.
     let forwarded_hops = parse(&forwarded).unwrap_or_default();
-    // `X-Forwarded-Proto` and `X-Forwarded-Host` fall back on these values if nothing is known
-    // about the request of the original client.
+    // Save the scheme and the host with which the request reached this proxy. They go into
+    // `X-Forwarded-Proto` and `X-Forwarded-Host` if no earlier proxy has reported the scheme and
+    // the host that the original client used.
     let own_scheme = this_hop.scheme.clone();
     let own_host = this_hop.host.clone();
 

@@ -38,8 +38,9 @@ pub fn compare_response(bytes: &[u8]) {
     let ours = block_on(read_ourselves(bytes));
     let hypers = block_on(read_with_hyper(bytes));
     let has = |text: &[u8]| contains_ignore_case(bytes, text);
-    // Unlike hyper, our parser rejects a response with a control character in its head. httparse
-    // would silently drop the header line that contains it.
+    // Our parser and hyper differ on purpose if a response header contains a control character.
+    // hyper accepts the response and silently drops that header, while our parser rejects the whole
+    // response.
     let has_control_character = bytes
         .iter()
         .any(|byte| byte.is_ascii_control() && !b"\t\r\n".contains(byte));
@@ -89,9 +90,9 @@ pub fn compare_requests(bytes: &[u8]) {
             encoded_bytes.extend(lines.encode(part).unwrap_or_else(|| part.to_vec()));
         }
         let encoded = block_on(bodies_of_requests(&encoded_bytes));
-        // hyper stops at the first request whose URL it rejects. Percent-encoding can make that URL
-        // valid, so hyper may read more request bodies from the encoded bytes than from the
-        // original ones.
+        // `plain` holds the request bodies that hyper found in the original input, and `encoded`
+        // those that it found after the URLs were percent-encoded. `encoded` may have more entries.
+        // hyper stops at the first invalid URL, and the encoding may have made that URL valid.
         assert!(
             encoded.starts_with(&plain),
             "{reader:?}: {encoded:?} instead of {plain:?}"
@@ -161,8 +162,9 @@ async fn read_with_hyper(bytes: &[u8]) -> Option<Message> {
         let (head, body) = response.await.ok()?.into_parts();
         Some((head.status, head.headers, content_of(body).await))
     };
-    // Without a sender, `connection` ends after this one response. It is polled first, so that it
-    // has written the request and read some bytes before `reading` looks for them.
+    // Drop `sender`, so that hyper's `connection` future ends after this one response. `join!`
+    // polls `connection` first, so that it has written the request and read the start of the
+    // response by the time `reading` is polled.
     drop(sender);
     let (_, message) = tokio::join!(biased; connection, reading);
     message

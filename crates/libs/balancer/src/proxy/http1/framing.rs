@@ -80,8 +80,8 @@ impl Framing {
 
 /// Takes the line with a chunk's size from `unread`, if the line is complete.
 ///
-/// This corrects httparse in three ways. It rejects a line without a digit, it rejects a line feed
-/// inside a chunk extension, and it accepts any number of leading zeros.
+/// Unlike httparse's own parser, this function rejects a line without a digit, rejects a line feed
+/// inside a chunk extension, and accepts any number of leading zeros.
 fn take_chunk_size(unread: &mut Bytes) -> Result<Option<u64>, Http1Error> {
     let line = unread
         .split_inclusive(|byte| *byte == b'\n')

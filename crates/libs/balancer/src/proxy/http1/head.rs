@@ -15,9 +15,11 @@ use super::Http1Error;
 use super::framing::Framing;
 use crate::proxy::head::headers::list_items;
 
-/// The maximum number of trailer fields. The limit for a head is configured, and passed to `take`.
+/// The maximum number of fields in the trailers of a response. Headers have a separate limit, which
+/// comes from the configuration.
 pub const FIELDS_MAX: usize = 100;
-/// If a head may have at most this many fields, it is parsed without an allocation.
+/// The number of header fields for which the parser has room on the stack. If the configured limit
+/// on header fields is higher, the parser allocates that room on the heap.
 const STACK_FIELDS: usize = 100;
 
 pub enum Head {
@@ -47,7 +49,7 @@ pub fn take<B>(
     let mut heap_fields = Vec::new();
     let fields = match stack_fields.get_mut(..fields_max) {
         Some(fields) => fields,
-        // `fields_max` is above `STACK_FIELDS`.
+        // The array on the stack is too small for `fields_max` header fields, so use the heap.
         None => {
             heap_fields.resize(fields_max, MaybeUninit::uninit());
             heap_fields.as_mut_slice()

@@ -44,8 +44,9 @@ pub struct Http1 {
     /// Reports the state of the underlying socket.
     probe: Probe,
     reader: Reader<ReadHalf<InstanceStream>>,
-    /// The writer is absent while a request is being written, after a write has failed, and after a
-    /// client's half-close has been passed on. In each case, no new request can be sent.
+    /// The sending half of the connection to the backend. A new request can be sent only while this
+    /// is `Some`. It is `None` while a request is being written, and after a write has failed. It
+    /// is also `None` once the proxy has closed this half because the client closed its own.
     writer: Rc<RefCell<Option<Writer>>>,
     /// Sends the rest of a request whose response has already begun.
     upload: Option<JoinHandle<Result<(), Http1Error>>>,
@@ -85,8 +86,9 @@ impl Http1 {
         })
     }
 
-    /// True if the whole request is written, and the connection can send another one. It is false
-    /// again once the sending side has been closed, which keeps the connection from being reused.
+    /// Returns true if the last request has been written completely, so that another request can be
+    /// written to this connection. Returns false if the proxy has closed the connection's sending
+    /// side, which keeps the connection from being reused.
     pub fn has_sent(&self) -> bool {
         self.writer.borrow().is_some()
     }

@@ -64,7 +64,9 @@ impl<S: AsyncRead + Unpin> Reader<S> {
 
     /// Returns true if neither data nor the end of the stream is waiting to be read.
     ///
-    /// This consumes a waiting byte. That does no harm, because the connection is then not reused.
+    /// If data is waiting, this check consumes one byte of it. Losing the byte does no harm: a
+    /// backend must not send anything between responses, so the caller discards the connection
+    /// anyway.
     fn is_silent(&mut self) -> bool {
         let stream = &mut self.stream;
         // Without `unconstrained`, tokio returns `Pending` once the task has used up its scheduling
@@ -159,10 +161,12 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         }
     }
 
-    /// Reads at least one more byte from the stream, and appends it to `unread`.
+    /// Reads at least one more byte from the stream, and appends it to `unread`, the bytes that are
+    /// waiting to be parsed. `unread` is immutable, so its bytes are copied to `buffer` for the
+    /// read, and the filled `buffer` then becomes the new `unread`.
     ///
-    /// The unread bytes move into `buffer`, the read appends to them, and all of them move back.
-    /// `head_bytes_max` limits only unparsed bytes, so it does not limit the length of a body.
+    /// At most `head_bytes_max` bytes may wait to be parsed. A body can be longer than that,
+    /// because it is parsed piece by piece as it arrives.
     fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Http1Error>> {
         self.buffer
             .extend_from_slice(&std::mem::take(&mut self.unread));

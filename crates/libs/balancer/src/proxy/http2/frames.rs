@@ -130,8 +130,9 @@ impl<S> PacedFrames<S> {
     /// `FRAMES_PER_TURN` frames have been inspected since this task last yielded to other tasks.
     fn check(&mut self) {
         while self.frames_in_turn < FRAMES_PER_TURN {
-            // If some of the payload is still to come, this skips all that has arrived. `unchecked`
-            // is then empty, so payload is never mistaken for a header.
+            // Skip the payload of the previous frame, to get to the next frame header. If that
+            // payload is still incomplete, this skips every byte received so far. The code below
+            // then finds no bytes left and returns, so it cannot mistake payload for a header.
             self.skip_payload();
             let unchecked = self
                 .unread

@@ -90,8 +90,9 @@ impl Pool {
 
     /// Reserves a stream, and opens a new connection if all existing ones are full.
     ///
-    /// All waiting requests share one new connection, and the others may fill it first. So this
-    /// function loops until it has got a stream.
+    /// Requests that wait at the same time all wait for the same new connection. Other requests may
+    /// take all of its streams before this one gets its turn, so this function loops until it has a
+    /// stream.
     ///
     /// # Errors
     /// Fails if the instance is unreachable, or does not complete the HTTP/2 handshake in time.
@@ -133,9 +134,12 @@ impl Pool {
         }
     }
 
-    /// Drops the connections that are closed or retired. The first remaining connection always
-    /// stays, because `take` prefers it. Each later one stays only while it has streams. Requests
-    /// in progress keep their connection alive.
+    /// Removes from the pool the connections that are closed, or too old for new requests. Of the
+    /// remaining connections, the first always stays, and each later one stays only while it has
+    /// streams.
+    ///
+    /// Removing a connection does not interrupt its requests, because each request holds its own
+    /// reference to the connection.
     pub fn close_unused(&self) {
         let mut is_first = true;
         self.open.borrow_mut().retain(|connection| {
@@ -378,8 +382,10 @@ fn send_error(error: h2::Error, peer: &Peer) -> SendError {
         if !is_remote_go_away {
             return SendError::Broken(error.into());
         }
-        // The instance has sent GOAWAY before accepting any stream on this connection. That counts
-        // as a refusal, because a `GoneAway` is sent to the same instance again without limit.
+        // The backend has sent GOAWAY. If it did so before accepting any stream on this connection,
+        // report `Refused` and not `GoneAway`. After `GoneAway`, the proxy retries on the same
+        // backend without counting the tries, so it would keep retrying on a backend that accepts
+        // nothing.
         if peer.has_refused_all() {
             return SendError::Refused(error.into());
         }

@@ -86,7 +86,9 @@ impl Attempt<'_> {
             };
             if is_reused && !wants_http2 {
                 if is_idempotent {
-                    // Let this thread's other tasks write in the same batch, which is faster.
+                    // Yield before writing the request, so that the other tasks of this thread can
+                    // finish their reads first. The tasks then all write one after another, which
+                    // is faster than alternating between reads and writes.
                     rounds::before_write().await;
                 } else {
                     // This request cannot be retried, so yield first, which lets the runtime notice
@@ -117,9 +119,10 @@ impl Attempt<'_> {
             let may_resend_if_broken = is_reused && is_idempotent && self.settings.retries > 0;
             idle_connection = match error {
                 error if !body.can_restart() => return Err(error.into()),
-                // The instance has served other requests on this connection, even if it is new, and
-                // has not processed this one. So it is making progress, and no count limits this
-                // retry. The request's deadline still applies.
+                // The backend sent GOAWAY without processing this request, so send the request
+                // again. `GoneAway` means that the backend did accept other requests on the
+                // connection, so it is working. These retries are therefore not counted against any
+                // limit, and only the request's deadline ends them.
                 SendError::GoneAway(_) => take_idle(),
                 SendError::NotSent if is_reused => take_idle(),
                 // The other idle connections are probably closed too, so open a new one.
@@ -198,7 +201,8 @@ impl From<SendError> for AttemptError {
             }
             SendError::Broken(source) => (Cause::Broken, blamed, source),
             SendError::Cancelled(source) => (Cause::Cancelled, not_blamed, source),
-            // Only one stream was reset, and the request itself may be at fault.
+            // The backend has reset only this request's stream. The request itself may be at fault,
+            // so do not count the failure against the backend.
             SendError::Reset(source) => (Cause::Broken, not_blamed, source),
             SendError::Invalid(source) => (Cause::Invalid, blamed, source),
             SendError::Client(source) => {
@@ -235,7 +239,8 @@ impl Cause {
     /// purpose.
     pub fn failure(self) -> Option<Failure> {
         match self {
-            // `Failure::Unreachable` means that the request was not accepted, whoever is to blame.
+            // In these three cases, the backend never accepted the request. They are all reported
+            // as `Unreachable`, even if the fault was not the backend's.
             Cause::Unreachable | Cause::Unusable | Cause::Refused => Some(Failure::Unreachable),
             Cause::Broken | Cause::Invalid => Some(Failure::Broken),
             Cause::Final(StatusCode::GATEWAY_TIMEOUT) => Some(Failure::Timeout),

@@ -71,14 +71,15 @@ impl Delivery<'_> {
         // The result of the previous attempt. The client gets it if no instance is left for a
         // retry.
         let mut last_result: Option<Box<AttemptResult>> = None;
-        // The request's version is already the one for the instance, and may differ from the
-        // client's.
+        // At this point, `request.version()` is the HTTP version that the proxy will speak to the
+        // backend. The client may have used a different one.
         let is_http1 = request.version() != Version::HTTP_2;
         let result = loop {
             let selection = service.selection().await;
             let is_retry = last_result.is_some();
-            // A client that has logged in on a connection with NTLM or Negotiate returns to that
-            // connection, but only in its first attempt.
+            // NTLM and Negotiate authenticate a whole connection. If this client has logged in on a
+            // connection to a backend, send the request over that same connection. A retry of the
+            // request does not do so, and selects an instance as usual.
             let (target, login_connection) = match self.logins.take(service, &selection) {
                 Some((target, connection)) if is_http1 && !is_retry => {
                     (Some(target), Some(Connection::Http1(connection)))
@@ -236,8 +237,9 @@ impl Delivery<'_> {
         record_outcome(&self.route.service.name, target, sent_at, is_http2, &sent);
 
         let answer = sent?;
-        // After a status other than 2xx, an unfinished upload is aborted when the response ends.
-        // The lease keeps the request's body, to see then whether the upload is complete.
+        // If the backend has answered with a status other than 2xx, the client may still be
+        // uploading the request's body. Keep a handle to that body until the response ends, so that
+        // the proxy can abort the upload if it is still unfinished by then.
         let rejected_upload = if answer.status().is_success() {
             None
         } else {

@@ -78,9 +78,13 @@ impl RoutedUpstreams {
         let entry = by_family
             .entry(Arc::as_ptr(family).addr())
             .or_insert_with(|| {
-                // The first backend can stand for its `Family`, whose members have the same
-                // settings. The client's addresses are only used in a preamble, so they never enter
-                // a shared pool.
+                // Create the connection pools for `family`, a group of backends that share their
+                // connections. All backends in the group have the same settings, so `backend` can
+                // supply them.
+                //
+                // The dialer gets this client's addresses, but only uses them for a preamble, such
+                // as a PROXY protocol header. Backends with a preamble have separate pools for each
+                // client, so other clients never connect with these addresses.
                 let upstreams = Rc::new(Upstreams::new(backend.dialer(private.addresses)));
                 let rules = backend.rules.clone();
                 FamilyPools {

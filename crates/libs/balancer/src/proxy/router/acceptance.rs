@@ -13,9 +13,9 @@ use crate::proxy::tls::InstanceStream;
 /// A connection to an instance (an upstream server) that reports the result of its first read.
 pub struct WatchedInstance<'a> {
     pub stream: InstanceStream,
-    /// The callbacks to tell whether the upstream server has accepted the connection. A server can
-    /// still reject it after the TLS handshake, so this is only known at the first read from
-    /// `stream`. After that read, this field is `None`.
+    /// The observer that must be told whether the upstream server has accepted the connection. A
+    /// server can still reject a connection after the TLS handshake, so the answer is only known at
+    /// the first read from `stream`. After that read, this field is `None`.
     pub exchange: Option<&'a dyn Exchange>,
 }
 

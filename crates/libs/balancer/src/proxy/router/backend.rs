@@ -29,8 +29,11 @@ pub struct Backend {
     pub(in crate::proxy) rules: Arc<Rules>,
     pub(in crate::proxy) service: Arc<Service>,
     membership: Membership,
-    /// Updates the instances of a backend from `Backend::new`. For one from `Backend::member`, call
-    /// `replace` instead: only that keeps the family's count of addresses correct.
+    /// A handle for updating this backend's list of service instances.
+    ///
+    /// Do not use it if the backend was created with `Backend::member`, and call `Backend::replace`
+    /// instead. Such a backend shares a connection pool with other backends. Only `replace` records
+    /// which instance addresses are in use, so that the pool keeps the right connections open.
     pub instances: Instances,
     pub is_http2: bool,
     /// True to send the instance's own host name as `Host`, if it has one.
@@ -77,8 +80,9 @@ impl Backend {
         let Rules {
             services, settings, ..
         } = &*family.rules;
-        // If `settings` names a service, `Family::new` has already put that service into
-        // `needed_services`, so there is no need to wait.
+        // The channel `needed_services` yields a handle for each service that the balancer needs.
+        // If `settings` names a service, `Family::new` has already sent the handle for it, so
+        // `try_recv` is enough.
         let instances = needed_services.try_recv().ok();
         let service = services.get(&settings.service);
         let (Some(instances), Some(service)) = (instances, service) else {
@@ -149,7 +153,9 @@ impl Backend {
     pub fn rank(&self) -> u8 {
         let selection = self.service.selection.borrow();
         let now = now();
-        // "Away" instances are not healthy. They are only kept in case their agents are restarting.
+        // `is_away` is true if the service has no healthy instances, and the balancer is still
+        // using the last known ones in case their agents are only restarting. Those do not count as
+        // working.
         let has_working_instance =
             !selection.is_away() && selection.targets().any(|target| !target.is_ejected(now));
         if has_working_instance || !selection.is_known {
@@ -170,9 +176,10 @@ impl Family {
     /// Creates an empty group of backends that share `settings` and their connections. Add backends
     /// with `Backend::member`.
     ///
-    /// If `settings.service` is `*`, a request to a member goes to the service that its host name
-    /// selects, unless it passes through the mesh. Those services are not members. The returned
-    /// channel yields a handle for each of them, as in [`Rules::new`].
+    /// If `settings.service` is `*`, a request outside the service mesh ignores its backend's
+    /// instances, and goes to the service that the request's host name selects. For each service
+    /// that is selected in this way, the returned channel yields an `Instances` handle. The caller
+    /// must supply the service's instances through that handle, as with [`Rules::new`].
     ///
     /// `own_place` gives the node, the zone and the region of this machine.
     ///
@@ -202,8 +209,9 @@ impl Family {
         self.rules.inherit(&earlier.rules);
     }
 
-    /// With `service = "*"`, the host name in each request decides which service it goes to. This
-    /// reports the status of the services that have been requested in that way.
+    /// If the balancer is configured with `service = "*"`, it sends each request to the service
+    /// that the request's host name selects. This function reports the status of the services that
+    /// requests have selected so far.
     pub fn named_services(&self, listen: SocketAddr) -> Vec<BalancedService> {
         self.rules.services.status(listen)
     }

@@ -61,8 +61,9 @@ impl Dispatch<'_> {
         let next_hop = NextHop::of_backend(backend, &mut head, ProxyMode::Reverse, self)?;
         let (rules_and_pools, mut route) =
             next_hop.prepare(&mut head, ProxyMode::Reverse, wants_http2)?;
-        // A backend that balances by hash needs a key to pick an instance. This additional request
-        // may go to any instance, so its key is random.
+        // `call` sends a request of the proxy's own, for example to an authentication service. Any
+        // instance may answer it. If the backend picks instances by hashing a key, a random key
+        // spreads these requests over all of them.
         route.key = random();
         // Every new request adds a little to the service's budget of retries.
         route.service.retries.earn();

@@ -42,10 +42,11 @@ pub trait Exchange {
     fn note_sent(&self, _bytes: usize) {}
 
     /// Called for a forwarded TCP connection, once it is known whether the service instance has
-    /// accepted it. This call comes after the call of `answer`.
+    /// accepted it. The proxy has already called this trait's `answer` method by then.
     ///
-    /// The instance has accepted the connection if it sends data or closes in an orderly way. A
-    /// reset, a TLS alert, or a close without TLS's `close_notify` means rejection.
+    /// The connection counts as accepted if the instance sends data or closes it in an orderly way.
+    /// It counts as rejected if the instance resets it, sends a TLS alert, or closes a TLS
+    /// connection without sending `close_notify` first.
     fn note_acceptance(&self, _is_accepted: bool) {}
 
     /// Returns `Ready` to make the proxy abort this request while it is in progress, for example

@@ -60,8 +60,9 @@ pub trait TcpHandler {
 
     /// Returns a future that completes when the connection must be closed.
     ///
-    /// The proxy gives up its reference to the handler in this call. Otherwise, a long-lived
-    /// connection would keep the handler and its routing data in memory, even after a reload.
+    /// This method takes `self` by `Rc`, so that the proxy holds no reference to the handler
+    /// afterwards. Otherwise, a long-lived connection would keep the handler and its routing data
+    /// in memory, even after a reload.
     fn revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
         Box::pin(pending())
     }

@@ -45,10 +45,13 @@ pub(super) struct NextHop {
     is_http2: bool,
 }
 
-/// Updates the hop-by-hop and forwarding headers of a request, and asks the connection's handler
-/// whether to forward the request or respond to it. Then prepares the request for its destination.
-/// `listener` holds the listener's current settings and connection pools. The result has the
-/// settings and pools of the destination, which differ from those if the handler chooses a backend.
+/// Decides what to do with an HTTP request, and prepares the request for forwarding.
+///
+/// This first updates the hop-by-hop and forwarding headers. It then asks the routing code of the
+/// client's connection (its handler) whether to forward the request or to respond directly.
+///
+/// `listener` holds the listener's current settings and connection pools. If the handler chooses a
+/// backend, the result holds that backend's settings and pools instead.
 pub(in crate::proxy) async fn prepare(
     listener: Rc<RulesAndPools>,
     head: &mut Parts,
@@ -103,14 +106,15 @@ pub(in crate::proxy) async fn prepare(
     let uses_http2 = wants_http2 && !switches_protocols;
     let (pools, mut route) = next_hop.prepare(head, mode, uses_http2)?;
 
-    // An `Exchange` is the request's observer. `watch` keeps only the first one, and the handler
-    // may have registered one already. So read back which one is in effect.
+    // An `Exchange` is an observer that is told how a request progresses, and a request can have
+    // only one. If the routing code has already registered one, `watch` ignores the new one. So
+    // take `route.exchange` from `dispatch`, which holds the one that was registered first.
     if let Some(exchange) = forward.exchange {
         dispatch.watch(exchange);
     }
     route.exchange = dispatch.exchange.get().cloned();
-    // Add the handler's options. `key` selects the instance under the hash policy, and `pin` names
-    // a preferred instance.
+    // Copy the options that the routing code chose for this request. `key` is hashed to select an
+    // instance if the backend balances by hash, and `pin` names a preferred instance.
     route.key = forward.key;
     route.pin = forward.pin;
     route.retries = forward.retries;
@@ -181,7 +185,8 @@ impl NextHop {
         };
         let private_upstreams = &dispatch.client.private_upstreams;
         Ok(NextHop {
-            // `routed` holds the pools of all backends that this thread has sent requests to.
+            // Look up the pools of connections to this backend's instances. `dispatch.routed` holds
+            // such pools for all backends that this thread has sent requests to.
             pools: dispatch.routed.of_backend(backend, private_upstreams),
             service,
             host: InstanceHost::of(backend),
@@ -189,8 +194,9 @@ impl NextHop {
         })
     }
 
-    /// Converts the head of a request to the form that the instances get. The returned `Route` has
-    /// no options yet, such as retries or an observer. The caller adds those.
+    /// Rewrites the head of a request for the service instance that will receive it, for example by
+    /// setting the HTTP version. Returns the connection pools to use, and a `Route` that names the
+    /// service. The caller must fill in the other fields of the `Route`, such as the retry policy.
     pub(super) fn prepare(
         self,
         head: &mut Parts,

@@ -41,9 +41,9 @@ pub struct Interface {
     pub flags: InterfaceFlags,
     /// True if the default IPv4 route leads through this interface to a gateway.
     pub has_default_route: bool,
-    /// True if this interface has a default route that leads into a tunnel, or the default route
-    /// for IPv6. It counts as the machine's default interface if no interface has a route to an
-    /// IPv4 gateway.
+    /// True if a fallback default route leads through this interface. That is either a default
+    /// route into a tunnel, or the IPv6 default route. If no interface has a default route to an
+    /// IPv4 gateway, this interface counts as the machine's default interface.
     pub has_other_default_route: bool,
 }
 

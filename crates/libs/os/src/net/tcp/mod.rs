@@ -86,13 +86,15 @@ pub struct PeerState {
 }
 
 impl PeerState {
-    /// Returns how long the peer has not accepted any data. Returns `None` if no written data is
-    /// still waiting to reach the peer's system.
+    /// Returns how long our written data has been stuck because the peer is not taking it. Returns
+    /// `None` if no written data is waiting to reach the peer.
     ///
-    /// While data waits, the system sends more as soon as the peer accepts it. So the time since
-    /// the last send is the length of the pause.
+    /// The result is the time since the kernel last sent data on this connection. The kernel sends
+    /// waiting data as soon as the peer has room, so the peer has taken nothing since then.
     pub fn pause(&self) -> Option<Duration> {
-        // `has_unsent` needs no such test, because it is never set for a closed connection.
+        // Unacknowledged data only counts as waiting while the connection is open. `has_unsent`,
+        // which is used below, is always false for a closed connection, so it needs no `is_closed`
+        // test.
         let awaits_acknowledgement = self.has_unacknowledged && !self.is_closed;
         if self.has_unsent || awaits_acknowledgement {
             Some(self.since_sent)

@@ -24,8 +24,11 @@ impl Gauge {
         Gauge(Arc::new(Mutex::new(Progress::new(Instant::now()))))
     }
 
-    /// Records a write to the socket. Call this after every write. Any unexplained change in the
-    /// length of the send queue is taken to mean that the peer has received data.
+    /// Records that `bytes` were written to the socket. Call this after every write.
+    ///
+    /// The gauge predicts the length of the send queue from these calls. If the real length differs
+    /// from the prediction, it concludes that the peer has received data, so a missed call would
+    /// look like progress.
     pub fn count_written(&self, bytes: usize) {
         self.progress().count_written(bytes, Instant::now());
     }

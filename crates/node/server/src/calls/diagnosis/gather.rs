@@ -87,7 +87,8 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
             SignalOutcome::Members(members) => Ok(health_of(&members)),
             _ => Err(UncheckedReason::OldServers),
         }),
-        // The leader's failures are the reports of nodes that cannot apply their keys.
+        // Nodes can keep local files in sync with KV keys, and report the result to the leader.
+        // `failures` holds the reports of the nodes on which that sync is failing.
         refusals: failures.and_then(|outcome| match outcome {
             SignalOutcome::Reports(reports, _) => Ok(reports),
             _ => Err(UncheckedReason::OldServers),
@@ -99,11 +100,11 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
     }
 }
 
-/// Updates how far this server's clock is ahead of the leader's, which the server announces by
-/// gossip.
+/// Updates the estimate of how far this server's clock is ahead of the leader's clock. The server
+/// publishes this estimate by gossip.
 ///
-/// `leader_s` is the time in the leader's reply. `own_s` is the range from sending the request to
-/// receiving the reply, on this server's clock.
+/// `leader_s` is the time that the leader put into its reply to a request. `own_s` is the range
+/// from sending that request to receiving the reply, on this server's clock.
 fn update_clock_offset(server: &Server, own_s: &RangeInclusive<i64>, leader_s: i64) {
     let offset_s = &server.profile.calls.diagnosis.clock_offset_s;
     let announced_s = *offset_s.borrow();
@@ -248,8 +249,9 @@ fn consul(server: &Server) -> ConsulFacts {
     ConsulFacts {
         living_servers: census.living_servers().map(str::to_owned).collect_set(),
         could_elect: census.consul_quorum == ConsulQuorum::Electable,
-        // `were_met` says that one of our servers has seen another cluster's servers in the pool.
-        // They count even if this server does not see them.
+        // `others.were_met` is true if one of our servers has seen servers of another cluster in
+        // the gossip pool. Count those as failed Consul servers too, even if this server's own
+        // member list does not show them.
         has_failed_servers: others.were_met
             || census.consul_servers.iter().any(|server| !server.is_alive),
         preferred_servers: others.preferred,

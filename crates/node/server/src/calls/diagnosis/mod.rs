@@ -30,9 +30,12 @@ use crate::Server;
 
 /// The longest time for which the facts gathered for one diagnosis are reused for further requests.
 const ROUND_AGE_MAX: Duration = Duration::from_millis(500);
-/// Limits how often a busy cluster is diagnosed. If a diagnosis took 1 ms, it is reused for this
-/// many milliseconds, even if the cluster changes. So a small cluster shows a write at once, and a
-/// large one spends little of its time on diagnoses.
+/// Limits the CPU time spent on diagnosing the cluster's problems. A diagnosis is reused for this
+/// many times as long as it took to compute, even if the cluster changes in the meantime. For
+/// example, one that took 1 ms is reused for 20 ms.
+///
+/// So the diagnosis of a small cluster reflects a change almost at once, and a large cluster is not
+/// diagnosed constantly.
 const OUTDATED_ROUND_FACTOR: u32 = 20;
 /// How often the server diagnoses the cluster when nobody asks it to. These background runs track
 /// how long problems have lasted, and update the `problems` metric.
@@ -83,15 +86,16 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     let began = Instant::now();
     let basis = current_basis(server);
     let term_before = server.shared.role().term;
-    // If the last round found no leader either, this one does not wait for an election.
+    // Fetch the facts that only the leader has. If there is no leader, this waits briefly for an
+    // election, unless the previous diagnosis found no leader either.
     let mut leader_facts = gather::leader_facts(server, memory.was_leaderless).await;
     let terms = Terms {
         before: term_before,
         after: server.shared.role().term,
     };
     // Some problems, such as failing calls between services, are tracked only in the leader's
-    // memory. A new leader has not heard of them yet, so add those that the previous leader told
-    // this server about.
+    // memory, so a newly elected leader does not know them yet. `handover` remembers the previous
+    // leader's answers, and adds the missing problems to `leader_facts`.
     memory
         .handover
         .complete(&mut leader_facts, terms, wall_ms());
@@ -190,8 +194,10 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
 fn is_fresh(round: &Round, server: &Server) -> bool {
     let age = round.made_at.elapsed();
     let basis = current_basis(server);
-    // The mode says whether the cluster accepts writes. Only its change ends a round at once. Other
-    // changes can be frequent, so they end it only after the minimum age below.
+    // A cached diagnosis expires at `ROUND_AGE_MAX`. It also expires at once if the cluster's mode
+    // changes, that is, whether the cluster accepts writes. Changes to the catalog or the leader
+    // can be frequent, so those only expire a diagnosis that has reached a minimum age, as computed
+    // below.
     if age >= ROUND_AGE_MAX || round.basis.mode != basis.mode {
         return false;
     }

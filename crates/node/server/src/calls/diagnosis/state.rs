@@ -81,9 +81,10 @@ pub(super) struct Round {
     pub basis: Basis,
     pub facts: Facts,
     pub history: Arc<History>,
-    /// The cached JSON responses for this diagnosis. A response shows only what its caller may see.
-    /// That depends on the caller's ACL permissions, and on the agent that received the request
-    /// (`Audience`), which may block some endpoints.
+    /// The cached JSON responses for this diagnosis. Each response shows only what its caller may
+    /// see, so the key has two parts. One is the caller's ACL permissions. The other is an
+    /// `Audience`, which describes further limits set by the agent that received the request, such
+    /// as its `block_endpoints` setting.
     pub answers: Mutex<SortedMap<(PermissionsId, Audience), Bytes>>,
 }
 
