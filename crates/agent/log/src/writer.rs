@@ -123,7 +123,9 @@ impl Writer {
 
     /// Queues a line without blocking. With `json`, it is formatted as JSON instead of text.
     pub fn send(&self, line: &Line, json: bool) {
-        // If lines were dropped earlier, the closure first gets a notice about them.
+        // If the queue was full earlier, some log lines were dropped. In that case `dropped.send`
+        // calls the closure twice: first with a notice that tells the reader of the log about the
+        // loss, and then with `line`.
         self.dropped.send(line, |line| {
             let syslog = self.wants_syslog.then(|| line.syslog_text());
             let job = Job {

@@ -24,8 +24,9 @@ pub(crate) const NAMES_MAX: usize = 32;
 /// The maximum number of Consul agents that a server remembers as having a valid certificate. It
 /// equals the number of connections that a server accepts.
 ///
-/// When the limit is reached, the server may not notice that an agent has fixed its certificate. It
-/// then keeps reporting that agent until `AGENT_SHOWN_FOR` has passed.
+/// Once the limit is reached, the server cannot record that a further agent has fixed its
+/// certificate. That agent may then stay on the list of agents with invalid certificates until
+/// `AGENT_SHOWN_FOR` has passed.
 const PROOFS_MAX: usize = 8192;
 
 /// Evidence that a Consul agent has a valid certificate. It lets the servers stop reporting an
@@ -56,10 +57,15 @@ impl Proof {
 pub(crate) struct CertificateRefusals {
     /// The agents whose certificate or signing request this server has refused, by name.
     refused: SortedMap<String, LastRefusal>,
-    /// The latest evidence that each agent has a valid certificate. The key is the agent's address,
-    /// because looking up its name in the gossip pool for every connection would take too long. An
-    /// entry is removed when this server refuses the agent, after `AGENT_SHOWN_FOR`, or once the
-    /// other servers have stopped reporting the agent.
+    /// For each Consul agent, the latest evidence that its certificate is valid. The key is the
+    /// agent's address, because looking up its name in the gossip pool for every connection would
+    /// take too long.
+    ///
+    /// An entry is removed in three cases:
+    /// - This server refuses the agent's certificate or signing request.
+    /// - The entry is older than `AGENT_SHOWN_FOR`.
+    /// - Other servers had listed the agent's certificate as invalid, and none of them does any
+    ///   more.
     proofs: HashMap<IpAddr, StoredProof>,
     /// The agents that another server reports as lacking a valid certificate, but that have shown a
     /// valid one to this server. This server lists them in its gossip tag `CERTIFIED_AGENT`, so
@@ -70,8 +76,9 @@ pub(crate) struct CertificateRefusals {
 #[derive(Clone, Copy, Debug)]
 struct LastRefusal {
     at: Instant,
-    /// The evidence that this server needs before it stops reporting the agent as lacking a valid
-    /// certificate.
+    /// This server has refused a Consul agent, and so lists that agent as lacking a valid
+    /// certificate. This field says what the agent must do to get off the list: connect
+    /// successfully, or obtain a new certificate.
     needs: Proof,
 }
 
@@ -95,9 +102,12 @@ impl CertificateRefusals {
         self.refused.is_empty() && self.proofs.is_empty() && self.announced.is_empty()
     }
 
-    /// Records that this server has refused a Consul agent's certificate or signing request. The
-    /// server then reports the agent as lacking a valid certificate. `needs` is the evidence that
-    /// ends the report, such as a successful connection.
+    /// Records that this server has refused the certificate or the signing request of the Consul
+    /// agent `name`. The server then lists the agent in a gossip tag, so that an operator can learn
+    /// of the problem.
+    ///
+    /// `needs` says what the agent must do to get off that list: connect successfully, or obtain a
+    /// new certificate.
     pub fn refuse(&mut self, name: &str, address: IpAddr, needs: Proof, now: Instant) {
         self.proofs.remove(&address);
         if self.refused.len() < NAMES_MAX || self.refused.contains_key(name) {
@@ -106,8 +116,11 @@ impl CertificateRefusals {
         }
     }
 
-    /// Records evidence that an agent's certificate works, unless stronger evidence is stored.
-    /// Weaker evidence does not extend the life of stronger evidence.
+    /// Records that the Consul agent at `address` has just connected with a valid certificate
+    /// (`Proof::Connected`), or has just received a new certificate (`Proof::Signed`).
+    ///
+    /// `Signed` proves more than `Connected`. So if `Signed` is already stored for the agent, a
+    /// later `Connected` is ignored, and the stored entry still expires at its original time.
     pub fn prove(&mut self, address: IpAddr, proof: Proof, now: Instant) {
         let should_store = match self.proofs.get(&address) {
             Some(stored) => proof >= stored.proof,
@@ -118,10 +131,12 @@ impl CertificateRefusals {
         }
     }
 
-    /// Returns the gossip tags in which this server lists the Consul agents with certificate
-    /// problems, and those whose problem is solved. An agent stops counting as a problem once its
-    /// certificate works, or if this server has not refused it recently. `own_name` is this
-    /// server's name.
+    /// Computes two lists of Consul agents, which this server publishes as gossip tags. `own_name`
+    /// is this server's name.
+    ///
+    /// The first list has the agents whose certificate or signing request this server has recently
+    /// refused, and that have not shown a working certificate since. The second has the agents that
+    /// other servers still list as refused, although this server has seen their certificates work.
     pub fn update(&mut self, members: &Members, own_name: &str, now: Instant) -> CertificateTags {
         self.proofs.retain(|_, stored| is_recent(stored.at, now));
         self.drop_settled_refusals(members, own_name, now);
@@ -145,8 +160,10 @@ impl CertificateRefusals {
                 .proofs
                 .get(&address)
                 .is_some_and(|stored| stored.proof >= refusal.needs);
-            // Another server's announcement of `Signed` meets every need. Announcements carry no
-            // time, so even one from before the refusal counts.
+            // Another server may announce by gossip that the agent's certificate works again. If
+            // that server says that the agent has received a new certificate (`Signed`), the
+            // problem is solved, whatever this server had refused. An announcement has no
+            // timestamp, so we accept it even though it may be older than our refusal.
             let is_announced =
                 |proof: Proof| announced_by_others.contains(proof.line(name).as_str());
             let is_repaired =
@@ -155,10 +172,13 @@ impl CertificateRefusals {
         });
     }
 
-    /// Finds the agents that another server reports as lacking a valid certificate, but whose
-    /// certificate has worked at this server. Returns one line per agent for the gossip tag
-    /// `CERTIFIED_AGENT`, which tells the other server to stop reporting them. Also drops the
-    /// proofs of agents that no other server reports any longer.
+    /// Another server may list a Consul agent as lacking a valid certificate, although the agent
+    /// has since presented a valid one to this server, or received one from it. This function finds
+    /// those agents, and returns one line for each. The lines go into the gossip tag
+    /// `CERTIFIED_AGENT`, which tells the other server to take the agents off its list.
+    ///
+    /// Once an agent is off the lists of all other servers, this function also removes its entry
+    /// from `self.proofs`.
     fn announce_repairs(&mut self, members: &Members, own_name: &str) -> Vec<String> {
         let mut certified = Vec::new();
         let mut announced = HashSet::new();
@@ -170,9 +190,10 @@ impl CertificateRefusals {
                 announced.insert(address);
             }
         }
-        // Once the other servers have stopped reporting an agent's certificate as invalid, forget
-        // that the certificate worked here. Otherwise, if it became invalid again, this server
-        // would wrongly tell them that it works.
+        // This server has been announcing that certain agents have valid certificates again. When
+        // no other server lists one of those agents as broken any more, delete our evidence for
+        // that agent. If we kept the evidence and the agent's certificate broke again, we would
+        // wrongly announce that it still works.
         for address in self.announced.difference(&announced) {
             self.proofs.remove(address);
         }

@@ -53,9 +53,11 @@ const MODE_WAIT_MAX: Duration = Duration::from_secs(600);
 const WARNING_DELAY: Duration = Duration::from_secs(5);
 /// The time that gossip needs to tell the whole pool that a server has returned.
 const SPREAD_TIME: Duration = Duration::from_secs(1);
-/// How many times this server announces to the gossip pool that a Consul server has rejoined after
-/// leaving. Some agents hear of the rejoin late, so a single announcement could reach them too
-/// early.
+/// When a Consul server rejoins the gossip pool after having left, this server tells all members
+/// that the Consul server is back. This constant says how many times the message is sent.
+///
+/// The message only helps a member that already sees the Consul server as alive. That takes longer
+/// for some members, so sending it once would not be enough.
 const CONFIRMATIONS: usize = 3;
 /// How long after startup this server waits before it looks for Consul servers in its gossip pool.
 /// The agents in `retry_join` are assumed to answer within this time, if they are running.
@@ -215,14 +217,18 @@ async fn follow_pool(
         let may_offer = !yields_to_other_cluster && !is_undecided && !awaits_cluster_id;
         let should_offer = may_offer && candidate.offers_itself(&census);
         // Before this server advertises itself to Consul's agents, it must be sure that it has not
-        // overlooked a Consul server in the gossip pool. A cluster that has a `mode` has already
-        // met Consul's servers, so any complete member list is enough. A cluster without one may be
-        // joining Consul's pool right now, so the server must first fetch a fresh list from another
-        // member.
+        // overlooked a Consul server in the gossip pool.
+        //
+        // `mode` says whether this cluster accepts writes, and is only set once the cluster has met
+        // Consul's servers. If it is set, the member list that we already have is good enough,
+        // provided that it is complete. If it is not set, this server may be joining Consul's pool
+        // at this very moment. It must then fetch an up-to-date list from another member first.
         let trusts_member_list = candidate.mode.is_some() && is_list_complete;
         let knows_all_consul_servers = has_fresh_list || trusts_member_list;
-        // Withdrawing is always safe. An offer may first need a fresh member list. If there is no
-        // member to ask for one, the offer waits for the next change.
+        // Start or stop advertising this server to Consul's agents. Stopping is always safe.
+        // Starting requires that we know all Consul servers in the gossip pool, so we may first
+        // have to fetch the member list from another member. If there is no member to ask, do
+        // nothing until the next iteration of the loop.
         if should_offer != is_offered {
             if knows_all_consul_servers || !should_offer {
                 change_role(pool, gossip, should_offer).await?;
@@ -274,9 +280,12 @@ fn publish(sender: &watch::Sender<bool>, value: bool) {
     });
 }
 
-/// Records, in a gossip tag and on disk, that this server has seen another cluster's servers in the
-/// pool. Data may have to be migrated from those servers. So the first leader of a new cluster
-/// reads the tag, and puts its own cluster in standby, where writes are rejected.
+/// Records, in a gossip tag and on disk, that this server has seen servers of a different cluster
+/// in its gossip pool.
+///
+/// This matters while this server's own cluster is new, because the operator may be about to
+/// migrate the other cluster's data into it. The new cluster must not accept writes before that
+/// migration. So when its first leader sees the tag, that leader makes the cluster reject writes.
 ///
 /// The leader cannot simply look for the other cluster's servers itself. By the time it is elected,
 /// they may have stopped, and this server may have restarted.
@@ -299,20 +308,24 @@ async fn note_other_servers(
     if has_own_tag(pool, MET_SERVERS) == has_met {
         return Ok(());
     }
-    // The marker file `MET_CONSUL` makes this server ask its cluster to reject writes, even after a
-    // restart. Create it only if the other servers run Consul. If they run Tribune, this server may
-    // restart and join their cluster, which must keep accepting writes.
+    // While the marker file `MET_CONSUL` exists, this server asks its own cluster to reject writes,
+    // even after a restart. Create the file only if this server has seen Consul servers in the
+    // gossip pool. If it has only seen another Tribune cluster, it may later restart and join that
+    // cluster. The file would then wrongly make that cluster reject writes.
     let has_met_consul = has_met && others.lists_consul_server;
     pool_marks::note(pool.data_dir.as_deref(), MET_CONSUL, has_met_consul).await;
     pool.set_tags([(MET_SERVERS, has_met.then_some("1"))]).await
 }
 
-/// Once this server's cluster is established, removes the gossip tags in which the server asks the
-/// leader to start the cluster in standby (rejecting writes).
+/// A new server may set gossip tags that ask the leader to start the cluster in standby, where
+/// writes are rejected. This function waits until the cluster has an id and the leader has had time
+/// to react, and then removes those tags.
 ///
-/// Servers do not advertise themselves to Consul's agents while this request is open. The leader
-/// never answers it if the cluster is already in use, so they would wait forever if the tags
-/// stayed. Call this only after the server has caught up with the leader.
+/// While the tags are set, the servers wait for the leader's decision, and do not advertise
+/// themselves to Consul's agents. But if the cluster is already in use, the leader ignores the
+/// tags. Without this function, the servers would then wait forever.
+///
+/// Call this only after the server has caught up with the leader.
 async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), Stopped> {
     let mut cluster = server.watch_cluster();
     cluster
@@ -371,8 +384,10 @@ pub(crate) async fn join_until_settled<F: Future>(pool: &LanPool, joins: impl Fn
             _ = joins() => return,
             _ = settled.wait_for(|is_settled| *is_settled) => {}
         }
-        // The other servers are alive, so the interrupted joins count as answered. Otherwise the
-        // agent could give up after `retry_max` intervals.
+        // We have just cancelled the `retry_join` attempts, because all other servers of the
+        // cluster are alive in the gossip pool. Set `has_answer` as if an attempt had succeeded.
+        // Otherwise the agent could exit with an error after `retry_max` intervals, thinking that
+        // it had never reached anyone.
         pool.has_answer.send_replace(true);
     }
 }
@@ -403,9 +418,12 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
         return Ok(());
     };
     let has_consul_agents = gossip.watch().borrow().values().any(is_consul);
-    // `set_tags` spreads the tags by gossip, and `announce_tags` also sends them directly to every
-    // member. `reappear` feigns a failure first, because Consul's agents drop a server only when it
-    // fails.
+    // There are three ways to publish the gossip tags with the new role:
+    // - `set_tags` lets them spread by gossip.
+    // - `announce_tags` also sends them directly to every member.
+    // - `reappear` makes this server pretend to fail, and then rejoin with the new tags. We need
+    //   that when Consul's agents must stop using this server, because they keep using a server
+    //   until it fails.
     match (offers, has_consul_agents) {
         (false, false) => gossip.set_tags(tags).await,
         (true, false) => gossip.announce_tags(tags).await,
@@ -511,8 +529,9 @@ pub(crate) async fn await_no_consul_server(pool: &LanPool, datacenter: &str) {
 /// Explains why this agent finds no server, if the only other servers in its pool are Consul's.
 pub(crate) fn why_only_consul(members: &Members, own_name: &str) -> Option<String> {
     let own_tags = &members.get(own_name)?.tags;
-    // Agents set the tag `TRIBUNE_ROLE` only if their pool has no gossip label. Consul's servers
-    // cannot join a pool with a label, so there is nothing to explain if the tag is missing.
+    // An agent sets the tag `TRIBUNE_ROLE` only if its gossip pool has no label. So if our own tag
+    // is missing, the pool has a label, and Consul's servers cannot be in it. Return `None` in that
+    // case.
     own_tags.get(TRIBUNE_ROLE)?;
     let datacenter = own_tags.get("dc")?;
     if agents::has_server(members, datacenter, own_name) {

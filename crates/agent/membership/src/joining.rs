@@ -95,10 +95,13 @@ pub async fn keep_joining_agent(
             Some((log, cloud)) => join_through_cloud(gossip, cloud, log, retry_interval).await,
             None => join_until_answered(gossip, agent, retry_interval).await,
         };
-        // A join fails only once this agent has left the pool. This is the loop's only exit.
+        // Failed attempts to join were retried above. `joined` is an error only if this agent has
+        // left the gossip pool, and that is the only way out of this loop.
         let Ok(names) = joined else { return };
-        // A name that resolves only to this agent may gain more addresses soon. So the wait starts
-        // short, and doubles up to `retry_interval`.
+        // `members_timeout` is how long we wait for the needed members to appear before we join
+        // again. If the host name resolved only to this agent's own address, DNS may list other
+        // agents soon. In that case, begin with a short timeout, and double it each time, up to
+        // `retry_interval`.
         let reached_only_itself = names.is_empty();
         members_timeout = if reached_only_itself {
             (members_timeout * 2).min(retry_interval)
@@ -143,8 +146,8 @@ async fn join_until_answered(
             return Ok(joined.reached);
         }
         let Some((_, error)) = joined.failures.first() else {
-            // A join of this agent's own address counts as neither a success nor a failure. Both
-            // lists are empty, so the address is its own, and there is nobody to join.
+            // `joined` lists no reached agent and no failure. That happens only if `agent` is this
+            // agent's own address, which `join` skips. There is nobody to join, so do not retry.
             return Ok(joined.reached);
         };
         if !has_warned && Instant::now() >= warn_at {
@@ -184,9 +187,9 @@ async fn join_through_cloud(
                     return Ok(joined.reached);
                 }
                 let Some((agent, reason)) = joined.failures.iter().min() else {
-                    // A join of this agent's own address counts as neither a success nor a failure.
-                    // Both lists are empty, so the cloud provider returned no address but this
-                    // agent's own.
+                    // `joined` lists no reached agent and no failure. That happens only if the
+                    // cloud provider has returned no address but this agent's own, which `join`
+                    // skips. There is nobody to join, so do not retry.
                     return Ok(joined.reached);
                 };
                 let error = format!("none of the addresses answers, such as {agent}: {reason}");

@@ -45,9 +45,12 @@ impl OwnTags {
         }
     }
 
-    /// Applies changes to the tags, where a value of `None` removes a tag. Returns what to publish.
-    /// A shortage of space is returned only when it differs from the previous one, so that it is
-    /// logged once.
+    /// Applies `changes` to this agent's gossip tags, and returns the tags to publish. A value of
+    /// `None` removes a tag.
+    ///
+    /// If the tags exceed gossip's size limit, the `shortage` field of the result describes the
+    /// problem, for the caller to log. The field stays empty if the problem is the same as last
+    /// time, so that the warning is not repeated.
     pub fn change(&mut self, changes: &[(&str, Option<&str>)]) -> TagUpdate {
         let is_unchanged = changes
             .iter()

@@ -48,11 +48,12 @@ fn set_marker(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
     result.map_err(|error| format!("cannot change {file:?}: {error}").into())
 }
 
-/// Runs [`check_label`] at startup, and then records on disk whether `serve_consul_agents` is set,
-/// for the same check at the next start.
+/// Called at startup, to keep the agent from losing contact with its gossip pool by accident.
 ///
-/// Changing `serve_consul_agents` also changes the default of `gossip_label`. With a different
-/// label, this agent would be cut off from its gossip pool.
+/// Agents can gossip only if they have the same `gossip_label`, and the default label depends on
+/// the setting `serve_consul_agents`. So this function first calls [`check_label`], which compares
+/// that setting with its value at the previous start. It then saves the current value on disk for
+/// the next start.
 ///
 /// # Errors
 /// If [`check_label`] fails, or the marker file cannot be changed.

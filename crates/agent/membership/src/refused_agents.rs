@@ -80,9 +80,11 @@ impl RefusedAgents {
             .send_modify(|agents| agents.prove(address, Proof::Signed, Instant::now()));
     }
 
-    /// Adds the Consul agent at `address` to the agents that this server reports, in a gossip tag,
-    /// as lacking a valid certificate. `needed_proof` is the event that ends the report: a
-    /// successful connection, or a newly signed certificate.
+    /// Adds the Consul agent at `address` to this server's list of agents that lack a valid
+    /// certificate. The list is published in a gossip tag.
+    ///
+    /// `needed_proof` says what the agent must do to get off the list: connect successfully, or
+    /// obtain a newly signed certificate.
     fn refuse(&self, address: IpAddr, needed_proof: Proof) {
         if let Some(name) = self.agent_at(address) {
             self.uncertified

@@ -42,9 +42,10 @@ pub(crate) async fn record(
     let on_disk = use_disk(data_dir.clone(), |dir| known_agents::read(dir, LAN)).await;
     let mut on_disk = on_disk.unwrap_or_default();
     while members.changed().await.is_ok() {
-        // Save the first list of agents without delay, in case this agent restarts soon. Without a
-        // saved list, the next start would assume that the agent has no pool, and would not refuse
-        // an accidental change of the gossip label (see `check_label`).
+        // If no list of other agents is on disk yet, save one without delay, because this agent
+        // might restart soon. At startup, `check_label` refuses an accidental change of the gossip
+        // label, which would cut this agent off from the others. But it does so only if the saved
+        // list shows that there are other agents.
         if !on_disk.is_empty() {
             sleep(RECORD_DELAY).await;
         }

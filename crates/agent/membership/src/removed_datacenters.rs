@@ -63,7 +63,8 @@ fn still_removed(
         }
         let bytes_with_comma = name.len() + 1;
         free_bytes = free_bytes.saturating_sub(bytes_with_comma);
-        // The subtraction stops at zero, so zero means that this name and its comma leave no room.
+        // Stop when the gossip tag is full. `free_bytes` cannot go below zero, so it is also zero
+        // if `name` is too long for the remaining space.
         if free_bytes == 0 {
             break;
         }

@@ -30,18 +30,22 @@ pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
 /// whether another cluster has precedence.
 pub(crate) struct ClaimTracker<'a> {
     pool: &'a LanPool,
-    /// The values that were last saved on disk: this cluster's priority for serving Consul's
-    /// agents, and the id of the cluster that serves them instead, if any.
+    /// A copy of what this server last saved on disk. When several Tribune clusters share a gossip
+    /// pool, only the one with the highest priority serves Consul's agents. The saved data is the
+    /// priority of this server's own cluster and, if a different cluster has won, the id of that
+    /// cluster.
     stored: ClaimTag,
-    /// Whether and how this server was serving Consul's agents at the previous call to `update`. It
-    /// is `None` if the server had not yet caught up with the Raft log.
+    /// The `serving` argument of the previous call to `update`. Among other things, it says whether
+    /// this cluster accepted writes, and whether this server advertised itself to Consul's agents.
+    /// It is `None` if the server had not yet caught up with the Raft log.
     last_serving: Option<ServingState>,
 }
 
 impl<'a> ClaimTracker<'a> {
     pub fn new(pool: &'a LanPool) -> Self {
-        // The server's initial gossip tag was filled from the disk by `recall`, so it equals the
-        // saved value.
+        // We need the value that this server saved on disk before it restarted. At startup,
+        // `recall` has already copied that value into the server's gossip tag `SERVES_CONSUL`. So
+        // read the tag instead of reading the file again.
         let stored = pool
             .members
             .borrow()
@@ -73,15 +77,20 @@ impl<'a> ClaimTracker<'a> {
         others: &OtherServers,
         serving: Option<ServingState>,
     ) -> Result<(), Stopped> {
-        // `own_claim` is the highest priority that any server of this cluster announces, so it can
-        // differ from the one that this server has saved.
+        // When several Tribune clusters share a gossip pool, the one with the highest priority (its
+        // "claim") serves Consul's agents. Compute our cluster's new priority from `own_claim`, the
+        // highest value that any of our cluster's servers has published by gossip. That value may
+        // differ from the one that this server has saved on disk.
         let claim = match serving {
             Some(serving) => others.own_claim.next(serving, wall_ms()),
             None => self.stored.claim,
         };
-        // If another Tribune cluster served Consul's agents before this server restarted, this
-        // server does not take over from it, even while that cluster is missing from the gossip
-        // pool. An operator can override this with `tribune operator mode -set=serving`.
+        // Before this server restarted, Consul's agents may have been using a different Tribune
+        // cluster. If that cluster is missing from the gossip pool, it may only be down for a
+        // moment. So this server waits for it, instead of serving the agents itself.
+        //
+        // An operator can end the wait with `tribune operator mode -set=serving`. Detect that
+        // command here, by checking whether the mode has just changed to `Serving`.
         let is_ordered_to_serve = match (self.last_serving, serving) {
             (Some(before), Some(now)) => {
                 before.policy.mode != Some(Mode::Serving) && now.policy.mode == Some(Mode::Serving)
@@ -89,8 +98,10 @@ impl<'a> ClaimTracker<'a> {
             _ => false,
         };
         self.last_serving = serving;
-        // The tag names another cluster only while that cluster is missing from the pool after this
-        // server's restart.
+        // Build the value of this server's gossip tag `SERVES_CONSUL`. Its `awaited` field is
+        // normally `None`. It is set only after a restart, if Consul's agents were using a
+        // different Tribune cluster, and that cluster has not reappeared in the gossip pool yet.
+        // The field then holds the id of that cluster.
         let announced = ClaimTag {
             claim,
             awaited: if is_ordered_to_serve {
@@ -103,10 +114,13 @@ impl<'a> ClaimTracker<'a> {
             .set_tags([(SERVES_CONSUL, Some(&announced.to_string()))])
             .await?;
 
-        // Save the id of the cluster that this server yields to, whether it is in the pool or still
-        // missing. After a restart, this server then knows that it must not take over Consul's
-        // agents. An order to serve ends the wait for a missing cluster in the tag first, and on
-        // disk at the next call.
+        // If a different Tribune cluster has won the right to serve Consul's agents, save its id on
+        // disk. Do so whether or not that cluster is in the gossip pool right now. After a restart,
+        // the saved id keeps this server from serving those agents in that cluster's place.
+        //
+        // If the operator has just told this server to stop waiting for a missing cluster,
+        // `others.winner` still names that cluster. Its id is then removed from the disk by the
+        // next call.
         let to_store = ClaimTag {
             claim,
             awaited: others.winner,

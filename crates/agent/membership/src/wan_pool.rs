@@ -182,8 +182,11 @@ impl WanPool {
         }
     }
 
-    /// Joins the servers of other datacenters that were saved on disk, until one of them is alive.
-    /// `open` has already put them into the member list.
+    /// After a restart, reconnects this server to the other datacenters. It keeps trying to join
+    /// the remote servers that it knew before the restart, until the WAN pool lists a live server
+    /// of another datacenter.
+    ///
+    /// `open` has already loaded those servers from disk into the member list.
     async fn rejoin_after_restart(&self, gossip: &Gossip, datacenter: &str, pause_max: Duration) {
         // Older versions of Tribune saved the WAN servers as a list of addresses, without names and
         // tags. Read that format too.
@@ -288,7 +291,9 @@ async fn join_configured_servers(
     datacenter: &str,
     lan: &LanPool,
 ) {
-    // Consul's servers can be in the LAN pool only if it has no gossip label.
+    // Do not join the WAN pool while Consul's servers still run in this datacenter, because other
+    // Consul datacenters would mistake this server for one of them. If the LAN pool has a gossip
+    // label, Consul's servers cannot be in that pool, so we need not wait.
     if config.label.is_empty() && !config.wan_agents.is_empty() {
         crate::consul_agents::await_no_consul_server(lan, datacenter).await;
     }

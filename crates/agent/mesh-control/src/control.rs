@@ -267,7 +267,8 @@ impl MeshControl {
     pub(crate) fn permissions_change(&self, caller: Caller, before: Permissions) -> Task {
         let control = self.clone();
         boxed(async move {
-            // `All` does not come from a token, so no change of a token can restrict the caller.
+            // The caller has `Permissions::All` when ACLs are disabled. These permissions do not
+            // depend on any token and so cannot change, which means that this task never completes.
             if before == Permissions::All {
                 return std::future::pending().await;
             }

@@ -19,8 +19,9 @@ pub struct Readable {
     permissions: Permissions,
     /// The service names in the catalog, or `None` if the client has not asked for the list.
     pub services: Option<Vec<String>>,
-    /// A future that yields the next `Readable`, once the client's ACL permissions or the list of
-    /// services in the catalog may have changed.
+    /// A future that waits until the client's ACL permissions or the list of services in the
+    /// catalog may have changed. It then reads both again, and returns them as a new instance of
+    /// this struct.
     next: Task<Result<Readable, ControlError>>,
 }
 
@@ -34,9 +35,12 @@ impl Readable {
         Ok(self.permissions.require(Resource::Service.read(service))?)
     }
 
-    /// Returns a future that yields an updated `Readable`, once the xDS client's ACL permissions or
-    /// the list of services may have changed. Call this only once: a second call returns a future
-    /// that never completes.
+    /// Returns a future that waits until the xDS client's ACL permissions or the list of services
+    /// may have changed. The future then reads both again, and returns an up-to-date replacement
+    /// for `self`.
+    ///
+    /// The future is moved out of `self`. A second call therefore returns a future that never
+    /// completes.
     pub fn take_next(&mut self) -> Task<Result<Readable, ControlError>> {
         std::mem::replace(&mut self.next, boxed(pending()))
     }

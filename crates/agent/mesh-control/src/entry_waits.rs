@@ -78,12 +78,14 @@ impl EntryWaits {
             .find(&key, |wait| wait.upgrade())
             .filter(|wait| !wait.answer.initialized());
         match running {
-            // The caller's index is older than that of the running blocking query, so a query with
-            // the caller's index will return at once. Give the caller a query of its own. The
-            // running one stays in `waits` for other proxies to share.
+            // Another proxy has already started the same blocking query, but from a newer index
+            // than the one that this proxy has seen. This proxy is behind, so it needs a separate
+            // query, which will return at once. Leave the existing query in `waits`, where proxies
+            // that are up to date can still share it.
             Some(wait) if index(&wait.initial_rows) > index(known) => new_wait(),
-            // The running query waits for a change of the same entries that the caller has. The
-            // caller can share it, even if the query started at an older index.
+            // Another proxy has already started the same blocking query, and at that time it had
+            // the same configuration entries as this proxy has. Both proxies are waiting for those
+            // entries to change, so they can share one query, even if their indexes differ.
             Some(wait) if *wait.initial_rows == **known => wait,
             _ => {
                 let wait = new_wait();

@@ -30,12 +30,14 @@ const QUERY_INTERVAL: Duration = Duration::from_secs(5);
 /// After an update, the next read waits this many times as long as the update took to compute, but
 /// at most for a second. This limits the CPU time that a large, busy service costs.
 const PAUSE_FACTOR: u32 = 20;
-/// The maximum number of nodes that the agent looks up when a service has lost its last healthy
-/// instance.
+/// The maximum number of nodes that the agent looks up in the catalog when a service loses its last
+/// healthy instance.
 ///
-/// The lookups show which of the service's nodes have left the cluster. Their agents may only be
-/// restarting, so a proxy keeps using their instances for a while. A few nodes are enough, because
-/// one usable instance keeps the service reachable.
+/// An instance can vanish merely because the agent on its node is restarting, while the instance
+/// itself keeps running. In that case the whole node is missing from the catalog. So the agent
+/// looks up the nodes of the vanished instances, and lets proxies keep using the instances on
+/// missing nodes for a while. Checking a few nodes is enough, because one usable instance keeps the
+/// service reachable.
 const LOOKUPS_MAX: usize = 16;
 
 /// The result of looking up a service or running a prepared query.
@@ -288,9 +290,12 @@ impl Origin {
         missing
     }
 
-    /// Runs the prepared query that `source` names. The query may fail over to any datacenter, from
-    /// which more data about the instances may then have to be read. That read starts from `home`
-    /// and `caller`, which are the connection and the ACL token for the agent's own datacenter.
+    /// Runs the prepared query that `source` names, and returns the instances that it finds.
+    ///
+    /// If those instances are sidecars or gateways, a second read fetches the service behind them.
+    /// That read must go to the datacenter that answered the prepared query, which may be any
+    /// datacenter after a failover. It is made through `home` and `caller`, the handle and the ACL
+    /// token for the agent's own datacenter.
     async fn execute(
         &self,
         source: &Source,

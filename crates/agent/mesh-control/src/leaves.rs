@@ -37,8 +37,9 @@ const LEAVES_MAX: usize = 8192;
 /// The certificate that a service should use now, and the CA roots that it should trust.
 pub struct CurrentLeaf {
     pub leaf: Arc<Leaf>,
-    /// True if this request has just replaced the certificate, with a new one or with one that was
-    /// set aside until it became valid.
+    /// True if the call that returned this struct has replaced the service's certificate. The
+    /// replacement is normally freshly signed. It may also be a certificate that was signed
+    /// earlier, but had not become valid until now.
     pub is_new: bool,
     pub trust: Trust,
     /// Completes when the leaf certificate or the CA roots may have changed.
@@ -153,9 +154,11 @@ async fn follow_root(renewal: &mut Renewal, control: &MeshControl, leaf: &Leaf, 
             .roots
             .iter()
             .any(|root| root.id == active_root_id(&leaf.signed_under));
-        // After a root rotation, each agent renews its certificates at a random time within
-        // `spread_ms`, so that the servers do not get all signing requests at once. Without a
-        // trusted root, or if the servers' setting cannot be read, the agent renews at once.
+        // After a rotation of the CA root, each agent renews its certificates at a random time
+        // within `spread_ms`, so that the servers do not get all signing requests at once.
+        //
+        // Use no delay if the root that signed `leaf` is not trusted any more. Also use none if the
+        // length of the delay cannot be read from the servers.
         let spread_ms = match control.server_status().await {
             Ok(status) if is_trusted => whole_ms(status.rotation_spread),
             _ => 0,
@@ -330,8 +333,13 @@ impl Leaf {
 }
 
 impl Slot {
-    /// Stores a certificate as the current one, and returns it. This is normally `new`. If `new` is
-    /// not valid yet, [`EarlyCertificate::choose`] may pick a certificate that was signed earlier.
+    /// Makes a certificate the service's current one, and returns it. Normally this is `new`, which
+    /// a server has just signed.
+    ///
+    /// If this machine's clock is behind, `new` may seem not to be valid yet.
+    /// [`EarlyCertificate::choose`] then keeps it for later. In its place, it may pick a
+    /// certificate that it kept in an earlier call, and that has become valid since.
+    ///
     /// Fails instead of storing an expired certificate, because the agent must never hand one out.
     fn adopt(&self, new: Arc<Leaf>) -> Result<Arc<Leaf>, WrongDate> {
         let has_certificate = self

@@ -52,9 +52,11 @@ pub struct SharedRoster {
     /// Wakes the background task that saves the list of proxies to disk and reports their ports and
     /// configuration errors. It is notified whenever any of this data may have changed.
     changed: Notify,
-    /// Signals that a configuration was sent to a proxy, or that a proxy acknowledged one. This
-    /// makes `await_next_round` recompute the next deadline for an acknowledgment, which is cheaper
-    /// than going through all proxies.
+    /// Notified when a configuration is sent to a proxy, or a proxy acknowledges one. Either event
+    /// can change the next time at which an acknowledgment is overdue.
+    ///
+    /// The background task then only recomputes how long to sleep (see `await_next_round`).
+    /// Notifying `changed` instead would make it examine every proxy, which costs more.
     plans_changed: Notify,
     /// The proxies' ports and configuration errors, as last sent to the task that manages this
     /// agent's services and checks. The lock is held while sending, which keeps the updates in
@@ -91,8 +93,10 @@ impl SharedRoster {
     }
 
     /// Records a heartbeat from a proxy. `version` is the version number of the configuration that
-    /// the proxy runs. Each proxy's numbers start at a random value, so `version` also tells which
-    /// proxy sent the heartbeat.
+    /// the proxy runs.
+    ///
+    /// No proxy id is needed. The agent numbers each proxy's configurations from a different random
+    /// starting point, so a version number belongs to only one proxy.
     pub fn note_alive(&self, version: u64) {
         let has_changed = self.lock().note_alive(version, now_s());
         if has_changed {
@@ -121,7 +125,8 @@ impl SharedRoster {
             let ports = roster.held_ports(now_s()).into_iter();
             ProxyFacts {
                 ports: ports.map(|(port, id)| (id.into(), port)).collect_map(),
-                // A note is the text of a configuration error, as the operator sees it.
+                // For each proxy with a configuration error, build a sentence that describes the
+                // error. It is appended to the output of the proxy's health checks.
                 notes: faults
                     .map(|(id, state)| (id.into(), format!("{NOTE_START}{state}.")))
                     .collect_map(),
@@ -157,7 +162,9 @@ impl SharedRoster {
     /// Returns how long to wait before checking all proxies again, if none of them changes in the
     /// meantime. `round_at_s` is the time of the last check.
     fn pause_after_round(&self, round_at_s: u64) -> Duration {
-        // A timeout runs for a while after a proxy has disconnected, or its token was refused.
+        // After a proxy disconnects, its port stays reserved for a short time. After its token is
+        // refused, that error is remembered for a short time. Check more often while either is the
+        // case, so that we notice soon when the time is up.
         let is_timeout_pending = !self.lock().is_settled(round_at_s);
         let pause = if is_timeout_pending {
             SHORT_PAUSE

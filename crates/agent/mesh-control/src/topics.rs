@@ -28,14 +28,18 @@ use crate::{ControlError, MeshControl, instances, leaves};
 /// that completes when the data may have changed.
 pub(crate) struct Watched {
     reading: Reading,
-    /// Completes when the data in `reading` may have changed. It yields the new query result, or
-    /// `None` if the caller must read the data again to get it.
+    /// Completes when the data that was read may have changed. If a blocking query has delivered
+    /// the new data, this task returns it. If the task returns `None`, the new data has to be
+    /// fetched with a separate read.
     change: Task<NextAnswer>,
 }
 
 impl Watched {
-    /// Creates a `Watched` whose `change` task completes when `reading` may be outdated, but does
-    /// not deliver the new data. The caller must then read the data again.
+    /// Pairs `reading`, the data that was just read, with `change`, a task that completes when that
+    /// data may be out of date.
+    ///
+    /// Use this constructor if `change` only signals the change and does not return the new data.
+    /// After the signal, the new data has to be fetched with a separate read.
     pub fn new(reading: Reading, change: Task) -> Watched {
         Watched {
             reading,
@@ -167,9 +171,13 @@ async fn entries(
     let control = control.clone();
     let caller = caller.clone();
     let which = which.clone();
-    // Proxies that watch the same configuration entries share one blocking query, which the task of
-    // one of them polls. Start or join that query lazily, after this proxy has accepted `reading`.
-    // Otherwise a slow proxy could own the query without polling it, and so delay the others.
+    // Proxies that watch the same configuration entries share one blocking query. The task of one
+    // of those proxies polls the query for all of them.
+    //
+    // So start or join the shared query only inside this `async` block, which runs after our proxy
+    // has received `reading`. If we started the query earlier, our task could be stuck sending
+    // `reading` to a slow proxy. Nobody would poll the query in the meantime, and the other proxies
+    // would get their updates late.
     let change = boxed(async move {
         let waits = &control.memory.entry_waits;
         let key = (caller.clone(), which);

@@ -89,9 +89,12 @@ pub struct ProxyRequest {
     /// A function that reads the agent's current default ACL token. It is `None` unless the proxy
     /// connected with the default token.
     ///
-    /// When the default token is replaced, the stream of updates ends, so that the proxy reconnects
-    /// with the new token. But if the new token lacks `service:write` for the proxy's service, the
-    /// stream stays open and carries only intentions.
+    /// If the default token is replaced, the agent stops sending configuration updates and closes
+    /// the stream, so that the proxy reconnects and uses the new token.
+    ///
+    /// Reconnecting would not help if the new token lacks `service:write` for the proxy's service.
+    /// In that case the agent keeps the stream open. It treats the proxy like one whose token was
+    /// revoked, and sends it only changes of intentions.
     pub next_caller: Option<CurrentToken>,
     /// True if the proxy is reconnecting after an earlier stream.
     pub is_running: bool,
@@ -154,9 +157,10 @@ pub async fn of_described(
     request: ProxyRequest,
 ) -> Result<Updates, ControlError> {
     control.require_enabled()?;
-    // The caller can put anything into `proxy`, because it is not a real registration. To limit
-    // what a caller can tie up, the agent's list of proxies stores only a short summary, and
-    // reserves no port for it.
+    // `proxy` comes straight from the proxy's command line and not from a registered service, so it
+    // can contain anything. A client must not be able to use up the agent's memory or ports that
+    // way. So the agent's list of proxies gets only the short `summary` below, whose port is 0 so
+    // that no port is reserved.
     let id = format!("{DESCRIBED_ID_START}{} {}", proxy.port, proxy.service);
     let summary = Registration {
         id: id.clone(),
@@ -168,8 +172,9 @@ pub async fn of_described(
         exposed_checks: Vec::new(),
     };
     let (mut driver, updates) = admit(control, id, Some(summary.clone()), request).await?;
-    // `admit` has built the updater from the summary. Replace it with one that has the full
-    // description, and keep the summary for the list of proxies.
+    // `driver.updater` computes the proxy's configuration. `admit` has created it from `summary`,
+    // which lacks most of the proxy's settings. Replace it with one that is created from `proxy`,
+    // which has all of them. The agent's list of proxies keeps using `summary`.
     let status = driver.updater.status().clone();
     driver.updater = ProxyUpdater::new(
         Subject::Proxy(proxy.into()),
@@ -198,8 +203,9 @@ async fn admit(
         let service = registration.as_ref().map(|proxy| proxy.service.as_str());
         service.is_none_or(|service| permissions.allows(Resource::Service.write(service)))
     };
-    // `ConnectionGuard::admit` judges a denied token and a missing registration. It tolerates both
-    // for a running proxy that it remembers.
+    // Do not fail here if the token is denied or the proxy is not registered. Leave that decision
+    // to `ConnectionGuard::admit` below. It makes an exception for a proxy that was connected
+    // before and is only reconnecting.
     let permissions = match control.permissions_renewed_unless(&caller, may_run).await {
         Ok(permissions) => Ok(permissions),
         Err(ClusterError::Denied(denial)) => Err(denial),
@@ -280,9 +286,10 @@ async fn follow_registration(
         changes.mark_unchanged();
         let row = local.service(&id);
         let current = read_registration(&local, &id).await.and_then(Result::ok);
-        // A closed `changes` channel means that the agent is stopping. In that case
-        // `read_registration` may have failed to look up the health checks that the proxy exposes,
-        // so do not send the possibly incomplete `current`.
+        // If the `changes` channel is closed, the agent is stopping, and no longer answers
+        // questions about its health checks. `read_registration` asks for those checks if the proxy
+        // has `expose.checks` set, and silently uses an empty list on failure. So `current` may be
+        // incomplete, and must not be sent.
         if changes.has_changed().is_err() {
             return;
         }
@@ -308,16 +315,20 @@ async fn follow_registration(
     }
 }
 
-/// What the agent's current default ACL token means for a proxy that connected with the default
-/// token.
+/// What to do with a proxy that connected with the agent's default ACL token. The agent checks this
+/// periodically, because the default token can be replaced while the proxy is connected.
 enum TokenCheck {
-    /// There is nothing to check, so the proxy keeps its token.
+    /// Nothing has happened that affects the proxy's token: the agent's default ACL token is
+    /// unchanged, and the proxy still belongs to the same service. This variant is also used if the
+    /// proxy has no registration. The proxy keeps its token.
     Unneeded,
-    /// The token has `service:write` for the proxy's service. The stream ends, so that the proxy
-    /// reconnects and gets that token.
+    /// The agent's current default ACL token has `service:write` for the proxy's service. The agent
+    /// closes the proxy's stream of configuration updates, so that the proxy reconnects and uses
+    /// that token.
     Reconnect,
-    /// The token lacks that permission, so reconnecting would not help. The proxy stays connected,
-    /// but counts as revoked and receives only updates of intentions.
+    /// The agent's current default ACL token lacks `service:write` for the proxy's service, so
+    /// reconnecting would not help. The proxy stays connected, but is treated as if its token had
+    /// been revoked: it receives only changes of intentions.
     Unusable,
 }
 
@@ -336,8 +347,11 @@ struct Driver {
     /// True once the proxy or xDS client has received a configuration, on this connection or an
     /// earlier one.
     is_running: bool,
-    /// True once the proxy's id has been registered again for a different service. It is never
-    /// reset, because the stream ends as soon as the token proves usable for that service.
+    /// True if the proxy's id was registered again, as the proxy of a different service. The agent
+    /// must then check that its default ACL token has `service:write` for the new service.
+    ///
+    /// This flag is never reset. When the check passes, the proxy is made to reconnect, and gets a
+    /// new `Driver`.
     has_other_service: bool,
     /// `Some` if the proxy is configured by its command line and is not registered as a service.
     /// This made-up, minimal `Registration` then represents the proxy in the agent's list of
@@ -412,7 +426,9 @@ impl Driver {
         needs_check.then_some(default_token)
     }
 
-    /// Examines the agent's default ACL token, for a proxy that connected with that token.
+    /// For a proxy that connected with the agent's default ACL token, decides whether the proxy
+    /// should reconnect. It should if the default token or the proxy's service has changed, and the
+    /// current default token has `service:write` for that service.
     async fn check_token(&self) -> TokenCheck {
         let (Some(new_token), Some(proxy)) =
             (self.replacement_token(), self.updater.registration())

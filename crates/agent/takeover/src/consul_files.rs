@@ -78,8 +78,12 @@ impl ConsulFiles {
         reader.warn_of_unknown_names()?;
         reader.warn_of_snapshot(&snapshot, &config.node.name);
 
-        // Read the saved check statuses before any other file, because every fault so far becomes a
-        // warning below. That warning appends its own text in place of a remedy.
+        // Read the files with the saved check statuses before any other file. The loop below turns
+        // all errors in `reader.faults` into warnings, and must not do that to errors from other
+        // files.
+        //
+        // Normally, an error message ends with advice on how to fix the file. Pass no advice here,
+        // because the loop appends a sentence of its own.
         let no_remedy = "";
         let reports = reader.decode_directory(REPORTS_DIR, registrations::report, no_remedy)?;
         // Consul saves the last status of each TTL check in a file. If one is damaged, only warn:

@@ -53,11 +53,12 @@ impl Report {
     }
 }
 
-/// Copies the node id of Consul's agent into `identity`, and marks Tribune's data directory as
-/// incomplete. Neither step does any harm if the import fails afterwards.
+/// Copies the node id of Consul's agent into `identity`, and clears `identity.is_complete`. Neither
+/// step does any harm if the import fails afterwards.
 ///
-/// With an incomplete directory, the agent behaves as on its first start. It does not treat missing
-/// files as lost data, and it exits if all servers in its gossip pool run Consul.
+/// With `is_complete` cleared, the agent behaves as on its first start. It does not treat missing
+/// files in its data directory as lost data. It also exits with an error if all servers in its
+/// gossip pool still run Consul, because it cannot use those servers.
 pub fn adopt_identity(
     own_dir: &Path,
     identity: &mut Identity,
@@ -187,9 +188,12 @@ fn compare_registrations(
     import
 }
 
-/// Returns Tribune's saved agent tokens, updated with the changes that Consul's agent has made
-/// since the previous import. `tokens` holds Consul's current tokens. To find the changes, this
-/// compares their digests in `record` with those in `earlier`, which the previous import saved.
+/// Merges the ACL tokens of Consul's agent, given in `tokens`, into the tokens that Tribune has
+/// saved in `own_dir`. Returns the result.
+///
+/// Only tokens that Consul's agent has added, changed or removed since the previous import are
+/// applied. To find them, this function compares two sets of hashes: `earlier` has the hashes of
+/// Consul's tokens at the previous import, and `record` has their hashes now.
 fn merge_tokens(
     own_dir: &Path,
     tokens: BTreeMap<String, String>,

@@ -121,7 +121,9 @@ impl Takeover {
         let files = ConsulFiles::read(&self.consul_dir, config, snapshot)?;
         import::adopt_identity(&own_dir, &mut dir.identity, files.node_id)?;
         let (own_files, report) = import::convert(files, &last_import, &own_dir, config)?;
-        // The import counts as done from the commit on. `finish` then puts its files in place.
+        // `commit` durably writes the converted files to a staging directory, and `finish` moves
+        // them to their final place. Once `commit` has returned, a crash cannot lose the import of
+        // Consul's data, because the next start calls `finish` again.
         staging::commit(&own_dir, &own_files)?;
         staging::finish(&own_dir)?;
         Ok(Some(report))

@@ -72,18 +72,24 @@ pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Ve
     lines
 }
 
-/// Selects values that represent the distribution of a sample, each with the number of recorded
-/// values that it stands for. The smallest and the largest value are exact. If only one value is
-/// selected, it is the smallest.
+/// A metric such as a timing may record too many values in one interval to send them all. This
+/// function picks a few values that represent the whole distribution. It returns each with a
+/// weight, which is the number of measurements that it replaces.
+///
+/// The first value returned is the exact minimum, and the last is the exact maximum. If only one
+/// value is returned, it is the minimum.
 fn select_values(reading: &Reading) -> Vec<(f64, u64)> {
     let histogram = &reading.numbers;
     let total: u64 = histogram.iter().map(|(_, count)| count).sum();
     let group_size_max = total.div_ceil(LINES_PER_SAMPLE_MAX).max(1);
     let mut selected = Vec::new();
 
-    // To send at most `LINES_PER_SAMPLE_MAX` lines, split the sorted values into groups, and send
-    // one value per group: that of the histogram bucket containing the group's median. `bucket_end`
-    // and `group_start` are positions among the sorted values.
+    // We may send at most `LINES_PER_SAMPLE_MAX` values to statsd for this metric. So imagine all
+    // measurements in sorted order, and cut that list into groups of `group_size_max`. For each
+    // group, send the measurement in its middle. We only have a histogram, so use the value of the
+    // bucket that this measurement falls into.
+    //
+    // `bucket_end` and `group_start` are positions in the imagined list.
     let mut bucket_end = 0;
     let mut group_start = 0;
     for (bucket_value, count) in histogram {

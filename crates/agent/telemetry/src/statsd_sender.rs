@@ -125,7 +125,9 @@ impl Collector {
                 // At shutdown, `Telemetry` ends the current interval early. Wait for that.
                 let _ = timeout(SEND_DELAY, intervals.changed()).await;
             }
-            // Read the interval that has just ended now. Only the sending is delayed.
+            // Collect the metrics of the finished interval right away. They are sent only after
+            // `SEND_DELAY`, so that they do not arrive at the moment at which the collector
+            // flushes.
             let lines = telemetry.lines(&self.dialect);
             if !is_stopping {
                 shutdown.run_until_cancelled(sleep(SEND_DELAY)).await;

@@ -19,8 +19,11 @@ use tribune_client::{Client, Error, WAIT_DEFAULT};
 use super::value::value;
 use super::{Kind, WatchPlan};
 
-/// The value of `Runner::index` with which the next request does not wait for a higher index. A
-/// watch of an agent's service may still wait for another `Runner::hash`.
+/// If `Runner::index` has this value, the next request is sent without an index, and so does not
+/// wait for the index to rise.
+///
+/// A watch of an agent's service may block all the same, because it waits for the content hash in
+/// `Runner::hash` to change.
 const NO_INDEX: u64 = 0;
 
 /// A new value of the watched data.

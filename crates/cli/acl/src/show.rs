@@ -302,19 +302,21 @@ fn grant_with_rules(token: &Value, field: &str, grant: &Value) -> Option<String>
         let rules = format!("{}\n\n", rules.trim_start());
         body += &section("Rules", indent(&rules, "\t"));
     } else {
-        // A role has no rules of its own, so show those of its grants.
+        // A role has no ACL rules of its own. Show the rules of the policies, identities and
+        // templates that are attached to the role instead.
         body += &grants_with_rules(token, row);
     }
     let body = indent(&body, "\t");
     Some(indent(&format!("{heading}\n{body}"), "\t"))
 }
 
-/// Returns true if `row` is the policy or role that `grant`, an item in one of a token's or role's
-/// lists, refers to.
+/// Returns true if `grant` refers to the policy or role in `row`. `grant` is one item of the list
+/// named `field` in a token or role, such as one of its `Policies` or `ServiceIdentities`.
 ///
-/// Policies and roles are matched by id. Identities and templated policies have no id, so their
-/// generated policy is found by its text. Its description ends with the name of the template, and
-/// its rules contain the name of the service or node.
+/// An item that names a policy or a role is matched by id. A service identity, a node identity or a
+/// templated policy has no id, and stands for a policy that the server generates from a template.
+/// We recognize that policy by two signs: its description ends with the template's name, and its
+/// rules mention the name of the service or node.
 fn is_expansion_of(field: &str, grant: &Value, row: &Value) -> bool {
     let (template, name) = match field {
         "ServiceIdentities" => ("builtin/service", &grant["ServiceName"]),

@@ -47,11 +47,12 @@ pub fn field_list(fields: impl IntoIterator<Item = impl Display>) -> String {
     format!("{FIELD_LIST_HEADING}{}", lines.join("\n"))
 }
 
-/// Escapes an error message for printing, which normally puts it on one line.
+/// Escapes an error message for printing. Line breaks are escaped too, so the result is normally a
+/// single line.
 ///
-/// Two kinds of message keep one line per item, because scripts expect that: a list under a heading
-/// such as `2 errors occurred:`, and a list of fields that could not be decoded. This does not
-/// apply if the list is only part of some text that the message quotes.
+/// There are two exceptions, which keep one line per item because scripts expect that: a list of
+/// errors under a heading such as `2 errors occurred:`, and a list of fields that could not be
+/// decoded. A list that merely appears inside quoted text is escaped like any other text.
 ///
 /// Source: transcripts/cli/event.txt and transcripts/connect/ca.txt.
 pub fn error_lines(error: &str) -> String {

@@ -24,9 +24,11 @@ pub enum WordRule {
     CountedByCommand,
     /// The positional arguments are the command line of another program, so they are not checked.
     Program,
-    /// The command takes no positional arguments, but existing scripts may pass some. The
-    /// `HarmlessWords` value says which of them the command ignores with a warning. It refuses all
-    /// others, and anything that looks like a mistyped flag. New commands must not use this rule.
+    /// The command takes no positional arguments, but existing scripts may pass some anyway.
+    /// `HarmlessWords` says which arguments the command ignores with a warning. Any other argument
+    /// is an error, and so is anything that looks like a mistyped flag.
+    ///
+    /// New commands must not use this variant.
     Tolerated(HarmlessWords),
 }
 
@@ -127,9 +129,9 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
         }
         WordRule::Tolerated(harmless) => {
             if !can_ignore_words(&known_flags, &flags, before_words, harmless) {
-                // The positional arguments are not safe to ignore, so fail. `require_usage`
-                // produces the error, because this command's usage line shows no positional
-                // arguments.
+                // Ignoring the unexpected positional arguments might do something that the user did
+                // not intend, so return an error. `require_usage` compares the arguments with the
+                // command's usage line. That line allows none, so the call always fails here.
                 require_usage(command, &flags.words, misplaced_note)?;
             }
             let ignored = std::mem::take(&mut flags.words);

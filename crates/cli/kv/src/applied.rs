@@ -288,8 +288,9 @@ fn nodes_table(nodes: &[NodeProgress]) -> String {
 fn node_row(progress: &NodeProgress) -> Vec<String> {
     let indexes = progress.syncs.iter().map(|sync| match &sync.applied {
         Some(version) if version.pushes.is_empty() => version.index.to_string(),
-        // On top of the values at `version.index`, the node has new values that are still being
-        // rolled out to selected nodes, and are not in the KV store yet.
+        // The node has applied the KV store as of `version.index`, plus the values of a staged
+        // rollout. A staged rollout gives new values to selected nodes before it writes them to the
+        // KV store.
         Some(version) => format!("{}+push", version.index),
         None => "-".to_owned(),
     });

@@ -245,8 +245,10 @@ fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a 
     }
     let content = |pair: &'a KvPair| (&pair.value, pair.flags);
     for KeyInBoth { copied, original } in by_key.into_values() {
-        // The original decides whether a key is a lock. A session that holds only the copy
-        // therefore does not hide a difference.
+        // Keys that serve as locks are left out of the comparison. A key counts as a lock if a
+        // session holds it in the source datacenter (`original`). A session in the replicating
+        // datacenter (`copied`) counts only if the source lacks the key. Otherwise, locking a
+        // replicated key would keep us from noticing that its value differs from the source's.
         let is_lock = original
             .or(copied)
             .is_some_and(|pair| !pair.session.is_empty());

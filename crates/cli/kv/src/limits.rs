@@ -102,8 +102,9 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let in_effect: Vec<HistoryLimits> = requests.get(path, &Params::new())?;
     output::show(console, as_json, &in_effect, |limits| limits_table(limits));
     if turns_history_off {
-        // Turning the history off erases old values, as a purge does. Warn about each datacenter
-        // that may still have copies of them.
+        // The servers keep a history of the old values of keys. Turning that history off erases the
+        // old values, just as `kv purge` does. Other datacenters replicate the keys, so warn about
+        // each one that may still have the old values.
         datacenters::warn_of_unreached(console, &requests, prefix);
     }
     Ok(())

@@ -75,11 +75,14 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     describe_last_change(console, &history, &versions, index_flag)?;
     let undo_params = [target_params.clone(), params(flags, &["index", "reason"])].concat();
-    // The servers are asked for a dry run even without `-dry-run`, to learn which keys they would
-    // skip. Servers of an earlier version offer none.
+    // Ask the servers for a dry run of the undo, even if the user has not passed `-dry-run`. Its
+    // result shows which keys the undo would leave unchanged because a session has locked them.
+    // Older versions of Tribune do not support dry runs, and the result is then `None`.
     let dry_run_result = requests.dry_run((UNDO, key), &undo_params, &Value::Null)?;
-    // Servers without dry runs cannot vet the undo, so the state of a staged rollout is checked
-    // here.
+    // A staged rollout gives new KV values to the nodes in steps, and can be rolled back if it
+    // fails. If the newest rollout has already been rolled back, an undo without `-index` must be
+    // refused. The servers normally refuse it during the dry run. Older servers do not support dry
+    // runs, so for them we make the check here.
     let supports_dry_run = dry_run_result.is_some();
     if !supports_dry_run
         && index_flag.is_none()
@@ -89,13 +92,15 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "a staged rollout has already been rolled back: pass -index",
         ));
     }
-    // `diffs` leads from the earlier state to the present one. The undo writes its reverse.
+    // `diffs` lists what has changed between the state that the undo will restore and the present.
+    // The undo reverses each of these changes.
     let mut diffs = history.diff(index_flag, Params::new())?;
     if is_prefix {
         let given_index = index_flag.and_then(|index| index.parse().ok());
         let before_last_change = versions.first().map(|last| last.index - 1);
-        // The index whose state the undo restores. Without `-index` and without any history, there
-        // is nothing to go back to, so it is the present index.
+        // The undo restores the keys to their state at `target_index`. That is the value of
+        // `-index`, or else the index just before the last change. If there is no recorded change
+        // either, use the current index, `cas_index`.
         let target_index = given_index.or(before_last_change).unwrap_or(cas_index);
         let unrevertable = without_history(&requests, key, target_index, &diffs)?;
         print_left_out(console, "Without history", unrevertable);

@@ -165,7 +165,9 @@ async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure
             Ok((name, data)) => {
                 // Join two JSON objects as text: the event's name and id, and then its own fields.
                 let head = json!({ "Event": name, "ID": feed.last_id() }).to_string();
-                // `fields` keeps the closing brace of the event, which then ends the joined object.
+                // `data` is the event as a JSON object. We print `head` without its closing brace,
+                // followed by `data` without its opening brace, so that the two form one JSON
+                // object.
                 let fields = data.strip_prefix('{').unwrap_or("}");
                 console.data(format!("{},{fields}\n", head.trim_end_matches('}')).as_bytes());
                 has_printed_event = true;

@@ -174,8 +174,9 @@ fn ask_agent(console: &mut Console, agent: &Agent, prefers_tls: bool) -> Result<
         .flatten()
         .find(|address| address.starts_with("unix://"));
     let url = |scheme: &str, port: u64| format!("{scheme}://{}", joined(&host, port));
-    // `prefers_tls` decides only between two open ports. Otherwise the order of preference is the
-    // plain port, a Unix socket, and the TLS port.
+    // If the agent has both a plain and a TLS port for gRPC, `prefers_tls` chooses between them. In
+    // all other cases, use the first of these that exists: the plain port, a Unix socket, or the
+    // TLS port.
     match (
         enabled_port(ports.plain),
         enabled_port(ports.tls),

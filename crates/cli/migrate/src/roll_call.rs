@@ -16,11 +16,11 @@ use crate::consul;
 /// How many times a server is asked to query all pool members for their gossip keys. One attempt is
 /// not enough, because a packet can get lost, and a member may not have heard of that server yet.
 const ATTEMPTS_MAX: usize = 3;
-/// How many times to send the keyring query, whose replies show which members can reach a server,
-/// if gossip is not encrypted.
+/// Replaces `ATTEMPTS_MAX` in a pool whose gossip is not encrypted. It limits how many times we
+/// send the keyring query, whose replies show which members can reach a server.
 ///
-/// More attempts are needed in that case, because older versions of Tribune do not pass the query
-/// on to other members. In a small pool, each attempt then misses a given member about one time in
+/// Without encryption, older versions of Tribune do not pass the query on to other members, so more
+/// attempts are needed. In a small pool, each attempt misses a given member about one time in
 /// three.
 const UNENCRYPTED_ATTEMPTS_MAX: usize = 8;
 /// The timeout of one HTTP request to list the gossip keys. If a pool member does not reply, the
@@ -56,7 +56,10 @@ impl Replies {
     fn attempts_max(self) -> usize {
         match self {
             Replies::WithKeys(_) => ATTEMPTS_MAX,
-            // Errors are taken as the sign of unencrypted gossip. A wrong guess only adds attempts.
+            // The members have answered the keyring query with errors. That usually means that
+            // gossip is not encrypted, in which case the query has to be sent more often to reach
+            // everyone. If the errors have another cause, we merely send it a few more times than
+            // necessary.
             Replies::Failures(_) => UNENCRYPTED_ATTEMPTS_MAX,
         }
     }
@@ -75,10 +78,12 @@ struct Answer {
 /// members.
 #[derive(Default)]
 struct Tally {
-    /// The most replies that any one of the keyring queries has received so far.
+    /// We ask all pool members for their gossip keys several times. This is the highest number of
+    /// replies that a single one of those attempts has received.
     count_max: usize,
-    /// The names of the members that are known to have replied to at least one keyring query. A
-    /// server reveals a member's name only if that member replied with an error.
+    /// The names of the pool members that have replied to at least one of our keyring queries. The
+    /// server's response names only the members that replied with an error, so members that replied
+    /// with their keys are missing from this set.
     names: BTreeSet<String>,
 }
 
@@ -89,8 +94,9 @@ impl Tally {
         self.names.extend(answer.names);
         self.count_max = self.count_max.max(answer.replies.count());
         let count = self.count_max.max(self.names.len());
-        // Either kind of reply proves that a member reaches the server, so both count. The variant
-        // tells only how the latest query was answered.
+        // A member replies to the keyring query either with its keys or with an error. Both prove
+        // that the member can reach the server, so `count` covers both, over all queries so far.
+        // Return it in the same variant of `Replies` as the latest query had.
         match answer.replies {
             Replies::WithKeys(_) => Replies::WithKeys(count),
             Replies::Failures(_) => Replies::Failures(count),

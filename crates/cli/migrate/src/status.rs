@@ -26,8 +26,9 @@ the command asks the agent at -http-addr, which must then be a Tribune agent.
     ..Command::FOR_AGENT
 };
 
-/// The advice for a pool with two Tribune clusters. The stray is the one that Consul's agents do
-/// not use, and `tribune status` on the stray says so.
+/// The advice to print if the gossip pool contains the servers of two Tribune clusters. Consul's
+/// agents use only one of the two. The message calls the unused cluster a "stray", and tells the
+/// operator how to find out which one that is.
 const FOREIGN_ADVICE: &str = "The gossip pool has servers of another cluster. Unless they are just \
     joining this one, one of the two clusters is a stray. `tribune status` on it says that \
     Consul's agents use the other.\n";
@@ -68,7 +69,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 async fn observe(tribune: &Tribune) -> Result<Status, Failure> {
     let report = tribune.report().await?;
-    // The status lists the servers of all clusters, so remove the foreign ones only from a copy.
+    // `take_foreign_servers` removes the servers of other clusters from the report that it is
+    // given. Give it a clone, because the output of this command lists those servers too, and is
+    // built from `report`.
     let mut this_cluster = report.clone();
     let mut foreign = tribune.take_foreign_servers(&mut this_cluster).await?;
     if this_cluster.servers.is_empty() {

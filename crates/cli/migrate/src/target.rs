@@ -64,7 +64,9 @@ impl Tribune {
         let address = flags.given("tribune-addr").ok_or_else(|| {
             Failure::with_usage("-tribune-addr is missing: name one of Tribune's servers")
         })?;
-        // Tribune offers its servers without help from the operator, so use the shorter default.
+        // `offer_time_max` is how long we wait for Tribune's servers to advertise themselves to
+        // Consul's agents. The default of `-timeout` is longer for waits that need the operator to
+        // do something by hand. This wait does not, so use the normal default.
         let is_manual = false;
         let offer_time_max = crate::timeout(flags, is_manual)?.min(OFFER_TIME_MAX);
         let client = console.client(&flags.with("http-addr", address))?;
@@ -89,10 +91,11 @@ impl Tribune {
     }
 
     /// Polls `/v1/operator/mode`, which says whether Tribune accepts writes, until `can_believe`
-    /// accepts a response.
+    /// returns true for a response.
     ///
-    /// On a timeout, the error message says that the server has no leader. So `can_believe` should
-    /// reject a response only if its server has no leader.
+    /// `can_believe` should return true for every response from a server that has a leader. If this
+    /// function times out, its error message blames a missing leader, which would otherwise be
+    /// misleading.
     pub async fn believable_report(
         &self,
         can_believe: impl Fn(&ModeReport) -> bool,

@@ -530,8 +530,10 @@ async fn watch_instances(settings: Settings, began: Instant, known: watch::Sende
                 continue;
             }
         };
-        // Some nodes may have dropped out of the list. Ask the catalog which of them have left the
-        // cluster, because the agents of the others may only be restarting.
+        // If the service has no healthy instance left, look up the nodes whose instances have just
+        // vanished. A node that is gone from the catalog too may only be restarting its agent, so
+        // `follow` keeps using that node's instances for a while. If the node is still there, its
+        // instances were really deregistered.
         let missing = known.borrow().selection.missing_nodes(&instances);
         let departed = departed_nodes(&transport, missing).await;
         known.send_modify(|known| {

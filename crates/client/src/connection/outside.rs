@@ -219,7 +219,8 @@ async fn connect(
     } else {
         Proxies::from_lookup(variable).find(uses_tls, host, endpoint.port())?
     };
-    // The pool serves only to open this one connection, with TLS and the proxy.
+    // We need only one connection. We create a `Pool` anyway, because it has the code for
+    // connecting with TLS and through an HTTP proxy.
     let pool = Pool::new(endpoint, tls_config, route.server_name, proxy);
     adapt_request(request, &url, &pool)?;
     Ok(pool.connect(CONNECT_TIME_MAX).await.map_err(String::from)?)

@@ -183,8 +183,10 @@ impl Lock {
         let any_index = 1;
         let blocking_query = Kv(&self.transport).get(&self.key).after(any_index).call;
         if !exact::is_clean(&blocking_query.path) {
-            // The client normally reaches a key like `a//b` through `/v1/txn`, but that endpoint
-            // cannot block. So this conversion always fails, with the error that we want to return.
+            // A key like `a//b` cannot be put into a URL, so the client normally rewrites requests
+            // for it as calls to `/v1/txn`. That endpoint does not support blocking queries. So
+            // rewriting our blocking query always fails, and we do it only to return the resulting
+            // error.
             exact::transaction(&blocking_query)?;
         }
         Ok(())
@@ -210,11 +212,13 @@ impl Lock {
         Ok(None)
     }
 
-    /// Waits until the session holds the key, and returns the time at which the request that proved
-    /// this was sent. Returns `None` if the deadline passes first.
+    /// Waits until the session holds the lock's key, and returns the time at which the request that
+    /// proved this was sent. Returns `None` if the deadline passes first.
     ///
-    /// Failed requests are retried here with the same session. A lost session is returned as an
-    /// error, so that `try_acquire` creates a new one. Both loops count in the same `failures`.
+    /// This function retries failed requests with the same session. If the session is lost, it
+    /// returns an error, and `try_acquire` tries again with a new session. `failures` tracks how
+    /// long requests have been failing, and is shared with `try_acquire`, so that one time limit
+    /// covers both kinds of retry.
     async fn wait_until_held(
         &self,
         session: &str,

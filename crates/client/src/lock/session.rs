@@ -83,13 +83,13 @@ impl LockSession {
     /// at `sent`. From then on, the key is watched, and the lock is reported as lost if the session
     /// stops holding it.
     ///
-    /// After a loss, a background task destroys the session, even if the program keeps its
-    /// `LockGuard`. The task does not release the key, because the program may still be working.
-    /// Destroying a session that holds a key triggers the lock-delay, which keeps other programs
-    /// out for a while.
+    /// If the lock is lost, a background task destroys the session a little later, even if the
+    /// program keeps its `LockGuard`. The program may still be working at that point, so the task
+    /// deliberately does not release the key first. If the session still holds the key, destroying
+    /// it then triggers the lock-delay, which keeps other programs out for a while.
     ///
-    /// Dropping the `LockSession` cancels that task, and starts a cleanup that does release the
-    /// key.
+    /// Dropping the `LockSession` shows that the program has stopped working. That cancels the
+    /// task, and starts a different cleanup, which releases the key before it destroys the session.
     pub(super) fn hold(&mut self, sent: Duration) {
         self.alive.confirm(sent);
         let lock = self.lock.clone();
@@ -104,8 +104,12 @@ impl LockSession {
         });
     }
 
-    /// Releases the key and destroys the session. Returns false if the session did not hold the
-    /// key. After a transient error, the earlier state is unknown, and the result is true.
+    /// Releases the lock's key and destroys the session. Returns true if the session held the key
+    /// until this call, and false if it did not.
+    ///
+    /// The first attempt to release the key may fail with a transient error, and the key may turn
+    /// out to be released later. We then cannot tell whether the session still held the key, and
+    /// return true.
     ///
     /// # Errors
     /// If the key may still be held.
@@ -179,15 +183,18 @@ async fn release_key_with_retries(
     time_max: Duration,
 ) -> Result<bool, Error> {
     match release_key(lock, session, time_max).await {
-        // Only an error response is retried. If the agent did not answer, the caller gets the
-        // error, and the cleanup after the drop keeps trying.
+        // Retry only if the agent has responded with a transient error. If it has not responded at
+        // all, return the error to the caller. The caller then drops the `LockSession`, which
+        // starts a background task that keeps trying to release the key.
         Err(error @ Error::Status { .. }) if error.is_transient() => {
             tokio::select! {
                 biased;
                 // The watch also ends if the key cannot be read any more.
                 () = watch_until_lost(lock.clone(), session.to_owned()) => Ok(true),
                 retried = timeout(time_max, repeat_release(lock, session, time_max)) => {
-                    // A retry may find the key released by the first write, so any answer counts.
+                    // The first request to release the key may have taken effect despite its error.
+                    // A retry would then report that the session did not hold the key. So return
+                    // `true` after any successful retry, whatever the retry has reported.
                     if retried.is_ok() { Ok(true) } else { Err(error) }
                 }
             }
@@ -226,8 +233,9 @@ async fn destroy_with_retries(lock: Lock, session: String, releases_key: bool) {
         } else {
             Ok(())
         };
-        // Destroying a session that still holds the key causes the lock-delay. So retry a release
-        // that may yet succeed, before going on.
+        // Destroying a session that still holds the lock's key would trigger the lock-delay. So if
+        // releasing the key has failed with a transient error, do not destroy the session yet. Pass
+        // the error on to the `match` below, which sleeps and then lets the loop try again.
         let destroyed = match released {
             Err(error) if error.is_transient() => Err(error),
             _ => destroy(&lock, &session, time_max).await,
@@ -251,7 +259,8 @@ async fn watch_until_lost(lock: Lock, session: String) {
             .consistent()
             .timeout(REQUEST_TIME_MAX);
         if index > 0 {
-            // The timeout applies on top of this wait.
+            // Make this a blocking query. The client adds `CHANGE_WAIT` to the `REQUEST_TIME_MAX`
+            // that was set above, so the request does not time out merely because it blocks.
             read = read.after(index).wait(CHANGE_WAIT);
         }
         match read.answer().await {
@@ -285,9 +294,11 @@ const RETRY_TIME_MAX: Duration = Duration::from_secs(60 * 60);
 /// How long to wait after a lock is lost before destroying its session in the background. Most
 /// programs drop their `LockGuard` within this time, which releases the lock without a lock-delay.
 ///
-/// This must exceed the one second that `tribune lock` gives its child process to stop. If the
-/// lock's key was deleted, another program can start its work as soon as the session is destroyed,
-/// and must not overlap with that child.
+/// This must be longer than one second, which is how long `tribune lock` gives its child process to
+/// stop after losing the lock. Suppose that the lock was lost because its key was deleted. There is
+/// no lock-delay in that case, so the next holder only waits for our session to end. If we
+/// destroyed the session sooner, the next holder could start its work while our child process was
+/// still running.
 const STOP_TIME: Duration = Duration::from_secs(2);
 /// The `wait` time of the blocking query with which a lock's holder watches the key. It is short,
 /// so that a dead connection is noticed soon.

@@ -17,8 +17,9 @@ pub(crate) struct Lease {
     ttl: Duration,
     /// How long the lease stays valid after the session was confirmed to be alive.
     span: Duration,
-    /// The value to use for `span` if the session has no lock-delay, or only a negligible one.
-    /// Normally, `span` is derived from the lock-delay.
+    /// How long the program may rely on the session after a renewal, if the session has no
+    /// lock-delay or only a negligible one. For other sessions, that time is derived from the
+    /// lock-delay.
     span_without_delay: Duration,
     /// When the last request that proved the session alive was sent. Using the send time is safe,
     /// because the servers handled the request later than that.
@@ -134,11 +135,13 @@ const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 /// How long a program may rely on a session that has no lock-delay, after each successful renewal.
 ///
 /// Without a lock-delay, others can take the session's locks the moment that it is invalidated, so
-/// some risk always remains. One cause of invalidation is a node failure. Agents need two seconds
-/// to detect that, so 1.5 seconds covers this case.
+/// some risk always remains. But this value protects against one cause of invalidation, a failure
+/// of the session's node. The other agents need two seconds to detect such a failure. By then, the
+/// program has already stopped relying on the session.
 ///
-/// This applies to the sessions that this client creates for locks. `Lease::of_unknown`, for a
-/// session that the program has created itself, uses the TTL if that is longer.
+/// The value is used as it is for the sessions that this client creates for locks. If the program
+/// has created the session itself, `Lease::of_unknown` uses the session's TTL instead, provided
+/// that the TTL is longer.
 const SPAN_WITHOUT_DELAY: Duration = Duration::from_millis(1500);
 /// How soon a failed renewal is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);

@@ -299,8 +299,9 @@ async fn renew(transport: Transport, id: String, lease: SharedLease) {
     let mut in_flight = FuturesUnordered::new();
     loop {
         let due_at = lease.lock().next_renewal();
-        // `RENEWALS` renewals are sent during one lease. If that many hang, the lease is running
-        // out.
+        // Allow at most `RENEWALS` unanswered renewal requests at a time. That is how many we send
+        // during the time for which one successful renewal is trusted. If all of them are still
+        // unanswered, the session is about to be reported as lost anyway.
         let may_send_another = in_flight.len() < RENEWALS as usize;
         // Send a renewal when it is due, or handle the response to an earlier one.
         tokio::select! {

@@ -145,8 +145,10 @@ pub fn verify(
         now,
         &algorithms,
     );
-    // Replace webpki's error if the real cause is known: a CA that was left out above, or a short
-    // RSA key that `OriginalBytesVerifier` has met.
+    // webpki's error can be misleading in two cases, so replace it with the real cause:
+    // - A CA certificate failed our own checks above, so we did not pass it to webpki. webpki then
+    //   only reports an unknown issuer.
+    // - `OriginalBytesVerifier` was asked to check a signature with an RSA key that is too short.
     verified.map_err(|error| match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
             exclusion_reason.unwrap_or(error)

@@ -71,13 +71,18 @@ impl ServerCertVerifier for ConfiguredRootsVerifier {
             return standard_result;
         };
 
-        // webpki rejects some valid chains of private CAs. `chain::verify` accepts those, and
-        // repeats all other checks, so any refusal may be retried with it.
+        // webpki has rejected the server's certificate, but it also rejects some valid certificates
+        // of private CAs. So give the certificate a second chance, whatever the error was.
+        //
+        // If the certificate is itself one of the configured roots, only its name remains to be
+        // checked. Otherwise use `chain::verify`. That function tolerates the quirks of private
+        // CAs, but makes all of webpki's other checks, so a bad certificate still fails.
         if may_be_root(refusal) && self.is_configured_root(&rewritten) {
             verify_name_of_root(&rewritten, server)?;
         } else {
-            // Verify the chain with the certificate as the server sent it. The signature of
-            // `rewritten` may be invalid.
+            // Verify the chain with `certificate`, exactly as the server sent it. `rewritten` is a
+            // copy that we may have modified so that webpki can parse it, and the CA's signature
+            // does not match the modified bytes.
             chain::verify(certificate, intermediates, &self.roots, Role::Server, now)?;
             verify_server_name(&ParsedCertificate::try_from(&rewritten)?, server)?;
         }
@@ -109,20 +114,24 @@ impl ServerCertVerifier for ConfiguredRootsVerifier {
     }
 }
 
-/// Returns true if webpki's error `refusal` may be overridden when the server's certificate is
-/// itself one of the configured roots.
+/// A user can trust a self-signed server certificate by configuring that very certificate as a
+/// root. webpki may still reject it, for example because it is marked as a CA. This function
+/// returns true if `refusal`, the error from webpki, is one that we ignore for such a certificate.
 ///
-/// This never lets an expired certificate through. webpki checks the validity period before it can
-/// report any of these errors.
+/// An expired certificate is never accepted this way. webpki checks the validity period first, so
+/// it would report the expiry instead of any error that is listed below.
 fn may_be_root(refusal: &CertificateError) -> bool {
     matches!(
         refusal,
         CertificateError::UnknownIssuer
             | CertificateError::BadSignature
             | CertificateError::UnsupportedSignatureAlgorithmContext { .. }
-            // This includes the refusal of a server certificate that is marked as a CA.
+            // webpki reports `Other` if, among other things, a server's certificate is marked as a
+            // CA.
             | CertificateError::Other(_)
-            // The caller checks the name again, with `verify_name_of_root`.
+            // An old certificate may contain no alternative names at all, and we want to accept it.
+            // A certificate with a wrong name still fails, because the caller goes on to call
+            // `verify_name_of_root`.
             | CertificateError::NotValidForNameContext { .. }
     )
 }

@@ -29,11 +29,16 @@ const BSD_BUNDLE: &str = "/etc/ssl/cert.pem";
 /// about 300 ms, which is too long to do for each request.
 const KEYCHAIN_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// Loads the system's root certificates. The result is empty if the system has no bundle, keychain
-/// or certificate directory.
+/// Loads the system's root certificates. The result is empty if the system has none.
 ///
-/// The first source that exists is used: the bundle, the keychain, `BSD_BUNDLE`, or the usual
-/// directories. Directories from the environment are added to a bundle, and rule out the keychain.
+/// The roots come from the first of these sources that exists:
+/// 1. The bundle file that `find_bundle` finds.
+/// 2. The macOS keychain. It is skipped if `SSL_CERT_FILE` or `SSL_CERT_DIR` is set.
+/// 3. The file `BSD_BUNDLE`.
+/// 4. The usual certificate directories.
+///
+/// If `SSL_CERT_DIR` names any directories, they replace the usual ones, and are loaded even if a
+/// bundle file exists too.
 pub(super) fn load() -> Result<RootCertStore, TlsError> {
     let bundle = find_bundle();
     let is_overridden =

@@ -248,8 +248,9 @@ pub(crate) fn flush(state: &mut State) {
     begin_write(state);
 }
 
-/// Starts one write to the catalog. It takes the oldest changed services, checks or node from the
-/// queue, and keeps them in `under_way` until the result arrives.
+/// Starts one write to the catalog. The queue lists what has changed locally: services, checks, or
+/// the node itself. This function takes a batch of items from the front of the queue, and keeps
+/// them in `under_way` until the result of the write arrives.
 fn begin_write(state: &mut State) {
     // A write to the catalog carries a single ACL token. So take services and checks from the front
     // of the queue only as long as they use the same token as the first one.
@@ -370,9 +371,12 @@ fn on_failed(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
 fn on_denied(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
     let sync = &mut state.sync;
     if let [(_, item)] = sent.as_slice() {
-        // If this was a removal, forget the token that was kept for it, since that token is denied.
+        // The denied write may have been the deregistration of a service or check. In that case,
+        // `of_removed` holds the ACL token that we saved for deregistering it. That token does not
+        // work, so forget it.
         state.tokens.of_removed.remove(item);
-        // A periodic repeat of a denied write was reported when it was first denied.
+        // The agent retries denied writes every few seconds. If this was one of those retries, the
+        // denial has already been logged and recorded, so do not do that again.
         let was_denied_before = state.tokens.repeated.remove(item);
         if was_denied_before {
             return;
@@ -383,8 +387,10 @@ fn on_denied(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
         return catalog_tokens::note_denied(state, item);
     }
 
-    // ACLs denied a write of several services or checks, and we do not know which one caused it.
-    // Put them back at their old queue positions, and retry with half as many.
+    // ACLs have denied a write that contained several services or checks, and we do not know which
+    // of those caused the denial. Put all of them back into the queue of pending changes, at their
+    // old positions. Limit the next write to half as many items, so that repeated halving finds the
+    // one that is denied.
     sync.items_max = sent.len() / 2;
     for (position, item) in sent {
         sync.queue_at(position, item);
@@ -394,8 +400,10 @@ fn on_denied(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
 /// Returns true if the catalog write for `items` should also update this agent's node. A write that
 /// uses a service's token leaves the node alone, because such a token usually lacks `node:write`.
 fn writes_node(tokens: &catalog_tokens::SyncTokens, items: &[(QueuePosition, Item)]) -> bool {
-    // `retries` is above 0 after ACLs have denied a write. The node is then written only as an item
-    // of its own, so that a lack of `node:write` does not block services and checks.
+    // Normally, any write that uses the node's token also updates the node. But once ACLs have
+    // denied a write (`retries` is above 0), the cause may be that this token lacks `node:write`.
+    // From then on, update the node only if `items` explicitly contains `Item::Node`. Writes of
+    // services and checks can then succeed without that permission.
     let uses_node_token = tokens.of_write == tokens.of_node() && tokens.retries == 0;
     uses_node_token || items.iter().any(|(_, item)| *item == Item::Node)
 }
@@ -495,7 +503,9 @@ fn queue_node_first(state: &mut State) {
     if !has_own_token {
         return;
     }
-    // Positions begin at 1. Only this function uses 0, so the node would already be first.
+    // Put the node into the queue just before the first item. Ordinary items get queue positions
+    // from 1 up, and only this function ever uses position 0. So if the first position is 0, the
+    // node is already at the front, and there is nothing to do.
     let Some(position) = first_position.checked_sub(1) else {
         return;
     };
@@ -660,8 +670,10 @@ fn commands(state: &State) -> Vec<CatalogCommand> {
         }
     }
 
-    // With `skip_node_update`, the node's row is used only to create a missing node. The first
-    // service does that, so the others need not repeat most of the row.
+    // Each registration carries a copy of the node. With `skip_node_update`, the servers use that
+    // copy only to create the node if it does not exist yet. After the first service's
+    // registration, the node is sure to exist. So drop the node's metadata and tagged addresses
+    // from the other services' registrations, to make the write smaller.
     let with_service = registers
         .values_mut()
         .filter(|registration| skip_node_update && registration.service.is_some());

@@ -173,7 +173,9 @@ pub(crate) fn keep_token(state: &mut State, item: Item) {
         _ => &Caller::Anonymous,
     };
     let caller = remover.or(&caller_of(state, &item));
-    // `caller_of` falls back on the default token anyway, so that one need not be stored.
+    // Save `caller` in `of_removed`, as the ACL token with which to deregister `item` from the
+    // catalog later. There is no need to save the agent's default token, because `caller_of` uses
+    // that token when none is saved.
     if caller != of_agent.default {
         state.tokens.of_removed.entry(item).or_insert(caller);
     }
@@ -205,7 +207,9 @@ pub(crate) fn note_denied(state: &mut State, item: &Item) {
         state.tokens.denied.insert(item.clone());
         schedule_repeat(state);
     }
-    // The denied write has left the queue. If it was not recorded, only a full sync retries it.
+    // Schedule an early full sync, which compares all services and checks with the catalog, and so
+    // retries the write that ACLs have denied. `item` is no longer in the queue of pending writes.
+    // If we did not add it to `denied` above, a full sync is its only chance of a retry.
     let doublings = state.tokens.retries.min(DOUBLINGS_MAX);
     let wait = RETRY_FIRST * 2_u32.saturating_pow(doublings);
     let is_brought_forward = full_sync_within(state, wait);
@@ -223,8 +227,11 @@ fn schedule_repeat(state: &mut State) {
     }
 }
 
-/// Repeats the next batch of catalog writes that ACLs have denied, without a full sync. The
-/// affected services and checks take turns in round-robin order.
+/// Retries some of the catalog writes that ACLs have denied, in case the permissions have been
+/// fixed since.
+///
+/// One call retries at most `REPEATED_ITEMS_MAX` services and checks. The next call continues after
+/// the last of them, so that every denied write is eventually retried.
 pub(crate) fn on_retry_due(state: &mut State) {
     let SyncTokens {
         denied,

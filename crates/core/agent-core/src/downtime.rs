@@ -102,14 +102,19 @@ impl Heartbeat {
 pub(crate) fn reset_old_results(saved: &mut SavedRegistrations, downtime: Downtime) {
     match downtime {
         Downtime::Brief => return,
-        // A drain is registered as a TTL check, so its saved state is kept here too.
+        // The agent was stopped for a long time, so keep only the results of TTL checks. This also
+        // keeps an operator's instruction to move traffic away from a service (a "drain"), because
+        // that instruction is stored as a TTL check.
         Downtime::Long => saved.states.retain(|_, state| is_ttl_result(state)),
-        // A drain is an operator's instruction and not a check result, so it survives a reboot.
+        // The machine has rebooted, so no saved check result can be trusted. Keep only the special
+        // checks with which an operator moves traffic away from a service ("drains"). Those are
+        // instructions and not measurements, so they still apply.
         Downtime::Reboot => saved.states.retain(|id, _| is_drain(id)),
     }
     // An agent that replaces a Consul agent normally initializes its checks with their statuses
-    // from the catalog. Skip that here, because those statuses are outdated after a long stop or a
-    // reboot.
+    // from the catalog. But at this point we know that the agent was stopped for a long time, or
+    // that the machine has rebooted. The statuses in the catalog are then outdated too, so do not
+    // use them.
     saved.inherits_statuses = false;
     // `saved.checks` holds only checks that applications registered through the API. Those
     // applications may have stopped while the agent was down. So a check without a valid saved

@@ -93,11 +93,12 @@ pub enum Note {
     /// A check was replaced by another one with the same id.
     CheckReplaced {
         check: CheckId,
-        /// When a check is replaced by another with the same id, the service of the old check. It
-        /// is empty for a node-level check.
+        /// The id of the service that the replaced check belonged to. It is empty if the replaced
+        /// check belonged to the node.
         from: ServiceId,
-        /// The service of the new check. This is the same as the old check's service if one service
-        /// definition contains two checks with the same id.
+        /// A newly registered check has replaced an existing check with the same id. This is the id
+        /// of the service that the new check belongs to. It equals `from` if one service definition
+        /// contains two checks with the same id.
         by: ServiceId,
     },
     /// A check was registered again with another definition.

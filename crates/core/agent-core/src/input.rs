@@ -97,11 +97,14 @@ pub struct FollowedNode {
     pub checks: Vec<Arc<CheckRow>>,
 }
 
-/// The indexes that the last catalog queries for a node returned, for use in the next blocking
-/// queries. They are zero before the first query.
+/// An alias check of another node watches that node with two blocking queries: one for its
+/// services, and one for its health checks. This struct holds the `X-Consul-Index` of the last
+/// response to each query, so that the next query can wait for a higher index. Both are zero before
+/// the first response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SeenIndexes {
-    /// The index that was returned with the node and its services, for the next blocking query.
+    /// The index of the last response to the blocking query that reads the watched node and its
+    /// services from the catalog.
     pub node: Index,
     /// The index that was returned with the node's health checks, for the next blocking query.
     pub checks: Index,

@@ -234,7 +234,8 @@ impl LanPool {
             pending::<()>().await;
         };
         tokio::select! {
-            // This branch never completes, because `rejoins` never ends. Only `give_up` can.
+            // `rejoins` never ends, so this first branch never completes. The `select!` therefore
+            // ends only when `give_up` completes.
             _ = async { tokio::join!(joins, rejoins) } => {}
             () = give_up => {}
         }
@@ -409,7 +410,8 @@ impl LanPool {
     pub async fn refresh(self: Arc<Self>, mut servers: watch::Receiver<Option<SocketAddr>>) {
         let Some(gossip) = &self.gossip else { return };
         while servers.changed().await.is_ok() {
-            // The channel holds `None` only before its first change.
+            // `servers` holds `None` only until its first change. We have just waited for a change,
+            // so `server` is always `Some` here.
             let server = *servers.borrow_and_update();
             let members = self.members();
             if let Some(member) = members

@@ -111,8 +111,8 @@ impl StoredRoots {
         for root in &mut roots {
             root.active = root.id == active_root_id;
             if root.active && !trust.chain.is_empty() {
-                // `chain` starts with the issuer of leaf certificates, and the response ends with
-                // it.
+                // `chain` begins with the certificate that signs leaf certificates. The API
+                // response must have that certificate last, so reverse the order.
                 root.intermediate_certs = Some(trust.chain.iter().rev().cloned().collect());
             }
         }

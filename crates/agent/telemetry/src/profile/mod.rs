@@ -43,8 +43,8 @@ impl Profile {
         // Field 1 is the sample type, whose name and unit are entries 1 and 2 of the string table.
         out.write_bytes(1, &numbers([(1, 1), (2, 2)])?)?;
 
-        // Field 2 repeats for each sample, which consists of its location ids (1) and its value
-        // (2).
+        // Write each sample as a nested message in protobuf field 2. Within that message, field 1
+        // holds the location ids of the sample's stack, and field 2 holds the sample's value.
         for (stack, amount) in &self.samples {
             let mut fields = Vec::new();
             for name in stack {

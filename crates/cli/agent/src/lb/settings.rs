@@ -281,12 +281,13 @@ pub fn read(flags: &Parsed) -> Result<Vec<BalancerConfig>, Failure> {
     Ok(configs)
 }
 
-/// Returns true if `-datacenter` should only set the key `datacenter` in the load balancers'
-/// configuration. Otherwise the flag applies to every request of the HTTP client.
+/// Decides what the flag `-datacenter` applies to. If this returns true, the flag only sets the key
+/// `datacenter` in the load balancers' configuration. If it returns false, the flag applies to
+/// every request that the HTTP client sends to the agent.
 ///
-/// This is true with `-config-file`, and for a balancer that routes to many services (`FrontDoor`).
-/// That balancer also requests certificates from the agent, and `-datacenter` must not redirect
-/// those requests.
+/// It returns true if `-config-file` is given, or if the load balancer is a `FrontDoor`, which
+/// routes to many services. A `FrontDoor` also requests certificates from the agent, and those
+/// requests must not go to another datacenter.
 pub fn has_own_datacenter(flags: &Parsed, balancers: &[BalancerConfig]) -> bool {
     flags.text("config-file").is_some() || matches!(balancers, [BalancerConfig::FrontDoor(_)])
 }
@@ -302,9 +303,10 @@ fn parse(mut block: Value, flags: &Parsed) -> Result<BalancerConfig, BalancerErr
         }
     }
     let config = BalancerConfig::parse(&block)?;
-    // For some balancers, `-datacenter` sets the configuration key `datacenter` instead of
-    // configuring the HTTP client. Only the parsed `config` shows whether this is one of them, so
-    // set the key afterwards and parse again.
+    // The flag `-datacenter` normally configures the HTTP client. But with `-config-file`, or for a
+    // load balancer that routes to many services, the flag sets the key `datacenter` in `block`
+    // instead. We only know the kind of load balancer after parsing `block`. So if the key has to
+    // be set, set it now and parse `block` a second time.
     if let Some(datacenter) = flags.given("datacenter")
         && has_own_datacenter(flags, std::slice::from_ref(&config))
     {

@@ -52,15 +52,18 @@ pub fn routes(answer: &[u8]) -> String {
 fn condition_regex() -> Result<Regex, regex_lite::Error> {
     // One character of a JSON string: an escape, or anything but a quote or a backslash.
     const JSON_CHAR: &str = r#"(?:\\.|[^"\\])"#;
-    // The text to match, such as `header NAME is "VALUE"`, is inside a JSON string. So its quotes
-    // and backslashes appear with JSON's escaping, on top of any escapes within `VALUE`.
+    // We search for conditions such as `header NAME is "VALUE"`, in order to hide `VALUE`. The
+    // conditions appear inside JSON strings, where a quote is written as `\"` and a backslash as
+    // `\\`. The next two patterns match those escaped forms.
     const QUOTE: &str = r#"\\""#;
     const BACKSLASH: &str = r"\\\\";
     // One character of a JSON string that stands for neither a quote nor a backslash.
     const PLAIN_CHAR: &str = r#"\\[^"\\]|[^"\\]"#;
 
     let subject = format!("(?:header|parameter) {JSON_CHAR}*?");
-    // For example, the value `a"b` appears in the JSON string as `is \"a\\\"b\"`.
+    // This pattern matches the part `is "VALUE"` of a condition. A quote within the value is
+    // escaped twice: once in the condition, and again by JSON. For example, the value `a"b` appears
+    // in the JSON string as `is \"a\\\"b\"`.
     let exact = format!("is {QUOTE}(?:{BACKSLASH}{JSON_CHAR}|{PLAIN_CHAR})*{QUOTE}");
     let pattern = format!("matches {JSON_CHAR}*");
     Regex::new(&format!("({subject}) (?:{exact}|{pattern})"))

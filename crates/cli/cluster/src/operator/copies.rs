@@ -131,8 +131,11 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let failure = "Error listing the differences";
     let mut by_datacenter = Vec::<Differences>::new();
-    // The lines of the final error: stopped replication, failed requests, and advice. Any line
-    // fails the command, but only differing rows give `EXIT_FINDINGS`.
+    // Collects the lines of the error message that the command ends with. A line reports that
+    // replication has stopped or that a request has failed, or gives advice.
+    //
+    // The command fails if there is at least one line. Its exit code is `EXIT_FINDINGS` only if
+    // some replicated data differs from the data in the datacenter that it came from.
     let mut problems = Vec::new();
     let datacenters = match flags.given("datacenter") {
         Some(name) => vec![name.to_owned()],

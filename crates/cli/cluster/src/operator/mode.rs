@@ -86,14 +86,16 @@ fn decode(answer: serde_json::Value) -> Result<ModeReport, Failure> {
 /// Fails if switching this cluster to the mode `serving` could lose writes that Consul's servers
 /// have accepted.
 ///
-/// A cluster is `withdrawn` (read-only, and hidden from Consul's agents) while Consul takes the
-/// writes. To get those writes, it must restore a backup of Consul's data. So this function
-/// requires that the last restored backup is no older than the withdrawal. Looking for Consul's
-/// servers in the gossip pool is not enough, because gossip forgets them at a restart.
+/// While Consul takes the writes, this Tribune cluster is in the mode `withdrawn`: read-only, and
+/// hidden from Consul's agents. Those writes reach Tribune only when a backup of Consul's data is
+/// restored here. So this function requires that a backup was restored, and that the backup was not
+/// taken before the cluster withdrew. Looking for Consul's servers in the gossip pool would not be
+/// enough, because gossip forgets them at a restart.
 ///
-/// The backup and the withdrawal are compared by Raft index, because indexes keep growing across a
-/// migration in either direction. A cluster that was rebuilt from scratch passes the test: it
-/// withdraws in one of its first log entries, so its backup has a higher index.
+/// To see which came first, we compare the Raft index of the backup with the index at which the
+/// cluster withdrew. That works because indexes keep growing across a migration in either
+/// direction. It also works for a Tribune cluster that was rebuilt from scratch. Such a cluster
+/// withdraws at a very low index, so the backup's index is higher.
 fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
     if !report.has_leader {
         return Err(Failure::text(

@@ -134,10 +134,12 @@ fn has_registered_itself(member: &Value, catalog: &[Value]) -> bool {
         .any(|row| row["ID"] == member["Tags"]["id"] && row["Meta"]["consul-version"].is_string())
 }
 
-/// Returns true if a stale catalog entry keeps the gossip member from registering under its name,
-/// as happens after a machine is reinstalled. A stale entry has the same name but a different node
-/// id. It also lacks the metadata that an agent writes when it registers itself. The entry can
-/// exist even after `operator readmit` has deleted the old node's ACL token.
+/// Returns true if the gossip member cannot register as `node`, because the catalog still has an
+/// old node of that name. This happens after a machine is reinstalled.
+///
+/// We recognize the old node by two signs. Its node id differs from the member's, and it lacks the
+/// metadata that an agent writes when it registers itself. The old node may be in the catalog even
+/// if its ACL token has already been deleted.
 fn is_blocked_by_old_id(member: &Value, node: &str, catalog: &[Value]) -> bool {
     catalog.iter().any(|row| {
         is_same_name(&row["Node"], node)

@@ -36,7 +36,8 @@ change nothing unless every datacenter can follow.
             "How many other agents relay each response, from 0 to 5.",
         ),
     ],
-    // A stray argument gets a warning, but is an error with a flag that changes the keys.
+    // An unexpected positional argument normally causes only a warning. If `-install`, `-use` or
+    // `-remove` is given, it is an error instead, because those flags change the gossip keys.
     word_rule: WordRule::Tolerated(HarmlessWords::NoneWithFlags(&["install", "use", "remove"])),
     run: Run::Flags(run),
     ..Command::FOR_AGENT

@@ -92,8 +92,9 @@ const CLIENTS: &str = "clients";
 
 const SERVER_VALID_DAYS_DEFAULT: u64 = 365;
 const CA_VALID: Duration = Duration::from_hours(24 * 3650);
-/// `setup` renews a certificate that expires within this time (60 days). Agents begin to warn only
-/// 30 days before the expiry.
+/// `setup` renews a certificate if it expires within this time (60 days). Agents begin to warn 30
+/// days before a certificate expires, so running `setup` in response to that warning always renews
+/// the certificate.
 const RENEWAL_TIME: Duration = Duration::from_hours(24 * 60);
 
 /// What the `setup` command has changed in an agent's configuration directory.
@@ -173,7 +174,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let has_new_key = is_key_changed && !is_first_run;
 
     // Write the agents' configuration directories first, and save the cluster's settings (`plan`)
-    // last. If this run fails halfway, it can then simply be repeated.
+    // last. If this run fails halfway, the saved settings are still the old ones. The next run then
+    // finds the same changes to make, and completes them.
     let ca = authority(&out, is_first_run)?;
     let signer = Authority::load(ca.certificate.as_bytes(), ca.key.as_bytes()).map_err(failed)?;
     let mut lowered_bootstrap_expect = None;

@@ -117,11 +117,15 @@ impl Primary {
     }
 }
 
-/// Updates `plan.primary`, the saved name and servers of the primary datacenter. They are read from
-/// the primary's `setup` directory, which the flag `-primary` gives. On the first run,
-/// `Primary::add` has already filled in the field.
+/// In a secondary datacenter, `plan.primary` stores the name and the servers of the primary
+/// datacenter. This function brings that field up to date. It reads the current values from the
+/// directory that `setup` has written for the primary datacenter, which the operator passes with
+/// `-primary`.
 ///
-/// Returns what the operator must do as a result. Returns `None` if the flag is not given, or if
+/// If `is_first_run` is true, `plan` was just created, and `Primary::add` has already filled in the
+/// field.
+///
+/// Returns what the operator must do as a result. Returns `None` if `-primary` is not given, or if
 /// the primary and its servers are the same as before.
 pub(super) fn update(
     out: &Folder,

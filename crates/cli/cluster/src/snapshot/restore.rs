@@ -288,7 +288,9 @@ fn warn_of_copies(
     let Some(changes) = &report.tokens else {
         return Ok(());
     };
-    // `copied_from` is set in a secondary datacenter, which copies its tokens from the primary.
+    // The warning is only needed if the restore removes tokens, and this is the primary datacenter,
+    // from which the others replicate their tokens. `copied_from` is set only in a secondary
+    // datacenter.
     if changes.removed.is_empty() || changes.copied_from.is_some() {
         return Ok(());
     }

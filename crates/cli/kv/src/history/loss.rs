@@ -106,7 +106,9 @@ fn search_history(
     let oldest_kept = age_max.map(|age| soon.saturating_sub(age));
     let mut changes_by_key = BTreeMap::<String, u64>::new();
     let would_be_deleted = |version: KeyVersion| {
-        // A version without a time is only a value. The history has no change for it to count.
+        // The limits apply to the changes that the history has recorded. A version without a
+        // timestamp has no recorded change, since the history has kept only its value. So the new
+        // limits do not affect that version.
         let Some(time_ms) = version.time.and_then(GoTime::unix_ms) else {
             return false;
         };
@@ -126,16 +128,20 @@ fn search_history(
     let has_seen_versions = !changes_by_key.is_empty();
     match found {
         Some(true) => Some(Loss::Certain),
-        // No version exceeds the new limits. Trust that result only if we saw at least one version.
-        // The history may also look empty because ACLs hide the keys, and the servers do not tell a
-        // client without a token that they have filtered a response.
+        // The servers returned no old version of a key that the requested limits would delete.
+        // Trust that result only if they returned at least one version. An empty list may also mean
+        // that ACLs hide the keys from us, because the servers do not tell a client without a token
+        // that they have filtered a response.
         Some(false) if has_seen_versions => None,
         _ => Some(Loss::Possible),
     }
 }
 
-/// Returns whether any version of any key `matches`, which is called once for each version. Returns
-/// `None` if a request fails, or if nothing matched and ACLs have filtered the last page.
+/// Reads the history of all keys page by page, and calls `matches` once for each version of a key.
+/// Returns `Some(true)` as soon as `matches` returns true, and `Some(false)` if it never does.
+///
+/// Returns `None` if the answer is unknown. That is the case if a request fails, or if nothing has
+/// matched and the final response says that ACLs have hidden some keys.
 fn has_version(requests: &Requests, mut matches: impl FnMut(KeyVersion) -> bool) -> Option<bool> {
     let limit = PAGE_VERSIONS.to_string();
     // The history is read in pages, newest first. Each page has the versions below this index.

@@ -108,9 +108,10 @@ fn table_row(versions: &[KeyVersion], version: &KeyVersion) -> Vec<String> {
             text.to_owned()
         }
     };
-    // A version has no timestamp if the history has kept its value, but not the change that wrote
-    // it. One cause is a burst (a rapid series of changes to one key), of which the history keeps
-    // only the last few changes.
+    // For some old versions of a key, the history has only the value. It has dropped the record of
+    // the write, including its time and reason. This happens, for example, when a key is written
+    // many times in quick succession (a burst), because only the last few of those writes are kept.
+    // For a version without a time, show an explanation in place of the reason.
     let reason = match &time {
         Some(_) => &version.reason,
         None if burst_start(versions, version).is_some() => {

@@ -62,16 +62,19 @@ impl KeyHistory<'_> {
         let (what, restored_index) = if let Some(index) = index_in_undo_reason(&last.reason) {
             ("was an undo", Some(index))
         } else if last.reason == UNDO_REASON {
-            // A plain undo has restored the state before the change that preceded it.
+            // The last change was made by `kv undo` without `-index`, which reverts the one change
+            // before it. Find that reverted change, and take the index just before it.
             ("was an undo", self.index_before_change(last.index - 1))
         } else if last.reason.is_empty() {
             // `kv undo` always records a reason, so a change without one is not an undo.
             return None;
         } else {
-            // The last change has a custom reason. It may still be an undo, because `kv undo
-            // -reason` replaces the default text. So pick a key that the change wrote, and test
-            // whether it went back to an earlier value. Do not pick a deleted key: every key was
-            // absent once, so a deletion would always look like an undo.
+            // The newest change in the history has a reason that the user wrote. The change may
+            // still be an undo, because `kv undo -reason` replaces the default reason.
+            //
+            // To find out, pick a key that the change wrote, and test whether the key went back to
+            // an earlier value. Do not pick a deleted key: every key was absent once, so a deletion
+            // would always look like an undo.
             let written = versions
                 .iter()
                 .take_while(|version| version.index == last.index)
@@ -90,15 +93,19 @@ impl KeyHistory<'_> {
         ))
     }
 
-    /// Finds an index before `index` to suggest to a user who wants to undo further back.
+    /// Helps a user who runs `kv undo` twice in a row. The second undo only reverts the first,
+    /// although the user probably wanted to reach an older state of the keys. This function finds
+    /// an index before `index` that the user can pass to `kv undo -index` instead.
     ///
-    /// Running `kv undo` repeatedly only switches between two states: before and after the undo at
-    /// `undo_index`. So this skips every index at which the keys were in one of those two states.
+    /// `undo_index` is the index of the first undo. We skip every index at which the keys had the
+    /// same values as just before or just after that undo, because the user has already seen those
+    /// two states.
     fn further_back(&self, index: u64, undo_index: u64) -> Option<u64> {
         let differs = |from: u64, to: u64| {
             let changes = self.diff(Some(&from.to_string()), vec![("to", to.to_string())]);
-            // If the diff cannot be read, assume that the keys changed between `from` and `to`, so
-            // that `from` can still be suggested to the user.
+            // If the request for the diff fails, assume that the keys differ between the indexes
+            // `from` and `to`. Otherwise a failed request would leave us with no index to suggest
+            // for `kv undo -index`.
             changes.map_or(true, |changes| !changes.is_empty())
         };
         let before_undo = undo_index - 1;
@@ -122,11 +129,15 @@ impl KeyHistory<'_> {
             .map(|change| change.index - 1)
     }
 
-    /// Detects whether the last change acted like an undo. If it did, returns an earlier index at
-    /// which all keys of this history had the same values as they have now.
+    /// Checks whether the newest change has put all keys that the command covers back into an
+    /// earlier state, as an undo does. If so, returns an earlier index at which the keys had the
+    /// same values as they have now.
     ///
-    /// `key` is one of the keys that the last change wrote, and its earlier versions supply the
-    /// index to test. Returns `None` if the test fails, or if `key` cannot be written in a URL.
+    /// `key` must be one of the keys that the newest change wrote. We look for the last time at
+    /// which `key` had its current value before, and compare all keys at that index with the
+    /// present.
+    ///
+    /// Returns `None` if any key differs, or if `key` cannot be written in a URL.
     fn restored_index(&self, key: &str) -> Option<u64> {
         let only_this_key = vec![("recurse", "false".to_owned())];
         let key_history = KeyHistory {
@@ -145,7 +156,8 @@ impl KeyHistory<'_> {
         // The versions are sorted newest first, so each one has replaced the next in the list.
         let mut replacements = versions.iter().zip(versions.iter().skip(1));
         let (replacement, _) = replacements.find(|(_, replaced)| is_same(replaced))?;
-        // This is the last index at which the key still had that same value.
+        // The key had its current value once before, until `replacement` overwrote that value. So
+        // the index just before `replacement` is the last one of that earlier period.
         let index = replacement.index - 1;
         let differences = self.diff(Some(&index.to_string()), Vec::new()).ok()?;
         differences.is_empty().then_some(index)
@@ -175,8 +187,9 @@ pub(super) fn burst_start<'a>(
     versions: &'a [KeyVersion],
     version: &KeyVersion,
 ) -> Option<&'a KeyVersion> {
-    // A version that has a timestamp has no gap before it. The timestamp is missing only if the
-    // history has dropped the change that wrote the version.
+    // If `version` has a timestamp, the history still has the write that created it, so no writes
+    // were dropped right before it. A version loses its timestamp only when the history drops that
+    // write.
     if version.time.is_some() {
         return None;
     }
@@ -185,11 +198,12 @@ pub(super) fn burst_start<'a>(
         .find(|other| other.index < version.index && other.key == version.key)
 }
 
-/// Returns a message for each gap in the history. A gap arises when a key changes many times in
-/// quick succession (a burst), because only the last few changes are kept.
+/// Returns a message for each place where the history has dropped some values of a key. That
+/// happens when a key is written many times in quick succession (a burst), because only the last
+/// few of those writes are kept.
 ///
-/// Only gaps after the index `from` are reported. If `from` is `None`, a gap is reported only if
-/// the newest change belongs to the same burst.
+/// If `from` is an index, only bursts after that index are reported. If `from` is `None`, a burst
+/// is reported only if the newest write in `versions` is part of it.
 pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<String> {
     let from = from.and_then(|index| index.parse::<u64>().ok());
     // `versions` is sorted newest first. For each key, this collects the indexes of the versions
@@ -202,8 +216,10 @@ pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<St
         let is_in_diff = match from {
             Some(from) => version.index > from,
             None => {
-                // The newest change wrote this key, and only the kept end of a burst lies between
-                // that change and `version`.
+                // When a key is written many times in quick succession, the history keeps only the
+                // last `BURST_KEPT` writes. So `version` and the newest write of all can belong to
+                // one such series only if both are for the same key, and at most `BURST_KEPT`
+                // versions of that key are newer than `version`.
                 newer_indexes.len() <= BURST_KEPT && newer_indexes.first().copied() == newest_index
             }
         };

@@ -150,7 +150,9 @@ pub(super) async fn run(
     let mut reaping = pin!(adoption.reap_orphans(pid));
     let mut lost = pin!(lost);
     let mut is_lost = false;
-    // When SIGKILL is next sent. The loss of the lock replaces this time, even with a later one.
+    // The time at which to send SIGKILL to the child program, or `None` if that is not planned. If
+    // we lose the lock, this time is computed anew, even if that postpones a SIGKILL that was
+    // already planned.
     let mut kill_at = None;
     let mut next_deadline_check = Instant::now();
     let (status, interrupt) = loop {
@@ -210,10 +212,14 @@ async fn sleep_until_or_forever(wake_at: Option<Instant>) {
     }
 }
 
-/// Waits for the program to exit. After a signal, it also waits for the processes that the program
-/// has started. Ctrl-C may reach both the program and this process (`shares_interrupts`), or only a
-/// program that is in the terminal's foreground (`hides_interrupts`). In the second case, only the
-/// exit status can reveal it.
+/// Waits for the child program to exit. If the program was sent a signal, this also waits for the
+/// processes that the program has started.
+///
+/// Ctrl-C needs special care, because there are two cases:
+/// - The program is in our process group (`shares_interrupts`). Both the program and this process
+///   then receive the signal.
+/// - The program alone is in the terminal's foreground (`hides_interrupts`). Only the program then
+///   receives the signal, and we have to infer the Ctrl-C from its exit status.
 async fn wait_for_end(
     child: &mut Child,
     processes: &Processes,
@@ -231,16 +237,20 @@ async fn wait_for_end(
     let got_unseen_interrupt = status
         .as_ref()
         .is_ok_and(|status| processes.was_interrupted(*status));
-    // The exit status suggests that the terminal sent Ctrl-C to the child program, but not to this
-    // process. As after any other signal, give the program's remaining processes `STOP_TIME_MAX` to
-    // end, and then kill them.
+    // The child program has exited, and its exit status suggests that the user pressed Ctrl-C. This
+    // process did not receive that signal, so it has not scheduled the usual SIGKILL. Do the
+    // equivalent here: give the processes that the program has left behind `STOP_TIME_MAX` to end,
+    // and then kill them.
     if got_unseen_interrupt && timeout(STOP_TIME_MAX, processes.ended()).await.is_err() {
         was_signalled.set(true);
         processes.send(Signal::KILL);
     }
-    // After a signal, wait for the program's child processes too, which may still be cleaning up.
-    // Also wait if the program may be in the terminal's foreground. It could then have exited
-    // normally after a Ctrl-C that this process never saw.
+    // The child program has exited. If it was sent a signal, the processes that it has started may
+    // still be cleaning up, so wait for them too.
+    //
+    // Also wait if the program may have been the terminal's foreground job. The terminal sends
+    // Ctrl-C only to that job, so the program may have received a signal that we know nothing
+    // about.
     if was_signalled.get() || processes.hides_interrupts() {
         processes.ended().await;
     }

@@ -21,13 +21,16 @@ use super::semaphore::{self, CHANGE_WAIT, REQUEST_TIME_MAX, RETRY_PAUSE};
 /// holder's session to end, but at most this long. The limit is needed because an application may
 /// keep its session for other purposes.
 ///
-/// The value equals the default lock-delay. Within that time, a holder stops its work even if it
-/// cannot reach the servers.
+/// The value equals the default lock-delay. That is long enough even if the previous holder cannot
+/// reach the servers and never sees the deletion. A holder that cannot renew its session stops its
+/// work before the lock-delay has passed.
 const EVICTION_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// After the lock's key was deleted, the next holder checks this often whether the previous
-/// holder's session has ended. The interval is short because this also happens after a normal
-/// release, which deletes the key too.
+/// If a lock's key was deleted, the next holder waits for the previous holder's session to end.
+/// This is the interval at which it polls that session.
+///
+/// A holder also deletes the key when it releases the lock normally. The interval is short so that
+/// the wait does not slow down those ordinary handovers.
 const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A read that waits for an index above this one returns at once.
@@ -86,9 +89,11 @@ impl EvictedHolders {
     /// that the lock protected. Call this after acquiring the lock.
     pub async fn stopped(mut self, request: &LockRequest) {
         if self.last_sighting.is_some() {
-            // Someone may have deleted the lock's key just before we acquired the lock, too
-            // recently for `follow` to notice. Read the key once more, so that we also wait for the
-            // holders that lost the lock through that deletion.
+            // When a lock's key is deleted, its holder loses the lock, but may still be running its
+            // program. We must wait for that holder before we start our own program.
+            //
+            // We have watched the key while waiting for the lock, but may have missed a deletion
+            // just before we acquired it. So read the key once more.
             while self
                 .read(request, NO_INDEX)
                 .await

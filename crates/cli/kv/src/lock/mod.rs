@@ -249,15 +249,19 @@ fn log_step(console: &mut Console, flags: &Parsed, text: &str) {
 }
 
 impl LockRequest {
-    /// Waits until this process holds the lock. If a previous holder lost the lock because its key
-    /// was deleted, also waits until that holder's program must have stopped. Returns `None` after
-    /// a signal or the timeout.
+    /// Waits until this process holds the lock, and may start its program. Returns `None` after a
+    /// signal or the timeout.
+    ///
+    /// A previous holder may have lost the lock because someone deleted the lock's key. In that
+    /// case, this function also gives that holder time to stop its own program, so that the two
+    /// programs do not run at once.
     async fn acquire(&self, signals: &mut Signals) -> Result<Option<Holding>, Error> {
         let mut evicted = EvictedHolders::default();
         let holding = tokio::select! {
             biased;
-            // While this process waits for the lock, `follow` records any holders that lose it
-            // because its key is deleted. `follow` never returns.
+            // If someone deletes the lock's key, the current holder loses the lock, but may still
+            // be running its program. `follow` watches the key and remembers those holders, so that
+            // we can wait for them below. It never returns.
             never = evicted.follow(self) => match never {},
             holding = self.compete(signals) => holding?,
         };

@@ -320,8 +320,9 @@ async fn leave(request: &LockRequest, session: &str) -> Result<Cleanup, Error> {
 /// Returns true if the lock-delay on `key` has passed. `key` is the KV key that a former holder of
 /// the semaphore had locked with its session.
 ///
-/// This function finds out by trying to lock the key, and deletes the key if that works. A local
-/// timer would start from zero in each run of `lock`, so short runs would never see the delay end.
+/// This function finds out by trying to lock the key, and deletes the key if that works. We cannot
+/// measure the delay with a timer of our own, because that timer would restart with each `lock`
+/// command. A command with a timeout shorter than the delay would then always give up too early.
 async fn has_lock_delay_passed(
     request: &LockRequest,
     key: &str,

@@ -126,12 +126,14 @@ pub fn main() -> ExitCode {
     let bystanders = (OTHER_CHILDREN_POSITION..usize::MAX)
         .map_while(argument)
         .collect();
-    // The remaining arguments help to find the guarded program's detached processes. `adopter` is
-    // the process id of `lock`, and `bystanders` are the children of `lock` that do not belong to
-    // the program.
+    // This watchdog was started by the `lock` command, and may have to kill the program that `lock`
+    // runs. That includes any of the program's processes that have detached from it and become
+    // children of `lock`. To find those, we need two things from our command line: the process id
+    // of `lock` (`adopter`), and the children of `lock` that have nothing to do with the program
+    // (`bystanders`).
     //
-    // These arguments are optional. After the executable is upgraded, a running `lock` of an older
-    // version of Tribune may start this watchdog without them.
+    // Both are optional. After the executable is upgraded, a running `lock` of an older version of
+    // Tribune may start this watchdog without them.
     let adoption = argument(LOCK_PROCESS_POSITION).map(|adopter| Adoption {
         adopter,
         bystanders,

@@ -195,9 +195,9 @@ fn report_end(
     let what = match rollout.state {
         RolloutState::Undone => "stopped and undone",
         RolloutState::Failed => "stopped",
-        // The rollout has succeeded, so report the state of the nodes. `applied::wait` normally
-        // also checks whether a later write has overwritten the new values. The servers have
-        // already checked that, so pass `keys: 0` to skip it.
+        // The new values have been written for all nodes, so print which nodes have applied them.
+        // `applied::wait` normally also checks whether a later write has overwritten the values.
+        // The servers have already checked that. Setting `keys` to 0 below turns the check off.
         _ => {
             let written = Some(Written {
                 index: rollout.written,

@@ -21,9 +21,11 @@ use tribune_file_sync::inputs::Fetch;
 /// soon has it again. The report says which KV values the process has written to files or passed to
 /// a program.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the agent keeps this process's status report, which says how up to date its synced KV
-/// keys are. `TTL_WHILE_RUNNING` is sent with the periodic reports. The next two TTLs are for the
-/// final report, when the process exits.
+/// This process reports to the local agent which KV values it has applied. Each report has a TTL,
+/// after which the agent forgets the report.
+///
+/// `TTL_WHILE_RUNNING` is the TTL of the periodic reports. `TTL_AFTER_FAILURE` and
+/// `TTL_AFTER_SUCCESS` are for the last report, which the process sends when it exits.
 const TTL_WHILE_RUNNING: &str = "15s";
 const TTL_AFTER_FAILURE: &str = "5s";
 const TTL_AFTER_SUCCESS: &str = "0s";

@@ -141,9 +141,9 @@ struct Runner<'a> {
     /// The time from SIGTERM to SIGKILL when the child program is stopped.
     stop_timeout: Duration,
     program: Option<Program>,
-    /// The environment variables computed from the keys when the child program was last started, or
-    /// last sent the `-signal` that announces a change. The type `Files` maps each name to its
-    /// bytes.
+    /// The environment variables, as a map from name to value, that we last computed from the KV
+    /// keys. This field is updated whenever we start the child program, and whenever we notify the
+    /// program of a change with the signal from `-signal`.
     variables: Files,
     /// For each prefix, the names of the KV keys from which `variables` was computed, and the
     /// cluster that they came from. If one of these keys disappears although nobody deleted it, the
@@ -238,8 +238,12 @@ impl Runner<'_> {
             Ok(signals) => signals,
             Err(failure) => return Ending::without_program_failure(Err(failure)),
         };
-        // At this time, a newly started program counts as working, and the next change of the keys
-        // may be handled. The `select!` takes these two steps in that order.
+        // After we start the child program or notify it of a change, we pause for `interval`. This
+        // variable holds the end of that pause.
+        //
+        // Two things happen when the pause ends, and the `select!` below keeps them in this order.
+        // First, if a newly started program is still running, we report its KV values as applied.
+        // Then we handle the next change of the KV keys.
         let mut next_update_at = Instant::now();
         // True once the program was told to stop, by a forwarded signal or by the terminal.
         let mut is_ending = false;
@@ -275,7 +279,9 @@ impl Runner<'_> {
                     is_ending |= processes.is_some_and(|group| group.was_interrupted(status));
                     self.interrupt = processes.and_then(|group| group.interrupt(status));
                     self.stop().await;
-                    // Even after a clean exit, no program runs with the keys any longer.
+                    // Report a failure to the agent even if the child program has exited
+                    // successfully. Otherwise the agent would go on believing that a program is
+                    // running with the current KV values.
                     self.record_fatal_failure(&format!("the program has exited ({status})"));
                     let has_failed = !is_ending && !status.success();
                     return Ending { result: exit(status), has_failed };
@@ -364,19 +370,25 @@ impl Runner<'_> {
         Ok(AfterUpdate::Continue)
     }
 
-    /// Guards against data loss in the cluster. Compares the newly read KV keys with those from
-    /// which the child program's variables were computed.
+    /// Checks that it is safe to pass the newly read KV keys to the program that this command runs.
+    /// If the cluster has lost its data, keys vanish although nobody deleted them. The program
+    /// should then keep its current environment variables.
     ///
-    /// Returns `None` if a key is missing and no server confirms that it was deleted. Otherwise
-    /// returns the new keys, to be stored in `self.held`.
+    /// So this function compares the new keys with `self.held`, the keys from which the current
+    /// variables were computed. It returns `None` if a key has vanished, and no server confirms
+    /// that it was deleted. Otherwise it returns the new value for `self.held`.
     fn keys_to_hold(&mut self, console: &mut Console) -> Option<HashMap<String, HeldKeys>> {
         let by_prefix = self.inputs.keys.iter().map(|(prefix, keys)| {
             let before = self.held.get(prefix).cloned().unwrap_or_default();
             Ok((prefix.clone(), before.replaced_by(keys.held())?))
         });
         let held: Result<_, LostKey> = by_prefix.collect();
-        // `Unconfirmed` is not reported, because it goes away once a server answers. The text of
-        // `Lost` ends by asking for the keys to be restored, which "until then" refers to.
+        // A KV key may have vanished. Print an error only for `LostKey::Lost`, which means that the
+        // cluster has lost data. `LostKey::Unconfirmed` only means that no server has answered yet,
+        // and goes away once one does.
+        //
+        // The message in `why` ends by asking the operator to restore the keys. The sentence that
+        // we append must make sense after that request.
         if let Err(why @ LostKey::Lost(_)) = &held {
             let why = format!(
                 "{why}. The program keeps its variables until then, or until you restart it"
@@ -416,8 +428,10 @@ impl Runner<'_> {
         }
     }
 
-    /// Records a failure that leaves no child program running. The statuses for the agent then
-    /// carry the error, and do not list any KV values as applied.
+    /// Records a failure after which no child program is running.
+    ///
+    /// This process regularly tells the local agent which KV values the program runs with. From
+    /// here on, those reports contain the error `why`, and say that no values are in use.
     fn record_fatal_failure(&mut self, why: &str) {
         self.record_failure(why);
         for status in &mut self.statuses {

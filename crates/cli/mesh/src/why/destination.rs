@@ -39,9 +39,12 @@ struct Choice<'a> {
     callee: Callee<'a>,
     /// True if `callee` is the first target of its failover list.
     is_first: bool,
-    /// True if the instances of `callee` are used only as a last resort, because no other failover
-    /// target is ready. Either an operator has drained them, or they are sidecars whose service was
-    /// deregistered.
+    /// True if the proxies in `callee` get the calls only as a last resort, because no other
+    /// failover target is ready.
+    ///
+    /// A proxy is a last resort if an operator has told the mesh to move traffic away from it
+    /// ("drained" it). So is a sidecar that is still registered, although the service instance
+    /// behind it is not.
     is_drained: bool,
 }
 
@@ -173,8 +176,9 @@ fn read_state(catalog: &Catalog, target: &Target) -> Result<TargetState, Request
     let source = &target.source;
     let filter = source.catalog_filter().unwrap_or_default();
     let mut proxies = read_rows(catalog, "/v1/health/connect/", target, &filter)?;
-    // Read the service's instances without the subset's filter. The filter is meant for the
-    // sidecars, so it could wrongly exclude an instance whose sidecar is in the subset.
+    // Next, read the service instances behind those sidecars, without any filter. `filter` selects
+    // a subset of the service by looking at the sidecars' own registrations. Applied to the
+    // instances, it could wrongly exclude an instance whose sidecar is in the subset.
     let no_filter = "";
     let behind_sidecars = read_rows(catalog, "/v1/health/service/", target, no_filter)?;
     service_health::join_instances(&mut proxies, &behind_sidecars);
@@ -188,12 +192,16 @@ fn read_state(catalog: &Catalog, target: &Target) -> Result<TargetState, Request
     if proxies.iter().any(service_health::is_gateway) {
         behind_gateways = read_rows(catalog, "/v1/health/service/", target, &filter)?;
     }
-    // Drained proxies, and sidecars without a service, get calls only if there are no others.
+    // Some proxies get calls only as a last resort: those from which an operator is moving traffic
+    // away, and sidecars whose service instance is not in the catalog. Leave them out, unless they
+    // are the only healthy proxies.
     let mut healthy: Vec<CheckServiceNode> = usable.into_iter().cloned().collect();
     if !healthy.iter().all(service_health::is_last_resort) {
         healthy.retain(|endpoint| !service_health::is_last_resort(endpoint));
     }
-    // The rank says whether callers would prefer a later target of the failover list.
+    // A caller's proxy tries a list of failover targets in order. It moves a target towards the end
+    // of that list if, for example, an operator has drained all of the target's instances. `rank`
+    // says whether that happens to `target`, and why.
     let rank = FailoverRank::of(&proxies, Some(&behind_gateways), source.only_passing);
     Ok(match rank {
         FailoverRank::Normal => TargetState::Ready(healthy),

@@ -37,7 +37,8 @@ pub(super) fn decide(
 
 /// Returns a note that names the intention or default policy that allows the call to `callee`.
 fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<String, StepError> {
-    // A target's `source` says where its instances are read from, so it names the called service.
+    // Despite its name, `target.source` describes the service that is being called. It says from
+    // which service and datacenter the proxy gets the instances to connect to.
     let service = &*callee.target.source.name;
     let datacenter_param = ("datacenter", &*callee.target.source.datacenter);
     let entries = with_intentions(catalog, service, datacenter_param)?;

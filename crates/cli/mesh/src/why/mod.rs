@@ -88,8 +88,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .and_then(|catalog| walk(&catalog, call, &mut report));
     let has_failed_step = !report.broken.is_empty();
     let verdict = match outcome {
-        // `walk` returns `Ok` despite a failed check in only one case: the calling service has no
-        // sidecar. It may then still be a load balancer, which needs none.
+        // A check has failed, yet `walk` has returned `Ok`. That happens only if the calling
+        // service has no sidecar, and all other checks have passed. The call can still work if the
+        // caller is a load balancer, because a load balancer needs no sidecar.
         Ok(()) if has_failed_step => {
             format!("Only a load balancer with mesh_service = {source:?} can call {destination}")
         }
@@ -136,7 +137,9 @@ fn walk_without_sidecar(
     let outcome = source::direct_way(catalog, call)
         .and_then(|path| walk_destination(catalog, call, callers, &path, report));
     match outcome {
-        // A later check could not tell, so the missing sidecar remains the only known fault.
+        // One of the checks on the destination's side could not be completed, for example because a
+        // request failed. Report the caller's missing sidecar instead, since that is the only
+        // problem that we know of.
         Err(StepError::Unknown(_)) => Err(StepError::Broken(why)),
         outcome => outcome,
     }

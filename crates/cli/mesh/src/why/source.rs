@@ -85,7 +85,8 @@ fn path_without_sidecar(inputs: PlanInputs<'_>, call: Call<'_>) -> Result<CallPa
     let destination_name = call.destination.to_owned();
     let upstream = Upstream {
         destination_name,
-        // The sidecar is imaginary and never opens this port, so any number will do.
+        // We only make up this sidecar in order to compute its routes. It never runs or opens a
+        // port, so any port number will do.
         local_bind_port: 1,
         ..Upstream::default()
     };
@@ -124,13 +125,17 @@ fn with_sidecars(
                 StepError::Unknown(Failure::of_error("Error comparing upstreams", &error))
             })?;
         if checked_upstreams.insert(upstreams_as_json) {
-            // The empty list is for a gateway's wildcard, which a sidecar does not have.
+            // The argument lists the services that `*` matches in a gateway's configuration. We are
+            // looking at a sidecar and not a gateway, so the list is empty.
             let inputs = catalog.inputs(&[]);
-            // Every sidecar must have a path. The later steps examine only the last one found.
+            // Compute how this sidecar would route a call to `destination`, and fail if it has no
+            // route. `path` keeps only the route of the last sidecar that we check, and the
+            // remaining checks of `why connection` use that one.
             path = Some(path_of_sidecar(inputs, service, &node.node, destination)?);
         }
     }
-    // `source` is both the subject of the message and the service that lacks a sidecar.
+    // `path` is `None` if the calling service, `source`, has no sidecar. `no_sidecar` takes the
+    // words with which its message begins, and then the service's name. Here both are `source`.
     let path = path.ok_or_else(|| StepError::Broken(no_sidecar(source, source)))?;
 
     // A sidecar's alias check fails when its application does, but that application can still call

@@ -21,12 +21,15 @@ pub(super) struct Facts {
     pub mode: Mode,
     /// True while Consul's servers and Tribune's gossip pool have not seen each other.
     pub is_apart: bool,
-    /// Whether this process has tested that Consul accepts Tribune's data, by restoring a snapshot
-    /// into Consul before stopping Tribune's writes.
+    /// True once this process has made a trial restore of a Tribune snapshot into Consul. `migrate
+    /// back` does that while Tribune still accepts writes, to find out before the outage begins
+    /// whether Consul accepts the data.
     pub is_rehearsed: bool,
-    /// True if this process has restored Tribune's final snapshot into Consul, and Consul has not
-    /// lost any nodes or sessions since. Consul's servers cannot see the agents before joining the
-    /// gossip pool, so they eventually delete the agents' nodes and sessions.
+    /// True if this process has restored Tribune's final snapshot into Consul, and Consul still has
+    /// all the nodes and sessions from that snapshot.
+    ///
+    /// Consul can lose them while its servers are outside the agents' gossip pool. The servers then
+    /// take the agents to be gone, and after a while they delete the agents' nodes and sessions.
     pub is_copy_intact: bool,
 }
 
@@ -43,9 +46,11 @@ pub(super) enum Progress {
     /// The snapshot taken after Tribune stopped accepting writes has been restored into Consul at
     /// least once.
     Copied,
-    /// The operator has cancelled the migration with `migrate back -undo`, which is stopping
-    /// Consul's servers. Those servers have Tribune's data, but had not joined the gossip pool when
-    /// the undo began.
+    /// The operator has run `migrate back -undo`, to cancel the return to Consul and stay with
+    /// Tribune. That command has begun to stop Consul's servers.
+    ///
+    /// At that point, Tribune's data had already been restored into those servers, but they had not
+    /// joined the agents' gossip pool.
     Undoing,
     /// Consul's servers have received Tribune's data and joined the gossip pool. This state stays
     /// even if they later lose contact with the pool.
@@ -132,27 +137,30 @@ pub(super) fn is_before_join(facts: Facts, progress: Progress) -> bool {
     facts.is_apart && progress != Progress::Joined
 }
 
-/// Returns true if `migrate back` can rely on `report.mode`, the cluster mode that one Tribune
-/// server has reported.
+/// Returns true if `migrate back` can rely on `report.mode`, in which one Tribune server says
+/// whether its cluster accepts writes.
 ///
 /// A server without a leader may report an outdated mode. That is dangerous once Tribune's data has
-/// been copied to Consul: the cluster may have moved on to `Mode::Withdrawn`, and Consul may have
-/// taken over and accepted new writes.
+/// been copied to Consul. Without that server knowing, Tribune may have hidden its servers from the
+/// agents (`Mode::Withdrawn`), and Consul may have taken over and accepted new writes.
 pub(super) fn can_believe(report: &ModeReport, progress: Progress) -> bool {
     let is_before_copy = matches!(progress, Progress::Prepared | Progress::Pausing);
     is_before_copy || report.has_leader || report.mode == Mode::Withdrawn
 }
 
 /// Whether the Consul servers that were started for `migrate back` have made contact with Tribune's
-/// gossip pool.
+/// gossip pool. `migrate back -undo` needs to know, because after such a contact Consul may have
+/// accepted writes, which the undo would lose.
 ///
-/// This decides whether `-undo` is safe, which must also work while Consul's servers are down.
-/// In the other steps, their silence is an error, and `Facts::is_apart` suffices. Unlike
-/// `Progress::Joined`, which is saved, a contact is observed afresh.
+/// The undo must work even while Consul's servers are down, so this enum has a variant for servers
+/// that do not answer. The rest of `migrate back` fails in that case, and so gets by with the
+/// boolean `Facts::is_apart`.
+///
+/// This value is never saved. It is determined anew each time, by asking the clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Contact {
-    /// Consul's servers are running, but have had no contact with the members of Tribune's gossip
-    /// pool.
+    /// Consul's servers are running, but have not joined Tribune's gossip pool. Neither side lists
+    /// any member of the other.
     Apart,
     /// Consul's servers list a member of Tribune's gossip pool, or the pool lists one of Consul's
     /// servers. A member that is listed as failed counts too.
@@ -171,9 +179,10 @@ pub(super) fn can_undo(mode: Mode, contact: Contact, progress: Progress) -> bool
         Progress::Copied => match contact {
             Contact::Apart => true,
             Contact::Joined => is_serving,
-            // `Mode::Withdrawn` hides Tribune's servers from the agents. Consul's servers join the
-            // gossip pool only after Tribune has entered that mode, so in any other mode they
-            // cannot have accepted writes.
+            // Consul's servers do not answer, so we cannot ask them whether they have joined the
+            // gossip pool and accepted writes. But `migrate back` lets them join only after it has
+            // put Tribune into `Mode::Withdrawn`. If Tribune is in any other mode, they have not
+            // joined, and the undo loses no writes.
             Contact::Silent => mode != Mode::Withdrawn,
         },
         Progress::Undoing => match contact {

@@ -43,8 +43,12 @@ const JOIN_TIME_MAX: Duration = Duration::from_secs(1);
 /// agents' nodes from the catalog. The restore is then repeated. This limit prevents an endless
 /// loop if that happens every time.
 const COPIES_MAX: u32 = 3;
-/// How long after the stop of the Consul servers that Tribune replaced the new ones may join.
-/// Consul 1.8.7 refuses a new port for a member until 30 s after that member has failed.
+/// `migrate back` starts new Consul servers, which use a different gossip port than the old Consul
+/// servers did. The new servers must not join the gossip pool until this long after the old ones
+/// have stopped.
+///
+/// The reason is that Consul 1.8.7 refuses a new port for a member until 30 s after that member has
+/// failed.
 const NEW_PORT_DELAY: Duration = Duration::from_secs(33);
 /// How often a restore is tried if Consul answers 500, with `ELECTION_PAUSE` between the attempts.
 const RESTORES_MAX: u32 = 4;
@@ -64,8 +68,10 @@ struct Driver {
     time_max: Duration,
     /// The gossip addresses of the agents to join.
     agents: Vec<SocketAddr>,
-    /// True once this process has tried a restore into Consul. Unlike `journal`, this field and
-    /// those below are not saved, so a restarted command does not rely on earlier attempts.
+    /// True once this process has made a trial restore of Tribune's data into Consul.
+    ///
+    /// This field, `copied` and `copy_attempts` are not saved to disk. If the command is restarted,
+    /// it therefore does not rely on restores that an earlier run has made.
     is_rehearsed: bool,
     /// How many nodes and sessions Tribune had when its data was last restored into Consul.
     copied: Option<Counts>,
@@ -97,13 +103,18 @@ pub(super) async fn run(
         super::refuse_tribune_clients(&tribune, &report).await?;
         tribune.refuse_other_clusters().await?;
     }
-    // No step waits for the operator to stop a server by hand, so use the shorter default timeout.
+    // The default of `-timeout` is longer for commands that wait for the operator to stop a server
+    // by hand. This part of `migrate back` never waits for that, so use the normal default.
     let is_manual = false;
     let time_max = crate::timeout(flags, is_manual)?;
     let tribune = tribune.with_retries(time_max);
-    // An earlier `migrate back -undo` was interrupted. Tribune's data had already been restored
-    // into Consul by then, so resume the migration from that stage. `check_consul_servers` fails
-    // if that data is gone.
+    // The operator had begun to cancel the return to Consul with `-undo`, but that command was
+    // interrupted. They have since run `migrate back` without `-undo`, so they want to return to
+    // Consul after all.
+    //
+    // `Undoing` is only entered from `Copied`, where Tribune's data has been restored into Consul.
+    // So continue from `Copied`. If Consul has lost that data in the meantime,
+    // `check_consul_servers` fails below.
     if journal.progress == Progress::Undoing {
         journal.progress = Progress::Copied;
         directory.store(JOURNAL, &journal)?;
@@ -147,9 +158,9 @@ pub(super) async fn run(
 
 /// Chooses the agents that Consul's servers will contact to join the gossip pool.
 ///
-/// Consul's client agents are preferred. A Tribune server may still have the gossip tags of a
-/// server during the join, and Consul's leader would add it to Consul's Raft configuration on
-/// seeing those tags.
+/// Consul's client agents are preferred over Tribune's servers. Tribune's servers have just been
+/// told to stop advertising themselves as servers, but their gossip tags take a moment to change.
+/// If Consul's leader saw the old tags, it would add those servers to Consul's Raft configuration.
 fn agents_to_join(members: &[Member]) -> Vec<SocketAddr> {
     let mut alive: Vec<_> = members.iter().filter(|member| member.is_alive()).collect();
     let is_consul_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
@@ -190,8 +201,9 @@ async fn check_consul_servers(
     }
     let info: AgentInfo = consul::read(&tribune.client, "/v1/agent/self").await?;
     fresh::await_ready(consul, directory, journal, time_max).await?;
-    // The first test had only Tribune's view. Consul now accepts the token, so ask for its view
-    // too.
+    // Check again that Consul's servers have not joined the gossip pool. Above, we could only look
+    // at Tribune's member list. `await_ready` has since made sure that Consul accepts the
+    // operator's ACL token, so we can look at Consul's member list too.
     if must_be_apart && !fresh::is_apart(consul, report).await? {
         return Err(not_apart());
     }
@@ -257,8 +269,12 @@ fn incomplete_failure(error: WayBackError, progress: Progress) -> Failure {
 impl Driver {
     async fn step_until_done(&mut self, console: &mut Console) -> Result<(), WayBackError> {
         let mut first_join_at = None;
-        // Writes fail until Consul's servers join the gossip pool. If they joined before this
-        // process started, the length of that outage is unknown, and is not printed.
+        // During `migrate back`, writes fail from the moment at which Tribune is paused until
+        // Consul's servers join the gossip pool. We print the length of this outage at the end, but
+        // only if we have seen when it ended.
+        //
+        // This flag is set once we see Consul's servers outside the pool. It stays false if an
+        // earlier run of the command has already joined them.
         let mut has_seen_gap = false;
         loop {
             let facts = self.observe().await?;
@@ -470,9 +486,10 @@ impl Driver {
     /// Hides Tribune's servers from Consul's agents by setting `Mode::Withdrawn`, and returns as
     /// soon as the new mode is committed.
     ///
-    /// Tribune responds to the request only later, when its servers have changed their gossip role
-    /// from server to client. Waiting for that response would leave the agents without a server for
-    /// longer.
+    /// Tribune's HTTP response comes later, once its servers have changed their gossip role from
+    /// server to client. We do not wait for that response. The agents have no server until the next
+    /// step joins Consul's servers to the gossip pool, so that step should start as early as
+    /// possible.
     async fn withdraw(&self) -> Result<(), Failure> {
         let committed = async {
             while self.tribune.report().await?.mode != Mode::Withdrawn {
@@ -491,11 +508,14 @@ impl Driver {
         self.directory.store(JOURNAL, &self.journal)
     }
 
-    /// Makes Consul's servers join the gossip pool by contacting each of `self.agents`. Returns the
-    /// wall-clock time at which the last of those requests succeeded, or `None` if all failed.
+    /// Asks Consul to join each address in `self.agents`, which brings Consul's servers into the
+    /// agents' gossip pool. Returns the wall-clock time at which the last of those requests
+    /// succeeded, or `None` if all failed.
     ///
-    /// It does not retry, because Consul's servers may delete nodes and sessions while they are
-    /// outside the pool. Before another attempt, the caller must check that none are missing.
+    /// While Consul's servers are outside the pool, they may delete the agents' nodes and sessions.
+    /// Restoring Tribune's data again repairs that, but is only allowed before the join. So this
+    /// function does not retry by itself. Before each new attempt, the caller must check that
+    /// Consul still has all nodes and sessions.
     async fn join(&self) -> Option<u64> {
         let joins = self.agents.iter().map(async |address| {
             let join = self.consul.put(&format!("/v1/agent/join/{address}"), "");

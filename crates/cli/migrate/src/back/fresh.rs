@@ -68,8 +68,10 @@ pub(super) async fn find(
         .filter(|member| member.is_server() && member.port == gossip_port)
         .filter_map(|member| Some((member.name.clone(), member.raft_address()?)))
         .collect_map();
-    // Keep an old address only if no known server uses it. Whatever still answers there counts as a
-    // Consul server.
+    // `old_servers` has the addresses that Consul's servers had before the migration to Tribune. We
+    // probe those addresses below, and assume that anything that answers is a Consul server. So
+    // leave out an address if it belongs to one of Tribune's servers, or is already in
+    // `new_servers`.
     let is_unaccounted_for = |address: SocketAddr| {
         !servers::is_tribune(report, address)
             && !new_servers.values().any(|other| *other == address)
@@ -150,8 +152,11 @@ async fn needs_token(consul: &Client) -> bool {
 }
 
 /// Bootstraps the ACL system of the newly started Consul cluster, and adds the operator's token to
-/// it. `Ok` does not mean that the token was added, only that the caller should check again. The
-/// text says why the cluster is not ready yet, for the caller to show if its wait times out.
+/// it.
+///
+/// `Ok` does not guarantee that the token was added, so the caller must check again whether Consul
+/// accepts the token. The string in `Ok` says why Consul is not ready yet. The caller shows that
+/// string if it gives up waiting.
 async fn add_token(
     consul: &Client,
     directory: &Directory,
@@ -180,9 +185,10 @@ async fn add_token(
             directory.store(JOURNAL, journal)?;
             token.secret
         }
-        // The request to bootstrap ACLs failed, but Consul has meanwhile begun to accept the
-        // operator's token, so we need not create the token. This happens when a newly elected
-        // leader creates it from the management token in its configuration.
+        // Consul has refused to bootstrap its ACL system, but it has begun to accept the operator's
+        // token in the meantime. So we have nothing to add. This happens if Consul's configuration
+        // has the operator's token as its initial management token, which a newly elected leader
+        // creates by itself.
         Err(error) if error.status() == Some(STATUS_FORBIDDEN) && !needs_token(consul).await => {
             return Ok(error.to_string());
         }
@@ -234,13 +240,18 @@ pub(super) async fn adopt(
         .servers
         .iter()
         .any(|server| journal.server_ids.contains(&server.id));
-    // Once the data has been copied, only the servers that got it are accepted. So `claim` below is
-    // never reached at the stages `Copied` and `Joined`.
+    // If Tribune's data has already been restored into Consul, we must be talking to the very
+    // servers that received it. Fail if these are different servers, or if they have lost the data.
+    //
+    // This also means that, after the restore, we never reach the call to `claim` below, which
+    // expects an empty cluster.
     if journal.progress.may_be_in_pool() {
         let have_copy = were_recorded && have_data(consul, report, journal).await?;
         if !have_copy {
-            // This only selects the advice in the error. If in doubt, assume the riskier case: a
-            // join.
+            // We are about to fail, and `is_apart` only decides which advice the error message
+            // gives. If we cannot find out whether Consul's servers have joined the gossip pool,
+            // assume that they have. They may then have accepted writes, so that assumption gives
+            // the more cautious advice.
             let is_apart = is_apart(consul, report).await.unwrap_or(false);
             return Err(wrong_servers(report, journal, is_apart));
         }
@@ -323,7 +334,9 @@ async fn check_settings(
     } else {
         Vec::new()
     };
-    // `temporary_key` is an `Option`, so this expects exactly that key, or no key at all.
+    // Consul's gossip keyring must contain only the temporary key that `migrate back -prepare` has
+    // generated. If no key was generated, the keyring must be empty. `Option::as_slice` gives a
+    // slice of one key or none, which covers both cases.
     if keys.as_slice() != journal.temporary_key.as_slice() {
         return Err(Failure::text(
             "Consul's servers do not have the gossip key from -prepare. Stop them, and start \
@@ -341,10 +354,13 @@ async fn have_data(
     report: &ModeReport,
     journal: &Journal,
 ) -> Result<bool, Failure> {
-    // After each restore, `migrate back` creates a prepared query in Consul as proof that the data
-    // is there. The next restore deletes the query, so it may be missing if the command was killed
-    // at that point. That is harmless if Consul's servers have not joined the gossip pool, because
-    // the restore will then run again.
+    // After restoring Tribune's data into Consul, `migrate back` creates a prepared query there, as
+    // proof that the data has arrived.
+    //
+    // The command sometimes has to repeat the restore, which deletes that query. If the command was
+    // killed before it could create the query again, the proof is missing. Accept that as long as
+    // Consul's servers have not joined the gossip pool. Before they join, a restarted command
+    // always restores the data once more.
     let was_repeat_interrupted = !journal.is_marked && journal.progress == Progress::Copied;
     if was_repeat_interrupted && is_apart(consul, report).await? {
         return Ok(true);
@@ -377,11 +393,12 @@ fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result
     )))
 }
 
-/// Returns true if `entry`, an address in a Consul server's `retry_join`, might belong to an agent
-/// in Tribune's gossip pool.
+/// `entry` is an address from the `retry_join` setting of a new Consul server. Returns true if an
+/// agent in Tribune's gossip pool might listen at that address, so that the server could join the
+/// pool too early.
 ///
-/// An address without a port is harmless. Consul 1.8.7 completes it with the server's own gossip
-/// port, and `migrate back` has chosen a port that no agent uses.
+/// An address without a port cannot reach such an agent. Consul 1.8.7 fills in the server's own
+/// gossip port, and `migrate back` has given the server a port that no agent uses.
 fn may_reach_pool(entry: &str, own_hosts: &[&str], own_port: u16) -> bool {
     let Some((host, port)) = entry.rsplit_once(':') else {
         return false;
@@ -429,9 +446,9 @@ async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<()
         )));
     }
 
-    // Two runs of `migrate back` could try to reserve these servers at once. With `cas=0`, Consul
-    // writes the key only if it does not exist. Reading the key back then shows which run
-    // succeeded.
+    // Mark this Consul cluster as being in use by our migration, by writing our `id` to a KV key.
+    // Another `migrate back` may try the same at the same time. With `cas=0`, Consul writes the key
+    // only if it does not exist yet, so reading the key back shows which command was first.
     let cannot = "Cannot write to Consul";
     consul
         .put(CLAIM_PATH, id.to_owned())

@@ -125,9 +125,11 @@ struct Journal {
     /// The Raft ids of the new Consul servers. This stays empty until they are known to have no
     /// data of their own.
     server_ids: Vec<String>,
-    /// True if Consul's servers should have the prepared query that `migrate back` creates after
-    /// each restore, as proof that Tribune's data is there. This is set to false before a restore,
-    /// because restoring deletes the query.
+    /// After restoring Tribune's data into Consul, `migrate back` creates a prepared query there,
+    /// by which it later recognizes that the data has arrived. This field is true once that query
+    /// has been created.
+    ///
+    /// It is set to false before each restore, because a restore deletes the query.
     #[serde(default)]
     is_marked: bool,
     /// True once `migrate back` has verified that the agents reach Consul's servers. Only the
@@ -167,14 +169,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 let tribune = tribune.with_retries(crate::timeout(flags, is_manual)?);
                 undo(console, flags, &directory, journal, &tribune, &consul).await
             }
-            // An earlier run has verified the migration, so only the cleanup is left. That is not
-            // enough if Consul's servers have lost their data since. They would then be missing
-            // from the gossip pool, and `has_returned` would be false.
+            // An earlier run has already verified that the agents reach Consul's servers, so only
+            // the cleanup is left.
+            //
+            // We also require `has_returned`, which shows that Consul's servers are still in the
+            // gossip pool. If they have been restarted without their data since that run, they are
+            // outside the pool again, and the next arm handles that.
             Some(journal) if journal.is_verified && has_returned => {
                 driver::conclude(console, &directory, &journal, &consul).await
             }
             Some(journal) => driver::run(console, flags, directory, journal, tribune, consul).await,
-            // There is no journal, because a finished run has deleted it.
+            // There is no progress file (`journal`), and Consul's servers are serving the
+            // datacenter. So an earlier `migrate back` has finished, and has deleted the file.
             None if has_returned && !flags.bool("undo") => {
                 consul::confirm_leader(&consul)
                     .await
@@ -182,18 +188,23 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 console.line("Consul's servers serve the datacenter. There is nothing to do.");
                 Ok(())
             }
-            // An earlier undo may have deleted the journal, and then been interrupted in its last
-            // wait.
+            // The operator asks for `-undo`, but there is no progress file, and Tribune already
+            // accepts writes. An earlier `-undo` may have deleted the file, and then been
+            // interrupted while it waited for Consul's agents to see Tribune's servers. So repeat
+            // that wait.
             None if report.mode == Mode::Serving && flags.bool("undo") => {
                 tribune
                     .believable_report(|report| report.has_leader)
                     .await?;
-                // Wait until Consul's agents can use one of Tribune's servers again.
+                // `migrate back` may have hidden Tribune's servers from Consul's agents. Wait until
+                // at least one of the servers is visible to those agents.
                 tribune.await_offer().await?;
                 console.line("Tribune's servers serve the datacenter. There is nothing to undo.");
                 Ok(())
             }
-            // Tribune refuses writes, but not because of a way back from this directory.
+            // Tribune refuses writes, but this directory has no progress file of `migrate back`. So
+            // something else has paused Tribune, such as a migration that was started from another
+            // directory.
             None if report.mode != Mode::Serving => Err(Failure::text(not_serving(&report))),
             None => Err(Failure::text(
                 "No way back is under way in this directory. Begin one with -prepare",
@@ -253,7 +264,9 @@ pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> 
         .load::<Journal>(JOURNAL)?
         .map(|journal| journal.progress)
     {
-        // At `Prepared`, Tribune still accepts writes. At `Joined`, Consul has the current data.
+        // A new migration to Tribune is safe in these cases. At `Prepared`, `migrate back` has not
+        // paused Tribune's writes yet. At `Joined`, it has already handed the current data over to
+        // Consul.
         None | Some(Progress::Prepared | Progress::Joined) => Ok(()),
         Some(Progress::Pausing | Progress::Copied | Progress::Undoing) => Err(Failure::text(
             "A way back is under way. Continue it with `migrate back`, or give it up with \
@@ -278,9 +291,12 @@ pub(crate) async fn forget_if_joined(
     }
 }
 
-/// Asks Tribune whether it accepts writes, and which servers are in its gossip pool. A server
-/// without a leader may give an outdated answer. If that would be dangerous at the stage
-/// `progress`, this waits until the server has a leader.
+/// Asks a Tribune server whether its cluster accepts writes, and which servers are in its gossip
+/// pool.
+///
+/// A server without a leader may give an outdated answer. Once Tribune's data has been copied to
+/// Consul, acting on such an answer could lose writes that Consul has accepted since. If `progress`
+/// and the answer leave that risk open, this function waits until the server has a leader.
 async fn report(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Failure> {
     tribune
         .believable_report(|report| decision::can_believe(report, progress))
@@ -292,8 +308,9 @@ async fn refuse_tribune_clients(tribune: &Tribune, report: &ModeReport) -> Resul
     let mut clients: SortedSet<_> = report.tribune_agents.iter().collect();
     clients.retain(|name| report.servers.iter().all(|server| server.name != **name));
     if !clients.is_empty() {
-        // Some of these names may belong to former Tribune servers, which `report.servers` does not
-        // list. They are not client agents, so remove every member whose gossip role is server.
+        // `clients` holds the Tribune agents that `report.servers` does not list. Some of them may
+        // be former Tribune servers rather than client agents. So remove every name from `clients`
+        // that gossip shows with the role of a server.
         for member in consul::members(&tribune.client).await? {
             if member.is_server() {
                 clients.remove(&member.name);
@@ -404,15 +421,22 @@ async fn prepare(
         encrypt: temporary_key.clone(),
     };
 
-    // Announce that the old Consul servers have stopped, or agents would keep trying to reach them.
-    // None of the listed servers runs, as checked above. The mode stays `Serving`.
+    // Have Tribune announce by gossip that the old Consul servers have stopped, or the agents would
+    // keep trying to reach them. We have checked above that none of the servers in
+    // `report.consul_servers` is running.
+    //
+    // The announcement is part of the request that sets Tribune's mode. We pass `Mode::Serving`,
+    // which Tribune already has, so the mode does not change.
     let failed_servers = report
         .consul_servers
         .iter()
         .map(|server| server.name.clone());
     tribune.set(Mode::Serving, failed_servers.collect()).await?;
-    // If the pool lists no Consul server, nothing was announced just now, so the earlier time
-    // holds.
+    // Record when the agents were last told that the old Consul servers had stopped. The new
+    // servers have to wait for a while after that time before they can join the gossip pool.
+    //
+    // Normally we have told the agents just now. But if the pool lists no Consul server, there was
+    // nothing to tell, so use the time that the migration to Tribune has saved.
     let stopped_ms = match crate::run::last_stop_ms(directory)? {
         Some(last_stop_ms) if report.consul_servers.is_empty() => last_stop_ms,
         _ => wall_ms(),
@@ -456,9 +480,12 @@ fn choose_port(given: Option<&str>, used: &BTreeSet<u16>) -> Result<u16, Failure
     let port = match given {
         Some(text) => text.parse().ok().filter(is_new),
         None => {
-            // Earlier runs of `migrate back` picked their gossip ports from this range. Search
-            // upwards from the highest port of the range that is in `used`. A lower port may look
-            // free, but still be named in some agent's `retry_join`.
+            // Earlier runs of `migrate back` have picked their gossip ports in ascending order,
+            // from `GOSSIP_PORT_MIN` up. Find the highest such port that is in `used`, and search
+            // upwards from there.
+            //
+            // Do not fill a gap below that port. A port in the gap may have been used by an earlier
+            // run, and some agent's `retry_join` may still name it.
             let last = used
                 .range(GOSSIP_PORT_MIN..=GOSSIP_PORT_USUAL_MAX)
                 .next_back();
@@ -545,12 +572,12 @@ async fn undo(
     if report.mode != Mode::Serving && journal.progress == Progress::Prepared {
         return Err(Failure::text(Halt::NotServing.to_string()));
     }
-    // In `Mode::Withdrawn`, this cluster's servers are hidden from Consul's agents. If the gossip
-    // pool has a second Tribune cluster, the agents could end up using that one, so fail in that
-    // case.
+    // In `Mode::Withdrawn`, this cluster's servers do not advertise themselves to Consul's agents.
+    // If the gossip pool has a second Tribune cluster, the agents could end up using that one after
+    // the undo, so fail if there is one.
     //
-    // Skip the check if the servers are not hidden. The agents then already use this cluster, and
-    // an error would only delay the return of writes.
+    // In any other mode, the agents are already using this cluster. Skip the check then, because an
+    // error would only keep Tribune refusing writes for longer.
     if report.mode == Mode::Withdrawn {
         tribune.refuse_other_clusters().await?;
     }
@@ -563,26 +590,36 @@ async fn undo(
         Err(_) => contact_in_pool(&report, &journal.servers),
     };
     check_undo(flags, report.mode, contact, journal.progress)?;
-    // Consul's servers may have been in the pool again, so the time of their last stop is obsolete.
+    // The migration to Tribune has saved the time at which Consul's servers dropped out of the
+    // gossip pool. A later `migrate back` uses that time to work out how soon new servers may join.
+    // Unless we are sure that Consul's servers have stayed out of the pool since then, the saved
+    // time may be too early, so delete it.
     if contact != Contact::Apart || flags.bool("force") {
         crate::run::forget_last_stop(directory)?;
     }
-    // Servers that have the data and do not answer may have accepted writes. `Undoing` tells a
-    // later run that this undo has silenced them. Other stages do not depend on that silence.
+    // We are about to stop Consul's servers. Suppose that this undo is interrupted afterwards, and
+    // the operator runs it again. At the stage `Copied`, the second run might refuse to continue,
+    // because Consul's servers do not answer, and so might have accepted writes.
+    //
+    // So save the stage `Undoing`, which tells the second run that we have stopped those servers
+    // ourselves. No other stage needs this, because only `Copied` treats unreachable servers as a
+    // risk.
     if journal.progress == Progress::Copied {
         journal.progress = Progress::Undoing;
     }
-    // The ids are saved when `migrate back` first accepts Consul's servers. Without ids, the list
-    // of servers to stop may be incomplete.
+    // `migrate back` saves the Raft ids of the new Consul servers once it has checked that those
+    // servers are empty. If no ids are saved, it never got that far, and `journal.servers` may be
+    // incomplete. In that case, search for running Consul servers, so that we stop all of them.
     if journal.server_ids.is_empty() {
         let found = fresh::find(consul, directory, &report, journal.gossip_port).await?;
         journal.servers.extend(found);
     }
-    // `watched` lists the Consul servers that must stay out of the gossip pool while we stop them.
-    // If one of them appears there, `migrate back -undo` fails.
+    // While we are stopping Consul's servers, one of them could still join the gossip pool and
+    // accept writes, which the undo would lose. So we keep looking for the names in `watched` in
+    // the pool's member list, and fail if one appears.
     //
-    // Names that the pool already lists are left out. They may belong to older, failed servers with
-    // the same names, and would cause a false alarm.
+    // Leave out any name that the member list already has. That entry may be an old, failed server
+    // with the same name, and would cause a false alarm.
     let mut watched = journal.servers.clone();
     watched.retain(|name, _| {
         report
@@ -608,9 +645,13 @@ async fn undo(
     Ok(())
 }
 
-/// Requests that the Consul servers in `journal` be stopped, and waits until none of them runs.
-/// Fails if a server in `watched` joins the gossip pool meanwhile. Returns the operator's stop
-/// commands, which may still be running.
+/// Stops the Consul servers in `journal.servers`, either by running the operator's `-stop-command`
+/// or by asking the operator to stop them. Then waits until none of them runs.
+///
+/// `watched` names the Consul servers that must not join the gossip pool in the meantime. This
+/// function fails if one of them does.
+///
+/// The returned value tracks the `-stop-command` processes, some of which may still be running.
 async fn stop_consul_servers(
     console: &mut Console,
     flags: &Parsed,
@@ -632,9 +673,10 @@ async fn stop_consul_servers(
             let still_running = stops
                 .ask_for_rest(console, &journal.servers, flags.list("stopped"), is_stopped)
                 .await?;
-            // Returning to Tribune's data would lose any write that Consul has accepted. Until
-            // Consul's servers have stopped, an agent could still pull them into the gossip pool
-            // and send them writes. So check on every iteration that they have not joined.
+            // This undo makes Tribune serve its own data again, so any write that Consul has
+            // accepted would be lost. Consul's servers can receive writes once they are in the
+            // gossip pool, and an agent could join them to the pool at any moment until they have
+            // stopped. So check on every iteration that they have not joined.
             let report = self::report(tribune, journal.progress).await?;
             let contact = contact_in_pool(&report, watched);
             check_undo(flags, report.mode, contact, journal.progress)?;

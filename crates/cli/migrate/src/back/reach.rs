@@ -132,7 +132,9 @@ impl JoinedServers<'_> {
             });
             let is_listed = |name: &String| members.iter().any(|member| member.name == *name);
             if self.servers.keys().all(is_listed)
-                // Consul's own list is the cross-check, so leaving does not count as alive there.
+                // Above, we accepted a Consul server that Tribune lists as "leaving", because that
+                // status can be wrong. To be sure, also require that Consul's own member list shows
+                // every server as "alive".
                 && are_all_alive(self.servers, &consul::members(self.consul).await?)
             {
                 return Ok(members);
@@ -145,11 +147,12 @@ impl JoinedServers<'_> {
         ))
     }
 
-    /// Checks that `members` can reach a Consul server by UDP. The server sends a keyring query to
-    /// the gossip pool, and this counts the replies.
+    /// Checks that UDP packets from `members` reach a Consul server. To test that, the server sends
+    /// a keyring query to the whole gossip pool, and we count the replies that it receives.
     ///
-    /// A few missing replies cause only a warning. The check fails if their number reaches the
-    /// number of Consul client agents, because then possibly no client can reach the server.
+    /// A few missing replies cause only a warning. But if at least as many replies are missing as
+    /// there are Consul client agents, it may be that no client can reach the server. This function
+    /// then fails.
     async fn check_udp(&self, console: &mut Console, members: &[Member]) -> Result<(), Failure> {
         let is_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
         let total = members.len();
@@ -162,7 +165,9 @@ impl JoinedServers<'_> {
             return Ok(());
         }
         let finding = format!("{silent} of {total} agents do not answer them by UDP");
-        // Without any Consul client agent, a single missing reply fails the check.
+        // We only know how many members did not reply, not which ones. If there are at least as
+        // many as there are Consul client agents, every client may be cut off from the server, so
+        // fail. In a pool without client agents, `clients` is 0, so any missing reply is an error.
         if silent >= clients {
             return Err(self.unreachable(&finding));
         }

@@ -325,7 +325,9 @@ pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
             "A restore leaves out {count} {what}: {reason}. {advice} first."
         )));
     }
-    // These auth methods are restored, and so count as taken, but nobody can log in with them.
+    // `report.taken` counts what a restore of Consul's snapshot would import into Tribune. Some ACL
+    // auth methods are imported even though Tribune cannot log anyone in with them, so tell the
+    // operator about those.
     if let Some(count) = report.taken.get(UNUSABLE_AUTH_METHODS) {
         found.push(Finding::change(format!(
             "Tribune cannot log in with {count} of the ACL auth methods, for example of the type \

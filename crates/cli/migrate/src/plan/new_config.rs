@@ -54,8 +54,11 @@ const LEFT_OUT: &[&str] = &[
     "tagged_addresses",
     "ui_config.dir",
 ];
-/// Configuration keys that are not copied to Tribune's servers, because they are specific to the
-/// node of the Consul server. These are whole keys, whereas `LEFT_OUT` holds prefixes.
+/// Configuration keys that are not copied from a Consul server to Tribune's servers. They describe
+/// that one Consul server, such as the services and checks that are registered on it.
+///
+/// A key must match one of these names exactly. `LEFT_OUT` is a similar list whose items match as
+/// prefixes.
 const OLD_NODE_KEYS: &[&str] = &[
     "check", "checks", "serf_lan", "serf_wan", "service", "services", "watches",
 ];
@@ -90,8 +93,10 @@ pub(super) fn files(
         refuse_name_or_address_in_use(survey, name, *ip)?;
 
         let mut settings = server_settings(old, survey, layout, name, *ip);
-        // `token` is Consul's record of the operator's token, and `secret` is its secret. Add the
-        // token unless the old configuration already has it as its management token.
+        // The new servers must accept the operator's ACL token, so put that token into their
+        // configuration. `secret` is the token's secret, and `token` has its other fields, as read
+        // from Consul. Skip this if Consul's configuration, which we copy, already has the same
+        // secret as its initial management token.
         if let Some(token) = &survey.token
             && let Some(secret) = layout.token
             && old

@@ -126,7 +126,8 @@ fn warnings_of(registration: &Registration) -> Vec<String> {
         allows_by_default: true,
         wildcard: &[],
         forbidden: &[],
-        // With 0, the plan gets the smallest size limit that any agent has.
+        // The maximum size of a proxy's configuration grows with the memory of its agent. We do not
+        // know that memory here, so pass 0, which selects the lowest maximum.
         agent_memory_bytes: 0,
     };
     let plan = plan::build(registration, inputs);

@@ -53,7 +53,8 @@ pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> A
     let entry_info = consul::get::<AgentInfo>(entry, "/v1/agent/self").await;
     let entry_name = entry_info.ok().map(|info| info.config.node_name);
     let mut apis = AgentApis::new();
-    // Guess the addresses of a sample of the agents.
+    // For a sample of the agents, guess where their HTTP API listens. The guess combines the
+    // agent's gossip IP address with the scheme and port of `-http-addr`.
     for agent in sample(agents) {
         if let Some(api) = on_own_host(entry, agent) {
             apis.insert(agent.name.clone(), api);
@@ -114,9 +115,11 @@ fn certificate_name(agent: &Member) -> Option<String> {
         .map(|datacenter| format!("client.{datacenter}.consul"))
 }
 
-/// Returns a client for `address` that has the settings of `entry`, but no token or password.
+/// Creates an HTTP client for the agent at `address`. The new client copies the configuration of
+/// the existing client `entry`, except for the ACL token and the password.
 ///
-/// `server_name` is the name in the agent's certificate. `None` keeps the TLS name of `entry`.
+/// `server_name` is the host name to expect in the agent's TLS certificate. If it is `None`, the
+/// new client expects the same name as `entry` does.
 fn at_address(entry: &Client, address: &str, server_name: Option<String>) -> Option<Client> {
     let mut config = raw::config(entry).clone();
     config.address = address.to_owned();

@@ -115,8 +115,10 @@ impl Checks<'_> {
     /// Returns Consul's running servers. Fails if the Consul cluster or the Tribune cluster is not
     /// ready for the migration to begin.
     async fn running_consul_servers(&self, report: &ModeReport) -> Result<Servers, Failure> {
-        // `Standby` refuses writes, and is what `migrate back` sets. A move uses `Withdrawn`, which
-        // also hides the servers from the agents.
+        // `migrate back` puts Tribune into `Mode::Standby` while it returns the datacenter to
+        // Consul. Tribune may then have newer data than Consul, and migrating to Tribune would
+        // overwrite that data, so refuse. A cluster that is waiting for a migration from Consul is
+        // in `Mode::Withdrawn` instead.
         if report.mode == Mode::Standby {
             return Err(Failure::text(IN_STANDBY));
         }

@@ -214,7 +214,10 @@ pub(super) fn check_undo(
     mode_index: u64,
     report: Option<&ModeReport>,
 ) -> Result<(), Halt> {
-    // A server with a leader that still reports the old index confirms that the mode never changed.
+    // `report.index` is the index of the last change to Tribune's mode, which says whether Tribune
+    // accepts writes. If it still equals `mode_index`, its value at the start of the migration,
+    // then Tribune has not accepted writes since. We believe that only from a server that has a
+    // leader, because any other server may be out of date.
     let is_confirmed = |report: &ModeReport| report.has_leader && report.index == mode_index;
     let tribune_has_served = report.is_some_and(|report| has_served(report, stage, mode_index));
     if stage == Stage::Complete || tribune_has_served {
@@ -229,7 +232,9 @@ pub(super) fn check_undo(
 /// Whether `report` shows that Tribune has been open for writes at any time since the migration
 /// began. `mode_index` is the value that `report.index` had at that beginning.
 fn has_served(report: &ModeReport, stage: Stage, mode_index: u64) -> bool {
-    // At `Stage::Idle`, no migration is under way, so `mode_index` is no baseline.
+    // `mode_index` is saved when a migration starts. If Tribune's mode has changed at a higher
+    // index, Tribune may have accepted writes since then. At `Stage::Idle` no migration is under
+    // way, so `mode_index` means nothing, and we skip the comparison.
     let has_mode_changed = stage != Stage::Idle && report.index > mode_index;
     if has_mode_changed {
         return true;
@@ -252,8 +257,11 @@ pub(super) fn next(facts: &Facts, progress: &Progress) -> Step {
     }
 }
 
-/// Chooses the next step, assuming that Tribune has a leader. The order matters: a stale snapshot
-/// is discarded before any wait, and a server of unknown liveness blocks every later step.
+/// Chooses the next step of the migration, assuming that Tribune has a leader.
+///
+/// The order of the checks matters. If the saved snapshot of Consul may lack some writes, we
+/// discard it first, even if we then have to wait for something else. Next, if we cannot tell
+/// whether some Consul server is running, we wait until we can, and take no further step.
 fn next_if_tribune_has_leader(facts: &Facts, progress: &Progress) -> Step {
     let running = facts.with(Liveness::Running);
     if facts.is_serving {
@@ -305,8 +313,10 @@ fn is_stale(saved: &Saved, progress: &Progress, facts: &Facts) -> bool {
     if has_running_follower {
         return true;
     }
-    // The leader is silent, or was stopped on purpose, which is no sign of new writes. The snapshot
-    // must still be verified and trusted before Tribune serves.
+    // `facts.raft` is `None` if Consul's leader does not answer, perhaps because we have stopped it
+    // ourselves. That gives no reason to think that Consul has accepted writes since we saved its
+    // snapshot, so keep the snapshot. This is safe, because `after_consul` lets Tribune serve only
+    // with a snapshot that was verified to be complete.
     let Some(raft) = &facts.raft else {
         return false;
     };
@@ -334,8 +344,11 @@ fn before_freeze(
     if votes < quorum || !raft.is_leader {
         return Step::Wait(Wait::NoLeader);
     }
-    // First do all that leaves Consul writable: stop the spare servers, announce their stop, and
-    // record the leader. Stopping the last followers begins the outage.
+    // Stopping the last followers costs Consul its quorum, and writes fail from then on. To keep
+    // that outage short, do everything else first:
+    // 1. Stop the servers that the quorum does not need.
+    // 2. Tell the agents by gossip that those servers have stopped.
+    // 3. Save which server is the leader, with its term and commit index.
     let has_spare_vote = votes > quorum;
     let spare = followers
         .iter()
@@ -395,7 +408,9 @@ impl Facts {
         found.map(|(name, _)| name.clone()).collect()
     }
 
-    /// True if the restore is recorded in `saved`, and Tribune confirms that it has that data.
+    /// Returns true if Consul's snapshot `saved` has been restored into Tribune. Our own saved
+    /// progress must say so. In addition, Tribune must report that it has restored a snapshot with
+    /// at least the same index.
     fn has_restored(&self, saved: &Saved) -> bool {
         saved.is_restored
             && self
@@ -411,11 +426,13 @@ impl RaftState {
 }
 
 impl Progress {
-    /// Returns true if `raft` comes from the Consul leader that is recorded in `self.lead`, and a
-    /// snapshot of that server would still have every acknowledged write.
+    /// Returns true if `raft` is the Raft state of the Consul server that we have recorded as the
+    /// leader in `self.lead`, and that server still has every write that Consul has acknowledged.
     ///
-    /// For that, the server's last log entry must be from the recorded term. Also, its commit index
-    /// must not have dropped, as it does after a restart.
+    /// Two conditions ensure the latter. The server's last log entry must be from the recorded
+    /// term, because an entry from a later term would show that there has been another election.
+    /// Also, its commit index must not be lower than the recorded one. That happens after a
+    /// restart, and a snapshot could then miss committed writes.
     fn is_last_leader(&self, raft: &RaftState) -> bool {
         self.lead.as_ref().is_some_and(|lead| {
             lead.server == raft.server

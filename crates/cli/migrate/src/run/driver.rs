@@ -181,7 +181,9 @@ impl<'a> Driver<'a> {
         match step {
             Step::StopSpare(name) => self.stop(console, &[name]),
             Step::Announce(names) => {
-                // Tribune already has this mode. The request only passes on the stopped servers.
+                // Have Tribune tell the agents by gossip that the Consul servers in `names` have
+                // stopped. The API for that is the request that sets Tribune's mode. Tribune is
+                // already in `Mode::Withdrawn`, so the mode does not change.
                 self.tribune.set(Mode::Withdrawn, names.clone()).await?;
                 sleep(GOSSIP_TIME).await;
                 self.announced.extend(names);
@@ -207,8 +209,10 @@ impl<'a> Driver<'a> {
             Step::Discard => self.discard_snapshot(),
             Step::Restore => self.restore().await,
             Step::StopLeader(name) => {
-                // `decision` chooses this step only if the snapshot is restored, and Consul has
-                // committed nothing since it was taken. That is the verification.
+                // We are about to stop Consul's leader. The `decision` module asks for that only
+                // after Consul's snapshot was restored into Tribune, and only if Consul has
+                // committed nothing since the snapshot was taken. So the snapshot has every
+                // acknowledged write, and we can mark it as verified.
                 self.mark_snapshot_verified()?;
                 self.stop(console, &[name])
             }
@@ -269,8 +273,10 @@ impl<'a> Driver<'a> {
 
     /// Records that the saved snapshot has every write that Consul has acknowledged.
     ///
-    /// `is_verified` is saved to disk. `trusts_snapshot` is not, because Consul might run again
-    /// while no command watches it.
+    /// This sets two flags. `is_verified` says that the snapshot was complete when we checked, and
+    /// is saved to disk. `trusts_snapshot` says that it is still complete, and is kept only in
+    /// memory. If this command exits, someone could start Consul and write to it before the command
+    /// runs again.
     fn mark_snapshot_verified(&mut self) -> Result<(), Failure> {
         let saved = self.journal.progress.saved.clone();
         if let Some(saved) = saved.filter(|saved| !saved.is_verified) {

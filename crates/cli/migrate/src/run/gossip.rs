@@ -71,8 +71,9 @@ async fn test_server(consul_leader: &Client, api: Option<&Client>) -> Result<Tes
     let Ok(Replies::WithKeys(answered)) = roll_call::repeat_until(api, is_decided).await else {
         return Ok(TestResult::Untested);
     };
-    // An agent that stopped just before the test was counted as alive, but could not reply. Gossip
-    // may have noticed its failure by now, so count again to avoid a false alarm.
+    // An agent may have stopped shortly before we sent the keyring query. `alive_before` then
+    // includes that agent, although it could not reply. Gossip may have noticed the failure by now,
+    // so count the live members again to avoid a false alarm.
     let alive = count_alive(consul_leader).await?.min(alive_before);
     if answered >= alive {
         return Ok(TestResult::AllAnswer);

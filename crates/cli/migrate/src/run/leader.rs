@@ -80,10 +80,11 @@ impl Leader {
         })
     }
 
-    /// Reads `agent/self` from the current client. If there is none, first connects to `name`.
+    /// Reads `/v1/agent/self` from the Consul server called `name`. This reuses the HTTP client in
+    /// `self.client`, and creates that client first if the field is `None`.
     ///
-    /// An existing client must be the one for `name`. So callers clear `self.client` whenever they
-    /// turn to another server.
+    /// An existing client is assumed to point at `name`. So a caller that switches to a different
+    /// server must first set `self.client` to `None`.
     async fn ask(&mut self, name: &str, servers: &Servers) -> Result<AgentInfo, Failure> {
         if self.client.is_none()
             && let Some(address) = servers.get(name)

@@ -89,8 +89,8 @@ If the command is interrupted, run it again to continue, or add -undo.
     ..Command::FOR_AGENT
 };
 
-/// An empty list, for functions that check whether servers are running. They take the names of the
-/// servers whose machines are known to be powered off.
+/// The functions that check whether servers are running take a list of servers whose machines are
+/// known to be powered off. Pass this empty list if there are no such servers.
 const NONE_SWITCHED_OFF: &[String] = &[];
 
 /// The data directory that Consul's leader had before the last migration to Tribune.
@@ -239,8 +239,9 @@ async fn require_finished_move(report: &ModeReport) -> Result<(), Failure> {
     if !alive.is_empty() {
         return Err(Failure::text(Halt::BothRun(alive).to_string()));
     }
-    // Tribune serves without a restore, so no move has taken place. Had its servers found Consul's
-    // in the pool, they would have started by refusing writes.
+    // Tribune accepts writes, but it has never restored a snapshot, so no migration has taken
+    // place. New Tribune servers refuse writes if they find Consul's servers in their gossip pool.
+    // These did not, so they must have been started outside Consul's pool.
     if report.restored_backup_index.is_none() {
         return Err(Failure::text(NOT_IN_POOL));
     }
@@ -266,9 +267,12 @@ async fn undo(
     }
     decision::check_undo(journal.stage, journal.mode_index, report.ok().as_ref())
         .map_err(|halt| Failure::text(halt.to_string()))?;
-    // Consul must not be restarted if Tribune has begun to accept writes. `report` could be stale
-    // on that point, if its server has only just found the leader. So also try a consistent read,
-    // which Tribune answers only once it accepts writes. The helper works with both products.
+    // Consul must not be restarted if Tribune has begun to accept writes. The check above may have
+    // missed that, because a Tribune server that has only just found its leader can report an
+    // outdated mode.
+    //
+    // So also try a consistent read, which Tribune answers only once it accepts writes.
+    // `consul::confirm_leader` makes such a read, and works with Tribune as well as with Consul.
     if journal.stage == Stage::Switching && consul::confirm_leader(&tribune.client).await.is_ok() {
         return Err(Failure::text(Halt::HasServed.to_string()));
     }
@@ -296,8 +300,11 @@ async fn undo(
     Ok(())
 }
 
-/// Requests the start of each of `servers`, except those named with `-stopped`. Then waits until
-/// they run, and until `consul_agent` confirms that Consul has a leader.
+/// Starts each of the Consul servers in `servers`, either by running the operator's
+/// `-start-command` or by asking the operator to start it. Servers that are named with `-stopped`
+/// are skipped.
+///
+/// Then waits until the servers run, and until `consul_agent` confirms that Consul has a leader.
 async fn start_consul_servers(
     console: &mut Console,
     flags: &Parsed,
@@ -311,7 +318,9 @@ async fn start_consul_servers(
     let is_started =
         |name: &String, liveness| liveness == Liveness::Running || switched_off.contains(name);
     loop {
-        // `is_started` already excuses the servers that are switched off, so the probe need not.
+        // We do not wait for the servers that the operator has named with `-stopped`. `is_started`
+        // already returns true for them, so there is no need to also pass their names to
+        // `ask_for_rest`.
         let not_running = starts
             .ask_for_rest(console, servers, NONE_SWITCHED_OFF, is_started)
             .await?;

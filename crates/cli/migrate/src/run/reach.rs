@@ -42,8 +42,9 @@ pub(super) struct PortTests {
     /// The results from the agents that we asked, through their HTTP API, to connect to Tribune's
     /// ports.
     by_agents: SortedMap<String, Result<PortTest, TestError>>,
-    /// For each agent on this machine, the ports of Tribune's servers that were unreachable. This
-    /// process tests them itself, using the agent's IP address as the source of its connections.
+    /// Some of Consul's agents may run on the same machine as this command. For those, the command
+    /// tries Tribune's ports itself, with the agent's IP address as the source address of its
+    /// connections. This maps the name of each such agent to the ports that could not be reached.
     by_this_command: HashMap<String, Vec<SocketAddr>>,
 }
 
@@ -133,11 +134,14 @@ impl PortTests {
         self.by_this_command.extend(results);
     }
 
-    /// Returns an agent's bind address. Only the agent's HTTP API reveals it, so the advertised
-    /// address is assumed for an agent that was not tested through its API.
+    /// Returns the source address that this command should use to test, on behalf of `agent`,
+    /// whether Tribune's ports are reachable. That is the agent's bind address. Only the agent's
+    /// HTTP API reveals the bind address, so if we could not use that API, we assume the agent's
+    /// gossip address.
     ///
-    /// Returns `None` for an agent that binds to all addresses. Its own test already used the
-    /// address from which its calls come, so no test from this machine is needed.
+    /// Returns `None` if the agent binds to all addresses. We know that only if the agent has
+    /// already tried the ports itself. It did so from the same source address that its RPCs will
+    /// have, so this command need not test again.
     fn bind_ip_of(&self, agent: &Member) -> Option<IpAddr> {
         match self.test_of(&agent.name) {
             Some(test) => test.bind_ip,
@@ -145,10 +149,12 @@ impl PortTests {
         }
     }
 
-    /// Returns the problems to show to the operator, such as ports that agents cannot connect to.
+    /// Returns the problems to show to the operator, such as ports of Tribune's servers that
+    /// Consul's agents cannot connect to.
     ///
-    /// `needs_one` requires that at least one agent has run the connection test. It is set if the
-    /// operator has passed `-agent-addr`.
+    /// If `needs_one` is true, it is also a problem if not a single agent could be asked to try
+    /// those ports. The caller sets it if the operator has given an agent's HTTP address with
+    /// `-agent-addr`, and so expects that agent to be asked.
     pub fn findings(&self, agents: &[Member], ports: &Ports, needs_one: bool) -> Vec<Finding> {
         let names = || agents.iter().map(|agent| agent.name.as_str());
         let mut findings = Vec::new();
@@ -168,8 +174,12 @@ impl PortTests {
                 "No client agent could try the ports of the new servers{cause}. Check -agent-addr."
             )));
         }
-        // An agent that this command has tested from its own machine needs no warning. Each other
-        // agent gets one if it has run no test, or has run it from the wrong source address.
+        // Warn about agents for which we cannot be sure that they reach Tribune's ports. Either an
+        // agent has not tried the ports at all, or it has tried them from a different source
+        // address than its RPCs will have.
+        //
+        // Skip the agents that run on the same machine as this command, if the command has tried
+        // the ports on their behalf.
         let not_tested_from_here =
             || names().filter(|name| !self.by_this_command.contains_key(*name));
         let untried = listed(not_tested_from_here().filter(|name| self.test_of(name).is_none()));

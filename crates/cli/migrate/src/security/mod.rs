@@ -83,7 +83,8 @@ async fn default_token(anonymous: &Client) -> DefaultToken {
         .await
     {
         Ok(_) => DefaultToken::None,
-        // The server has a default token, which its cluster does not know.
+        // We sent no token, so the server used its `acl.tokens.default`. A 403 therefore means that
+        // a default token is configured, but that no ACL token with that secret exists.
         Err(error) if error.status() == Some(403) => DefaultToken::Unresolved,
         // There is no telling whether the server has a default token.
         Err(_) => DefaultToken::Unknown,
@@ -154,8 +155,9 @@ fn readable(servers: &ServerSettings) -> impl Iterator<Item = (&str, &SecuritySe
 
 fn differences_of<'a>(old: &'a SecuritySettings, new: &'a SecuritySettings) -> Vec<Difference<'a>> {
     let mut differences = Vec::new();
-    // Skip the settings of features that the old server has turned off, since they protect nothing
-    // that the move could lose.
+    // Skip a setting if it has no effect on the Consul server (`old`), because the feature that it
+    // belongs to is turned off there. For example, `acl.down_policy` does not matter without ACLs.
+    // A different value on the Tribune server cannot take away any protection then.
     for setting in table::all().filter(|setting| !old.without_effect.contains(setting.key())) {
         if let Some(old_value) = old.values.get(setting.key())
             && let Some(new_value) = new.values.get(setting.key())

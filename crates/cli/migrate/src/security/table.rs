@@ -50,8 +50,9 @@ pub(super) enum Form {
     List,
     /// A list of IP networks.
     Networks,
-    /// A minimum TLS version. Consul's and Tribune's servers only have to agree on whether they
-    /// require TLS 1.3.
+    /// A minimum TLS version. All values up to TLS 1.2 count as equal, because Tribune supports
+    /// nothing below 1.2 and could never match a lower minimum exactly. So a difference is reported
+    /// only if one side requires TLS 1.3 and the other does not.
     TlsVersion,
     /// The mode of rate limiting: disabled, permissive or enforcing.
     RateMode,

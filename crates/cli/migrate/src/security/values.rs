@@ -161,11 +161,12 @@ fn value_in_files(files: &Settings, key: &str) -> Json {
     display::setting(files, key).unwrap_or_default()
 }
 
-/// Words the values of one setting for the operator. Settings with the same effect get the same
-/// text.
+/// Formats the value of one security setting as text for the operator. Two values with the same
+/// effect get the same text.
 ///
-/// `values` has one entry for each place in which the setting can appear. Only `Switch` and
-/// `Presence` look beyond the first.
+/// Some settings have several alternative configuration keys or API fields, and `values` has one
+/// entry for each of them. `Form::Switch` and `Form::Presence` look at all entries. The other forms
+/// use only the first.
 fn describe(form: Form, values: &[Json]) -> String {
     let first = values.first().unwrap_or(&Json::Null);
     let text = first.as_str().unwrap_or_default();

@@ -8,8 +8,10 @@ use crate::views::Confirmation;
 /// How long a stale read waits for a server before the agent falls back on cached data.
 pub(super) const STALE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Cached data expires if no server has confirmed it for this long. An outage of the servers does
-/// not make it expire: its age is measured only up to the last message from a server.
+/// Cached data expires if it has gone this long without a server confirming that it is up to date.
+///
+/// The clock for this stops at the last message that the agent has received from any server. Cached
+/// data therefore does not expire while all servers are down.
 const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The current time, and the state of the agent's contact with the servers.

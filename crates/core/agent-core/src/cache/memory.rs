@@ -80,7 +80,9 @@ impl<Task> DnsMemory<Task> {
     ) -> Option<CachedDnsAnswer> {
         if let Some(topic) = view_topic(cache, query) {
             let found = cache.view(context, &topic, token)?;
-            // Data has an age only while no server is streaming its changes.
+            // `age` is `None` while a server streams changes to the cached data and so keeps it up
+            // to date. If the data may be stale and a server is reachable, return `None`, so that
+            // the caller asks the server.
             let is_stale = found.age.is_some();
             if is_stale && context.is_connected {
                 return None;
@@ -96,13 +98,13 @@ impl<Task> DnsMemory<Task> {
         ))
     }
 
-    /// Called when a DNS query could not be answered from up-to-date data in memory. If the query
-    /// is a repeat, the agent starts keeping its result up to date, so that it need not ask a
-    /// server next time.
+    /// Called when a DNS query could not be answered from up-to-date data in memory. If the same
+    /// query has been answered before, it is likely to come again. The agent then starts keeping
+    /// its result up to date in memory, so that it need not ask a server next time.
     ///
-    /// The agent subscribes to the servers' stream of changes if possible. Otherwise, it calls
-    /// `follow` to spawn a task that repeats a blocking query. The argument of `follow` is the
-    /// `wait` time for that query.
+    /// If possible, the agent does that by subscribing to the servers' stream of changes. Otherwise
+    /// it calls the closure `follow`, which must spawn a task that repeats a blocking query. The
+    /// closure's argument is the `wait` time for that blocking query.
     pub fn note_miss(
         &mut self,
         cache: &mut ClientCache,
@@ -128,8 +130,9 @@ impl<Task> DnsMemory<Task> {
             return;
         }
 
-        // The token's permissions are looked up again each time the blocking query returns. Limit
-        // its wait to half of their cache TTL, so that this happens before they expire.
+        // The token's permissions are cached with a TTL, and the background task looks them up
+        // again each time its blocking query returns. Let the query block for at most half of that
+        // TTL, so that the next lookup comes before the cached permissions expire.
         let wait = cache.permissions.ttl().map_or(WAIT_TIME, |ttl| ttl / 2);
         let followed = FollowedQuery {
             answer: None,
@@ -162,8 +165,9 @@ impl<Task> DnsMemory<Task> {
                 .permissions
                 .keeps_answer(permissions == followed.permissions);
         if !keeps_old_answer {
-            // An unused query is not dropped while its old answer is kept, because that answer
-            // could not be fetched again during the outage.
+            // If no DNS client has asked for this query in `IDLE_MAX`, stop keeping its answer up
+            // to date. We deliberately skip this check while we keep an old answer because no
+            // server is reachable. If we dropped the answer then, we could not fetch it again.
             if followed.used_at + IDLE_MAX < now {
                 self.queries.remove(key);
                 return None;

@@ -81,14 +81,13 @@ impl ClientCache {
         have_changed
     }
 
-    /// Returns true if the cached answer to the query `key` needs refreshing, because it was not
-    /// computed from `found`. `found` is the current version of the data that the agent mirrors
-    /// from the servers.
+    /// The agent can hold the same data twice: as a local copy that the servers keep up to date,
+    /// and as the cached last answer to a query. The cached answer is the fallback for when the
+    /// agent gives up the local copy, so it must be refreshed whenever that copy changes.
     ///
-    /// The cached answer is the fallback for when the agent stops mirroring that data, so it must
-    /// not fall behind.
-    ///
-    /// Returns false if no answer is cached, because there is then nothing to refresh.
+    /// `found` is the current state of the local copy. This function returns true if the cached
+    /// answer to the query `key` was not computed from that state. It returns false if no answer is
+    /// cached, because there is then nothing to refresh.
     pub fn is_outdated(&mut self, key: &Bytes, found: &Found) -> bool {
         self.answers
             .find(key)
@@ -135,10 +134,13 @@ impl ClientCache {
         context: &CacheContext,
         caller: &Caller,
     ) -> impl FnOnce() -> Vec<KnownService> + use<> {
-        // The agent filters cached services by the caller's permissions only if its own default ACL
-        // policy is `deny`. With any other setting, it might reveal services that the servers would
-        // hide. In that case, use only the data that a server has already filtered for the caller's
-        // token.
+        // We would like to use all cached services, whichever token fetched them, and filter them
+        // here by the caller's permissions. But the agent computes permissions with its own default
+        // ACL policy, which may be more lenient than that of the servers. So filtering here is safe
+        // only if the agent's default policy is `deny`.
+        //
+        // With any other policy, use only the data that a server has already filtered for the
+        // caller's token.
         let last_permissions = self.permissions.last(context, caller);
         let permissions = if self.permissions.denies_by_default() {
             last_permissions
@@ -153,11 +155,13 @@ impl ClientCache {
         let mut views = self
             .views
             .services(context.now, context.wall_ms, only_token.as_ref());
-        // Without permissions, `views` has only data that a server has filtered for this token. So
-        // it needs no further filtering.
+        // If `permissions` is `None`, we have selected only the cached services that were fetched
+        // with the caller's own token. A server has already filtered those by ACL, so
+        // `Permissions::All` is safe here.
         let permissions = permissions.unwrap_or(Permissions::All);
-        // `age` is `None` for a service whose changes a server is streaming to this agent. Its data
-        // is as fresh as the last message from a server, so use that message's age.
+        // Drop the cached services that are too old to serve. A service has no `age` of its own
+        // while a server streams its changes to this agent. Its data is then as fresh as the last
+        // message from a server, so use `server_age` for it.
         let server_age = context.heard.age(context.now);
         views.retain(|(_, age)| self.may_answer(age.unwrap_or(server_age)));
 
@@ -186,8 +190,11 @@ impl ClientCache {
         let found = self
             .views
             .find(context.now, context.wall_ms, topic, token)?;
-        // A copy without an age is being streamed from a server. If that server falls silent,
-        // `ClientRead` applies the limit to the time since its last message.
+        // Reject the local copy if it is older than `max_stale` and `acl.down_policy` allow.
+        //
+        // `age` is `None` while a server streams changes to the copy, and the copy is then accepted
+        // here. That server could have gone silent, so `ClientRead` makes the same check with the
+        // time since the server's last message.
         if found.age.is_some_and(|age| !self.may_answer(age)) {
             return None;
         }

@@ -21,8 +21,8 @@ const RENEWAL_TIME: Duration = Duration::from_secs(2);
 /// Decides a token's permissions when its cache entry is outdated and no server answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DownPolicy {
-    /// While no server can resolve a token, treat it as a token without policies under a default
-    /// policy of `allow`.
+    /// While no server can look up a token, ignore the token's policies, and grant whatever a
+    /// default ACL policy of `allow` grants.
     Allow,
     /// Deny everything.
     Deny,
@@ -105,8 +105,10 @@ impl PermissionCache {
             self.store(caller, &permissions, context.now + RENEWAL_TIME);
             PermissionStep::UseAndRenew(permissions)
         } else {
-            // Only `ExtendCache` falls back on the outdated permissions, so only it stops waiting
-            // early.
+            // Ask a server for the token's current permissions. With `ExtendCache`, we can use the
+            // outdated permissions if no server answers, so wait only briefly for the answer. The
+            // other policies do not fall back on those permissions, so set no time limit of our
+            // own.
             let wait_max = if self.down_policy == DownPolicy::ExtendCache {
                 Some(STALE_WAIT_MAX)
             } else {
@@ -130,7 +132,8 @@ impl PermissionCache {
         let allows_by_default = true;
         let rules = match (self.down_policy, outdated) {
             (DownPolicy::Allow, _) => TokenRules::none(allows_by_default),
-            // These rules deny everything.
+            // With `down_policy = "deny"`, a token that no server can check gets no permissions.
+            // `TokenRules::unchecked` returns rules that deny everything.
             (DownPolicy::Deny, _) => TokenRules::unchecked(),
             (_, Some(permissions)) => {
                 self.store(caller, &permissions, asked_at + RENEWAL_TIME);
@@ -177,8 +180,9 @@ impl PermissionCache {
         let is_cached = self.entries.find(caller, |_| Some(())).is_some();
         if !is_cached {
             let permissions = self.resolver.with_own_default(caller, Some(rules));
-            // Zero is the agent's start. `find` drops the entry once a server is heard a day after
-            // that.
+            // Times are measured from the agent's start, so permissions that are fresh until time
+            // zero are outdated right away. They remain available as a fallback. `find` stops
+            // returning them once a message from a server arrives more than a day after the start.
             let already_outdated = Duration::ZERO;
             self.store(caller, &permissions, already_outdated);
         }

@@ -57,8 +57,9 @@ pub enum ReadInput {
     ViewConfirmed,
     /// No server has confirmed in time that the agent's local copy of the data is up to date.
     ViewUnconfirmed,
-    /// The data that the agent mirrors from the servers cannot be used for this read. Either a
-    /// server refused to update the data, or the query cannot be answered from it.
+    /// The agent has a local copy of the requested data, but cannot use that copy for this read.
+    /// Either a server has rejected the request to bring the copy up to date, or the answer to this
+    /// query cannot be computed from the copy.
     ViewUnusable,
     /// No server has answered. `is_pending` is true if one still may.
     NoServer {
@@ -87,9 +88,11 @@ pub enum ReadStep {
     /// Bring the agent's local copy of the data up to date: send this query for missed changes to a
     /// server, and apply the result. The duration is the timeout.
     ConfirmView(FeedQuery, Duration),
-    /// Send the read to a server, and wait at most this long for the answer. If an earlier step has
-    /// already sent it, keep waiting for that request instead. An answer from the server completes
-    /// the read.
+    /// Send the read to a server, and wait for the answer, which completes the read. The duration
+    /// limits the wait, and `None` sets no limit.
+    ///
+    /// One read may return `AskServer` more than once. If its request to the server is still open
+    /// from last time, keep waiting for that request instead of sending another.
     AskServer(Option<Duration>),
     AskKeepers(ServiceName),
     /// Look up the ACL permissions of the caller's token. [`super::PermissionCache::resolve`]
@@ -134,8 +137,10 @@ pub struct ClientRead<'a> {
     waits_from: Option<Position>,
     /// True if the read was sent to a server that has not answered yet, but still may.
     is_server_pending: bool,
-    /// The caller's permissions, used to filter a list of instances that another client agent
-    /// supplies during an outage. `ask_keepers` sets them, and `use_newest` takes them.
+    /// While no server is reachable, the agent can fetch a service's instances from another client
+    /// agent, and must then filter them by ACL itself. This field holds the caller's permissions
+    /// for that filtering, from when `ask_keepers` requests the instances until `use_newest`
+    /// receives them.
     keeper_permissions: Option<Permissions>,
     /// The last answer to this query, held here while the caller's permissions are resolved.
     remembered: Option<RememberedAnswer>,
@@ -173,9 +178,10 @@ impl<'a> ClientRead<'a> {
             ..
         }) = cache.view(context, topic, token)
         else {
-            // The agent has no usable cached data for this blocking query. If the query was already
-            // waiting for cached data to change, that data is gone, so stop waiting. Otherwise,
-            // send the query to a server.
+            // The agent has no usable local copy of the data that this blocking query asks for.
+            // There are two cases. If the query has been waiting for a local copy to change, that
+            // copy has since been dropped or become too old, so end the wait. If the query has not
+            // waited yet, send it to a server.
             let has_waited_on_view = self.waits_from.is_some();
             return if has_waited_on_view {
                 WaitStep::Done
@@ -184,22 +190,30 @@ impl<'a> ClientRead<'a> {
             };
         };
         let start = *self.waits_from.get_or_insert(content.position);
-        // Detect whether the agent's cached data for this query was reloaded while the query
-        // waited. The signs are a different scope (another cluster, or other ACL permissions), or
-        // an index that has gone backwards.
+        // While the blocking query waited, the agent may have replaced its local copy of the data
+        // with a completely new one. The query must then return, because its index cannot be
+        // compared with that of the new copy.
+        //
+        // A replacement shows in one of two ways. Either the copy's index has gone backwards, or
+        // its `scope` has changed, which identifies the cluster and the ACL permissions with which
+        // the data was read.
         let is_replaced =
             start.scope != content.position.scope || start.index > content.position.index;
-        // `content.index` is the index that the query returns. `content.position`, above, is how
-        // far the stream of changes has been read.
+        // Compare with `content.index`, which is the index that a response to this query would
+        // carry. Do not confuse it with `content.position.index`, which only says up to which point
+        // the agent has received updates from the servers.
         let has_changed = content.index.index > index;
         let view_can_answer = has_changed && self.mode.accepts_copy;
         if is_replaced || view_can_answer {
             WaitStep::Done
         } else if has_changed || !is_followed {
-            // Send the blocking query to a server in two cases: the data has changed but the
-            // request does not accept cached data, or the agent's cache receives no updates. The
-            // first case is cheap, because the server answers at once, and identical reads share
-            // one request.
+            // The agent's local copy of the data cannot serve this blocking query, so send the
+            // query to a server. There are two possible reasons:
+            // - The copy shows that the data has changed since the client's index, but the client
+            //   does not accept cached data. Asking a server is cheap here, because it answers at
+            //   once, and identical reads share one request.
+            // - The copy receives no updates from the servers, so waiting for it to change would be
+            //   pointless.
             WaitStep::OnServer
         } else {
             WaitStep::OnView(topic.clone())
@@ -285,8 +299,9 @@ impl<'a> ClientRead<'a> {
         let (topic, token) = self.view_key.as_ref()?;
         let found = cache.view(context, topic, token)?;
         let gets_live_changes = found.age.is_none();
-        // Both are Raft log indexes: that of the copy, and the highest that any client may have
-        // seen.
+        // `content.at` is the Raft log index up to which the agent's cached data is current.
+        // `shown_at` is the highest index whose data any client of this agent may have seen. If the
+        // cached data is older, serving it could make a client see time go backwards.
         let is_older_than_seen = found.content.at.0 < context.shown_at;
         let is_behind = !gets_live_changes || is_older_than_seen;
         // The age to report with the answer, or `None` if the data is current.
@@ -358,8 +373,10 @@ impl<'a> ClientRead<'a> {
         if let (Some(list), Some(permissions)) = (list, permissions) {
             let age = Duration::from_millis(context.wall_ms.saturating_sub(list.seal.at_ms));
             let listed_at = context.now.saturating_sub(age);
-            // `may_answer` applies the operator's limits. `has_expired` also rejects a list that is
-            // a day older than the last contact with a server.
+            // `list` holds a service's instances, as stored by another client agent. It must pass
+            // two tests of its age. `may_answer` applies the settings `max_stale` and
+            // `acl.down_policy`. `has_expired` rejects the list if it was made more than a day
+            // before this agent last heard from a server.
             let is_usable = cache.may_answer(age) && !context.has_expired(listed_at);
             let is_newer = last_age.is_none_or(|last_age| age < last_age);
             if is_usable && is_newer {
@@ -373,9 +390,12 @@ impl<'a> ClientRead<'a> {
         }
     }
 
-    /// Falls back on the cached previous answer to this query, when no server has answered. It
-    /// refuses if the caller's ACL permissions are unknown. It also refuses if they have changed
-    /// since the answer was cached, unless `acl.down_policy` is `allow`.
+    /// When no server has answered, tries to serve the read with the cached previous answer to the
+    /// same query.
+    ///
+    /// That answer was filtered by the ACL permissions that the caller had at the time. So it is
+    /// not served if the caller's current permissions are unknown. Nor is it served if the
+    /// permissions have changed since then, unless `acl.down_policy` is `allow`.
     fn use_last_answer(
         &mut self,
         cache: &ClientCache,

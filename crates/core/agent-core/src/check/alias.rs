@@ -21,18 +21,21 @@ use crate::state::State;
 /// forever.
 const ROUNDS: usize = 2;
 
-/// Recomputes each alias check whose target service has changed.
+/// Recomputes the status of alias checks. An alias check copies the health of a service, its
+/// target, so it has to be recomputed whenever that service changes.
 ///
-/// As in Consul, a new alias check must first appear in the catalog exactly as it was registered.
-/// Recomputing it would change its output if the target service does not exist. So for a critical
-/// check with a missing target, recomputing is postponed until the check has been written to the
-/// catalog.
+/// There is one exception, for compatibility with Consul. There, a new alias check first appears in
+/// the catalog exactly as it was registered, even if its target does not exist. Recomputing the
+/// check would replace its output with a message about the missing target. So if a check is
+/// critical and its target does not exist, we wait until the check has been written to the catalog.
 ///
 /// Source: Consul's behaviour, as recorded in transcripts/random/agent1, random/agent8.
 pub(crate) fn follow(state: &mut State) {
     let mut postponed = SortedSet::new();
     for _ in 0..ROUNDS {
-        // `due` holds the services that have changed, and `of` pairs each target with its aliases.
+        // An alias check copies the health of a service, which is called its target. `aliases.due`
+        // holds the ids of the services that have changed. `aliases.of` holds a pair of target and
+        // check id for every alias check.
         let changed_targets = std::mem::take(&mut state.checks.aliases.due);
         if state.checks.aliases.of.is_empty() || changed_targets.is_empty() {
             break;
@@ -48,12 +51,16 @@ pub(crate) fn follow(state: &mut State) {
                 continue;
             }
             let (status, output) = alias_result(state, &target);
-            // Store the result. If the status changes, the alias's own service becomes due for the
-            // next round.
+            // Store the alias check's new status and output. This check may itself belong to a
+            // service whose health another alias check copies. So if the status changes, that
+            // service is added to `aliases.due`, and the next iteration of the outer loop updates
+            // the other check.
             run::follow(state, &id, status, output);
         }
     }
-    // This drops what the last round has made due, which ends a cycle of aliases.
+    // Keep only the postponed services in `aliases.due`, and discard any that the last iteration
+    // has added. Alias checks can depend on each other in a cycle, and could otherwise keep
+    // triggering each other forever.
     state.checks.aliases.due = postponed;
 }
 

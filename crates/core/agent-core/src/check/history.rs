@@ -45,16 +45,19 @@ pub(crate) enum RunState {
 }
 
 /// When this agent replaces a Consul agent on a node, it takes over the last statuses of the health
-/// checks. This enum tracks how far that has come. A variant's check ids are those whose status is
-/// still unknown. See `inherit.rs`.
+/// checks, so that they do not all start as critical. See `inherit.rs`.
+///
+/// This enum says what the agent is still waiting for in that process. The sets hold the ids of the
+/// checks whose status it does not know yet.
 #[derive(Debug, Default)]
 pub(crate) enum Inheritance {
     #[default]
     Complete,
     /// The agent waits for its first read of the catalog, which has the checks' last statuses.
     AwaitsCatalog(SortedSet<CheckId>),
-    /// The catalog had no status for these checks. The agent postpones its writes to the catalog
-    /// until each of them has run once.
+    /// The agent has read the catalog, but found no status there for the checks in this set. It
+    /// writes nothing to the catalog until each of them has run once. Otherwise it would report
+    /// them as critical merely because they have not run yet.
     AwaitsResults(SortedSet<CheckId>),
 }
 

@@ -24,16 +24,17 @@ use crate::timers::timer_queue::Timer;
 /// with an unknown status have run once. This is the longest delay. It equals the default timeout
 /// of a probe.
 const RESULTS_WAIT_MAX: Duration = Duration::from_secs(10);
-/// After replacing a Consul agent, this agent runs no probe until this long after its start. A
-/// check may target one of the agent's own ports, which may not be open yet. Points in time
-/// are durations since the agent's start.
+/// When this agent replaces a Consul agent, it runs no health check until it has been up for this
+/// long. A check may connect to one of this agent's own ports, which may not be open yet right
+/// after startup.
 const FIRST_RUN_AT: Duration = INTERVAL_MIN;
 
-/// Called when this agent replaces a Consul agent. Lists the checks whose last status must be
-/// looked up in the catalog.
+/// Called when this agent replaces a Consul agent. Collects the checks whose last status Consul's
+/// agent did not save on disk, so that the status can be looked up in the catalog instead.
 ///
-/// These are the checks that run a probe or mirror another node, and the TTL checks whose status
-/// was not found on disk. `saved` holds the ids of the checks with a status on disk.
+/// There are three kinds of these: checks that the agent runs itself (such as HTTP checks), alias
+/// checks of another node, and TTL checks that are not in `saved`. `saved` holds the ids of the
+/// checks whose status was found on disk.
 pub(crate) fn begin(state: &mut State, saved: &SortedSet<CheckId>) {
     let mut unknown = SortedSet::new();
     for (id, check) in state.checks.by_id() {
@@ -118,8 +119,9 @@ pub(crate) fn count_results(state: &mut State) {
     let Inheritance::AwaitsResults(unknown) = &mut state.inheritance else {
         return;
     };
-    // Remove the checks that have run from the front of `unknown`. We only need to know whether the
-    // set becomes empty, so stop at the first check that has not run yet.
+    // `unknown` holds the checks whose first result we are waiting for. Keep removing its first
+    // element as long as that check has a result. We only need to know whether the set becomes
+    // empty, so we can stop at the first check that has none.
     while let Some(id) = unknown.first()
         && !state.checks.get(id).is_some_and(lacks_result)
     {

@@ -85,7 +85,8 @@ pub(crate) enum Stage {
     /// service's own port. The service may not be listening yet, so the check is retried rapidly,
     /// and failures do not deregister the service.
     Starting {
-        /// The time at which the rapid retries for a starting service end.
+        /// Until this time, a failed run of the check is retried rapidly, because the service may
+        /// still be starting. After that, the check runs at its normal interval.
         until: Duration,
     },
     /// The check runs at its configured interval.

@@ -18,8 +18,9 @@ use crate::check::thresholds::Thresholds;
 use crate::effect::Note;
 use crate::error::RequestError;
 
-/// The validated definition of a health check, with defaults filled in. Plans are compared to tell
-/// whether registering a check again has changed it.
+/// The validated definition of a health check, with defaults filled in. When a check is registered
+/// again, the agent compares the old and the new `CheckPlan` to see whether the definition has
+/// changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CheckPlan {
     pub name: String,

@@ -54,8 +54,9 @@ pub(crate) fn begin(state: &mut State, id: &CheckId) {
     };
     check.is_last_chance = false;
     match &check.plan.run {
-        // This check has no target of its own, and tests its service's port instead. Run it at
-        // once, and retry it rapidly for up to one interval while the service starts.
+        // The check's definition gives no URL, address or script, so the check connects to the port
+        // of its service. Run the check at once. The service may still be starting, so retry
+        // failures rapidly until the check's configured interval has passed for the first time.
         Run::Probe(probe) if probe.eager => {
             check.stage = Stage::Starting {
                 until: state.now + probe.every,
@@ -247,7 +248,8 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     }
 
     check.history.run_state = RunState::Idle;
-    // The probe really began `result.waited` after this core requested it.
+    // A probe (one run of the check) may not start as soon as we request it. `result.waited` is the
+    // length of that delay, so add it to get the real start time.
     let late = requested_at.saturating_sub(due) + result.waited;
     let began = requested_at + result.waited;
     check.history.last = Some(LastRun {
@@ -356,7 +358,9 @@ pub(crate) fn on_removal_due(state: &mut State, id: &CheckId) {
         return;
     }
     if has_probe(check) {
-        // The next result decides, even that of a probe which is already under way.
+        // Run the check one last time. Setting `is_last_chance` makes `on_result` deregister the
+        // service if the next result is a failure too. If a run is already under way, `on_due`
+        // starts no new one, and the result of that run counts.
         check.is_last_chance = true;
         let now = state.now;
         on_due(state, id, now);
@@ -374,9 +378,9 @@ pub(crate) fn on_suspended(state: &mut State, span: Duration) {
         state.schedule.timers.set(timer, at);
     }
     for check in state.checks.values_mut() {
-        // A check in `Stage::Starting` is retried rapidly until the deadline `until`, while its
-        // service starts. Extend the deadline by the length of the suspension, unless it had
-        // already passed.
+        // While a service is starting, its check is retried rapidly until the deadline `until`. The
+        // machine has just been suspended for the duration `span`, during which the service could
+        // make no progress. So extend the deadline by `span`, unless it had already passed.
         if let Stage::Starting { until } = &mut check.stage
             && *until > state.now
         {
@@ -576,8 +580,9 @@ fn set_status(state: &mut State, id: &CheckId, status: CheckStatus, output: Stri
         return;
     }
 
-    // `on_judged` has already counted this result. An alias only repeats the results of other
-    // checks.
+    // Find out whether this is the check's first result. `on_judged` has already counted the
+    // result, so the count is 1 in that case, not 0. Alias checks are excluded, because they only
+    // copy the results of other checks.
     let is_first_own_result =
         check.history.results == 1 && !matches!(check.plan.run, Run::Alias(_));
     let row = Arc::make_mut(&mut check.row);

@@ -84,8 +84,12 @@ impl CheckTable {
         }
         self.exposes.check_moved(&service);
         self.by_service.remove(&(service.clone(), id.clone()));
-        // Recompute the aliases of the check's service. A check of the node has the empty service
-        // id, which rightly selects all aliases. For a new check, `State::check_changed` does this.
+        // Removing a check can change the health of its service. Alias checks copy that health, so
+        // schedule the alias checks of this service for recomputation. If the removed check
+        // belonged to the node, `service` is the empty id. That schedules all alias checks, as it
+        // should, because the node's health affects every one of them.
+        //
+        // When a check is added, `State::check_changed` does the same scheduling.
         self.aliases.due.insert(service);
         true
     }

@@ -208,8 +208,9 @@ impl Connections {
             untried
         };
         let address = self.choose(&choices)?;
-        // A suspected server is chosen only if no untried one is left. There is then no better
-        // server, so stay.
+        // If the choice fell on the server that we are already connected to, keep that connection
+        // and look again later. This is right even if the server seems unhealthy. It is then in
+        // `failed`, and can only have been chosen because all other servers have failed too.
         if self.current_server() == Some(address) {
             self.next_dial_at = self.stay_until(now);
             return None;
@@ -261,7 +262,9 @@ impl Connections {
                 self.failed.insert(address);
             }
             self.next_dial_at = now;
-            // `leaderless_since` stays set, so `connected` still lengthens the wait for a leader.
+            // Do not clear `leaderless_since` here. If the server that we have just lost had no
+            // leader, `connected` sees that from this field. It then doubles the time for which the
+            // agent tolerates a missing leader on the next server.
             self.wants_other_server = false;
             return ClosedConnection::Current;
         }
@@ -278,8 +281,10 @@ impl Connections {
         let is_connected = self.current.is_some();
         let has_untried = !self.servers.is_subset(&self.failed);
         let should_try_another = self.wants_other_server && has_untried;
-        // Stay with the current server: it was not due to be replaced, or all others have failed.
-        // The next search begins with all servers again.
+        // The attempt to connect to another server has failed, but we may still have a connection
+        // to our current server. Keep using that server if nothing is wrong with it, or if every
+        // other server has failed too. Clear `failed`, so that all servers are candidates the next
+        // time that we look for another one.
         if is_connected && !should_try_another {
             self.failed.clear();
             self.next_dial_at = self.stay_until(now);

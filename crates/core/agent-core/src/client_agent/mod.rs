@@ -82,11 +82,13 @@ struct Request<W> {
     /// How often the request was sent. An attempt is not counted if its server replied that it did
     /// not carry out the request.
     sends: u32,
-    /// How many times this request has lost the only connection on which it was awaiting an answer.
-    /// The request fails when this reaches `LOSSES_MAX`.
+    /// How many times a connection has closed while this request was waiting for an answer on it,
+    /// and on no other connection. The request fails when this count reaches `LOSSES_MAX`.
     losses: u32,
-    /// When the request fails. While it is unsent, this limits the wait for a server. Once it is
-    /// sent, this is `begun_at` plus `answer_wait`.
+    /// The time at which the request fails with a timeout.
+    ///
+    /// Until the request has been sent, the deadline limits how long we wait for a reachable
+    /// server. When the request is sent, the deadline changes to `begun_at` plus `answer_wait`.
     deadline: Option<Duration>,
 }
 
@@ -204,7 +206,9 @@ impl<W> ServerRequests<W> {
             RequestKind::Wait => {
                 self.blocking_queries.insert(body.clone(), number);
             }
-            // `Sync` is a write that the agent itself retries later.
+            // Track both kinds of write in `writes` until they are answered. `Sync` differs from
+            // `Write` in that it fails at once if no server is reachable, because the agent retries
+            // it later anyway.
             RequestKind::Write | RequestKind::Sync => {
                 self.writes.insert(number);
             }
@@ -363,19 +367,23 @@ impl<W> ServerRequests<W> {
         self.answered(connection, number)
     }
 
-    /// Like [`ServerRequests::refused`], for a server that has certainly not carried out the
-    /// request and never will.
+    /// Like [`ServerRequests::refused`], but for a server that has certainly not carried out the
+    /// request, and never will.
     ///
-    /// A request that was sent to two servers normally has an uncertain outcome if it fails. A
-    /// server that has declined it cannot have applied it, so it does not count as one of the two.
+    /// Normally, if a request was sent more than once and then fails, its callers are told that the
+    /// outcome is uncertain, because one of the other attempts may have succeeded. An attempt that
+    /// the server has declined cannot have succeeded. So this function leaves that attempt out of
+    /// the count.
     pub fn declined(
         &mut self,
         connection: ConnectionId,
         number: u64,
     ) -> Option<AnsweredRequest<W>> {
         let request = self.requests.get_mut(&number)?;
-        // The last attempt stays counted, because `answered` takes `sends` to include the attempt
-        // that it completes.
+        // Subtract the declined attempt from `sends`, but only if another server is still working
+        // on the request. Otherwise `refused` goes on to complete the request through `answered`.
+        // That function tests `sends > 1` to detect other attempts, so `sends` must still include
+        // this one.
         if request.sent_to.len() > 1 && request.sent_to.contains(&connection) {
             request.sends -= 1;
         }
@@ -500,7 +508,9 @@ impl<W> ServerRequests<W> {
                 ServerState::Suspect => self.connections.suspect(now),
                 ServerState::Gone => return self.give_up(now, connection),
             }
-            // Offer the next id, and use it up only if a status request is really sent.
+            // `watch.ask` decides whether to ask the server for its status, and needs a request
+            // number in case it does. Pass it the next unused number, and advance `last_number`
+            // only if the status request is really sent.
             if let Some(number) = self.watch.ask(now, oldest_begun_at, self.last_number + 1) {
                 self.last_number = number;
                 self.effects
@@ -520,8 +530,12 @@ impl<W> ServerRequests<W> {
         kind.waits_for_server() && !self.connections.is_remote
     }
 
-    /// Closes a connection. This calls `tick` again through `closed`. The recursion ends, because
-    /// each call removes a connection, and a new attempt is not yet overdue.
+    /// Closes a connection whose server has stopped responding, or has not accepted the connection
+    /// in time.
+    ///
+    /// This function is recursive: `tick` calls it, and it calls `tick` again through `closed`. The
+    /// recursion ends because each call removes one connection. `tick` may start a new connection,
+    /// but that one cannot have timed out yet.
     fn give_up(&mut self, now: Duration, connection: ConnectionId) {
         self.effects.push(ServerEffect::Close(connection));
         self.closed(now, connection);
@@ -533,11 +547,13 @@ impl<W> ServerRequests<W> {
         self.server_wait * 2
     }
 
-    /// When the oldest unanswered request began, as derived from the earliest deadline. Blocking
-    /// queries and streams have no deadline and do not count.
+    /// Returns the time at which the oldest unanswered request began. Blocking queries and streams
+    /// do not count, because they have no deadline.
     ///
-    /// This is right only for requests that have been sent. It is used only while the agent is
-    /// connected, and then all of them have been.
+    /// The time is computed by subtracting `answer_wait` from the earliest deadline. That would be
+    /// wrong for a request that has not been sent yet, whose deadline is set differently. But the
+    /// result is only used while the agent is connected to a server, and every request has been
+    /// sent by then.
     fn oldest_begun_at(&self) -> Option<Duration> {
         let (earliest_deadline, _) = self.deadlines.first()?;
         Some(earliest_deadline.saturating_sub(self.answer_wait()))

@@ -52,8 +52,9 @@ pub(super) struct ServerWatch {
     pending: Option<StatusRequest>,
     /// The earliest time at which an unanswered request may make the agent switch servers again.
     backoff_ends_at: Duration,
-    /// While a request stays unanswered, the agent keeps trying other servers. This is how long it
-    /// will wait after the next switch before switching again. It doubles with each switch.
+    /// While a request stays unanswered, the agent switches from one server to another, with a
+    /// growing pause between switches. This is the length of the pause that will follow the next
+    /// switch. It doubles with each switch.
     next_backoff: Duration,
 }
 
@@ -94,9 +95,11 @@ impl ServerWatch {
         self.next_ask_at = self.next_ask_at.min(at);
     }
 
-    /// The server has sent its status by itself, which postpones the next status request.
+    /// Called when the server has sent its status without being asked. The agent then has no need
+    /// to ask soon, so its next status request is moved to `STATUS_INTERVAL` from now. This also
+    /// overrides an earlier time that was set with `ask_by`.
     ///
-    /// A request that is already due is not postponed, but one that `ask_by` has set for later is.
+    /// Nothing changes if a status request is already due, or is waiting for its answer.
     pub fn reported(&mut self, now: Duration) {
         if self.pending.is_none() && self.next_ask_at > now {
             self.next_ask_at = now + STATUS_INTERVAL;
@@ -158,11 +161,13 @@ impl ServerWatch {
         oldest_began_at.map(|began_at| (began_at + UNFINISHED_FIRST).max(self.backoff_ends_at))
     }
 
-    /// Decides whether the agent should keep using its current server.
+    /// Decides whether the agent should keep using its current server. `ServerState::Suspect` tells
+    /// the caller to try another server as well.
     ///
-    /// It does not return `Suspect` on every call while a problem lasts. A server that ignores a
-    /// status request is reported once. Any other request that stays unanswered is reported again
-    /// only after a backoff.
+    /// While a problem lasts, this function does not return `Suspect` on every call. If the server
+    /// does not answer a status request, `Suspect` is returned only once for that request. If an
+    /// ordinary request stays unanswered, `Suspect` is returned repeatedly, but with a growing
+    /// pause in between.
     pub fn judge(&mut self, now: Duration, oldest_began_at: Option<Duration>) -> ServerState {
         if let Some(pending) = &mut self.pending {
             if pending.heard_at + GONE_AFTER <= now {
@@ -177,9 +182,13 @@ impl ServerWatch {
             .switch_due(oldest_began_at)
             .is_some_and(|due| due <= now)
         {
-            // Reset the backoff if this is a new problem. That is the case if the oldest unanswered
-            // request began after the previous backoff had ended, so that all earlier requests have
-            // finished.
+            // A request has been unanswered for too long, so the agent will try another server. The
+            // pause between such switches doubles each time, as long as the same requests stay
+            // stuck.
+            //
+            // If the oldest unanswered request began after the last pause had ended, the requests
+            // that were stuck before have all finished. In that case, start again with the shortest
+            // pause.
             let is_new_problem =
                 oldest_began_at.is_some_and(|began_at| began_at >= self.backoff_ends_at);
             let wait = if is_new_problem {

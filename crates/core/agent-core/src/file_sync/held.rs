@@ -41,16 +41,20 @@ pub enum LostKey {
 }
 
 impl HeldKeys {
-    /// Checks that the node may update its files from the keys in `self` to the keys in `new`,
-    /// which it has just read. Returns the value to store in place of `self` afterwards.
+    /// Checks that it is safe for a node to update the files that it generates from KV keys. `self`
+    /// describes the keys from which the current files were generated, and `new` describes the keys
+    /// that the node has just read. Returns the value to store in place of `self` after the update.
     ///
     /// # Errors
     /// If a key in `self` is missing from `new`, and the cause may be data loss in the cluster
     /// rather than a deliberate deletion.
     pub fn replaced_by(&self, mut new: HeldKeys) -> Result<HeldKeys, LostKey> {
-        // Older versions of Tribune did not save which cluster the synced keys came from. Without
-        // that, a deleted key looks the same as a lost one. So report data loss only if every key
-        // has vanished.
+        // A key can vanish because someone deleted it, or because the cluster lost its data and was
+        // set up anew. We normally tell the two apart by checking whether the cluster's id has
+        // changed.
+        //
+        // Older versions of Tribune did not save that id with the key names. If `self` was saved by
+        // such a version, assume data loss only if all keys have vanished.
         let has_only_names = self.index == 0 && self.origin.is_none() && new.origin.is_some();
         if has_only_names
             && new.names.is_empty()
@@ -69,9 +73,13 @@ impl HeldKeys {
             let is_same_cluster = new_origin.cluster == old_origin.cluster;
             let was_restored_meanwhile = new_origin.start_index != old_origin.start_index;
             let is_up_to_date = new.index >= self.index;
-            // Decide whether the key `missing` was deleted on purpose, or lost. If the cluster was
-            // rebuilt or restored, some of the remaining keys must have come from a backup. We then
-            // assume that `missing` was deleted before that backup was taken.
+            // Decide whether the key `missing` was deleted on purpose, or whether the cluster has
+            // lost it.
+            //
+            // If the cluster was rebuilt or restored since our last read, we check whether any of
+            // the keys that still exist came from a backup. If one did, the backup covered these
+            // keys, so we assume that `missing` had been deleted before the backup was taken. If
+            // none did, we assume that the data was lost.
             let is_deleted = if !is_same_cluster {
                 new.has_restored_key
             } else if was_restored_meanwhile {

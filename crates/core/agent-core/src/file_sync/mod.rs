@@ -81,9 +81,9 @@ impl Updater {
         Some((RETRY_AFTER * 2_u32.pow(doublings)).min(RETRY_AFTER_MAX))
     }
 
-    /// Begins to update the files from the KV store. `version` identifies the state of the store
-    /// that is being written, and `hash` is the hash of the new content. Returns the first step to
-    /// perform.
+    /// Begins an update, which writes new values from the KV store to the files. `version`
+    /// identifies the state of the KV store that those values come from, and `hash` is the hash of
+    /// the files' new content. Returns the first step to perform.
     pub fn begin(&mut self, version: KeysVersion, hash: String) -> Step {
         self.update = (version, hash);
         Step::Stage
@@ -110,7 +110,8 @@ impl Updater {
             (Step::Stage, Ok(true)) => return Some(Step::Check),
             (Step::Check, _) => return Some(Step::Rename),
             (Step::Rename, _) => return Some(Step::Reload),
-            // The files are up to date, but an earlier update has not been followed by a reload.
+            // The files are already up to date. But an earlier update has changed them without
+            // successfully telling the program that uses them to reload them, so do that now.
             (Step::Stage, _) if self.owes_reload => return Some(Step::Reload),
             (Step::Stage | Step::Reload, _) => self.succeed(),
         }
@@ -128,9 +129,11 @@ impl Updater {
         self.status.error.clear();
     }
 
-    /// Records that the files could not be updated. `version` identifies the KV data that could not
-    /// be applied. Pass `None` if the error may be temporary, so that the data is not blamed. See
-    /// [`SyncStatus::failed`].
+    /// Records that the files could not be updated. `version` identifies the KV values that could
+    /// not be applied, and tells whoever wrote those values that they have failed on this node.
+    ///
+    /// Pass `None` instead if the error may be temporary, since nothing may be wrong with the
+    /// values. See [`SyncStatus::failed`].
     pub fn fail(&mut self, version: Option<KeysVersion>, error: &str) {
         self.failures = self.failures.saturating_add(1);
         self.status.failed = version;
