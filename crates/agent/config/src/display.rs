@@ -185,8 +185,8 @@ const SECRETS: &[&str] = &[
 mod tests {
     use serde_json::json;
 
-    use super::super::table::rows;
     use super::*;
+    use crate::known_keys::rows;
 
     fn shown(key: &str, value: Json) -> Json {
         let mut settings = Settings::new(false);

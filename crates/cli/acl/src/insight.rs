@@ -3,7 +3,6 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tribune_api::acl::insight::{Explanation, Usage};
-
 use tribune_api::visible;
 use tribune_cli_base::output::{FORMAT_FLAG, table};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, decode, failed};

@@ -3,9 +3,8 @@
 use tribune_cli_base::output::FORMAT_FLAG;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 
-use super::NAME;
 use super::requests::{Noun, Requests, required, text};
-use super::show;
+use super::{NAME, show};
 
 pub const COMMAND: Command = Command {
     name: "acl templated-policy",

@@ -1,9 +1,8 @@
 //! `config`: writes, reads, lists and deletes configuration entries. Source: recording cli/config.
 
 use serde::Deserialize;
-use tribune_cli_base::message;
 use tribune_cli_base::output::indented;
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, failed};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, failed, message};
 use tribune_config::{hcl, json};
 use tribune_mesh_model::codec::{self, Opaque};
 use tribune_mesh_model::entry::{DecodeError, Entry};

@@ -57,7 +57,7 @@ pub enum Effect {
         /// the leader has sent. On failure, it holds the error to return to the client.
         result: Result<ConfirmedRead, ClusterError>,
     },
-    /// Answer the query of another server with [`crate::reads::answer_query`], on another
+    /// Answer the query of another server with [`crate::requests::answer_query`], on another
     /// thread, and send the message that it returns.
     AnswerQuery(RemoteQuery),
     /// Answer a request about data that the leader holds only in memory, such as a session renewal.

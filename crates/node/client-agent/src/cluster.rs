@@ -26,7 +26,7 @@ use tribune_cluster::{
 };
 use tribune_replica::ENTRY_BYTES_MAX;
 use tribune_replica::consul_members::ConsulQuorum;
-use tribune_replica::reads::{Priority, RateLimit, check_datacenter};
+use tribune_replica::requests::{Priority, RateLimit, check_datacenter};
 use tribune_rpc::agent_message;
 use tribune_rpc::agent_message::{AgentWork, ExportStep, Reply};
 use tribune_state::acl::{AclCommand, AclKind};

@@ -23,7 +23,7 @@ use tribune_cluster::ClusterError::{LeadershipLost, NoLeader};
 use tribune_cluster::feed::batch_of;
 use tribune_cluster::shared_answer::SharedAnswer;
 use tribune_cluster::{ClusterError, Consistency, Contact, Read, Wait};
-use tribune_replica::reads::{Priority, check_datacenter, wait_time};
+use tribune_replica::requests::{Priority, check_datacenter, wait_time};
 use tribune_rpc::agent_message::AgentRead;
 use tribune_state::codec::encode_query;
 use tribune_state::feed::FeedQuery;

@@ -11,7 +11,7 @@ use tribune_agent_core::views::StreamId;
 use tribune_base::entropy::random_u64;
 use tribune_cluster::feed::batch_of;
 use tribune_cluster::{ClusterError, Consistency};
-use tribune_replica::reads::wait_time;
+use tribune_replica::requests::wait_time;
 use tribune_rpc::agent_message::{AgentWork, Reply};
 use tribune_state::codec::encode_query;
 use tribune_state::feed::FeedQuery;

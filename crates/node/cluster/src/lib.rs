@@ -18,7 +18,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-pub use tribune_replica::reads::{
+pub use tribune_replica::requests::{
     ClusterError, Consistency, LimitMode, Read, Wait, Write, WriteNote,
 };
 pub use tribune_replica::{

@@ -22,7 +22,7 @@ use tribune_pki::signatures::{Note, ServerKeys};
 use tribune_positional::DeserializePositional;
 use tribune_replica::datacenters::Datacenter;
 use tribune_replica::name_conflicts::NameConflict;
-use tribune_replica::reads::Consistency;
+use tribune_replica::requests::Consistency;
 use tribune_state::config_entry::EntryKey;
 use tribune_state::connect::{SharedSettings, Trust};
 use tribune_state::copies::{Claim, EpochIndex};

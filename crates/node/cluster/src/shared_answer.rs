@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-pub use tribune_replica::reads::answer_cache::CountedAnswer;
-use tribune_replica::reads::answer_cache::rows_bytes;
+pub use tribune_replica::requests::answer_cache::CountedAnswer;
+use tribune_replica::requests::answer_cache::rows_bytes;
 use tribune_state::codec::{encode_answer, encoded_bytes};
 use tribune_state::copies::CopiedRow;
 use tribune_state::{Answer, Body};

@@ -23,15 +23,14 @@ use tribune_cluster::{
     Cluster as _, ClusterError, ClusterLimits, ClusterStatus, Contact, MemoryUse, Pending, Read,
     Signal, SignalOutcome, Status, Upkeep, Write,
 };
-use tribune_replica::NO_LEADER;
 use tribune_replica::clusters::ClusterTag;
 use tribune_replica::consul_members::{ConsulQuorum, ServingPolicy, needs_current_data};
 use tribune_replica::disk_health::DiskHealth;
-use tribune_replica::reads::{
+use tribune_replica::requests::{
     Priority, RateVerdict, ReadRequest, ReadStep, RequestLimits, RequestSender, ServerAccess,
     Wakeup, check_datacenter,
 };
-use tribune_replica::{Input, Role};
+use tribune_replica::{Input, NO_LEADER, Role};
 use tribune_send_sync::SendSync;
 use tribune_sorted::SortedMap;
 use tribune_state::stamp::Origin;

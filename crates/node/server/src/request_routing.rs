@@ -13,7 +13,7 @@ use tribune_cluster::{
     Cluster, ClusterError, Consistency, Memory, NoMemory, PendingResult, Read, Signal,
     SignalOutcome, Write,
 };
-use tribune_replica::reads::{ServerAccess as _, current_view};
+use tribune_replica::requests::{ServerAccess as _, current_view};
 use tribune_state::stamp::Origin;
 use tribune_state::{Caller, Command, Outcome, Permissions, Query, Source};
 

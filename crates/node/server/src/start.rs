@@ -23,8 +23,8 @@ use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 use tribune_os::clock::{since_boot, unix_time};
 use tribune_replica::boot::{self, BootError};
 use tribune_replica::clusters::ClusterId;
-use tribune_replica::reads::ServerAccess as _;
-use tribune_replica::{AutomaticEntries, Hello, Replica, ReplicaConfig, reads};
+use tribune_replica::requests::ServerAccess as _;
+use tribune_replica::{AutomaticEntries, Hello, Replica, ReplicaConfig, requests};
 use tribune_state::NodeName;
 use tribune_state::catalog::Register;
 use tribune_state::connect::CaRoot;
@@ -470,7 +470,7 @@ fn start_notifier(shared: Arc<Shared>) -> std::io::Result<Sender<()>> {
     let (notifier, published) = channel();
     spawn_thread(NOTIFIER_THREAD, move || {
         while published.recv().is_ok() {
-            reads::announce(&*shared, |waker, woken| {
+            requests::announce(&*shared, |waker, woken| {
                 // Sending fails only if the client has disconnected, which needs no handling.
                 let _ = waker.send(woken);
             });

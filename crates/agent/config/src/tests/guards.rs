@@ -1,9 +1,9 @@
 //! A setting that is to keep others out is obeyed or refused, under each of its names. The agent
 //! never starts as if it were not there.
 
-use super::super::table::{Guard, KeyType, Row, find, rows};
 use super::used::fragment;
 use super::{agent, to_hcl};
+use crate::known_keys::{Guard, KeyType, Row, find, rows};
 
 /// Parts of the names of keys that keep others out.
 const WORDS: &[&str] = &[

@@ -1146,7 +1146,7 @@ proptest! {
 }
 
 fn keys() -> Vec<&'static str> {
-    table::rows()
+    known_keys::rows()
         .map(|row| row.key)
         .filter(|key| !key.ends_with("1.9"))
         .collect()

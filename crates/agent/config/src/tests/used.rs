@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use super::super::table::{KeyType, Row, rows};
 use super::{agent, to_hcl};
+use crate::known_keys::{KeyType, Row, rows};
 
 /// Settings for keys that need others to have an effect, or that do not accept any value.
 const VALUES: &[(&str, &str)] = &[

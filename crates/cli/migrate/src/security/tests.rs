@@ -280,7 +280,7 @@ fn each_key_that_guards_an_agent_is_compared_or_has_a_reason() {
             &["disable_keyring_file", "disable_kv_key_validation"],
         ),
     ];
-    let compared: Vec<&str> = known_keys::all()
+    let compared: Vec<&str> = table::all()
         .flat_map(|setting| setting.keys)
         .copied()
         .collect();

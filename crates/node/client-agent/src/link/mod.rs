@@ -39,7 +39,7 @@ use tribune_cluster::shared_answer::Rows;
 use tribune_cluster::{ClusterError, Consistency, Contact, PendingResult};
 use tribune_metrics::{Counter, Registry};
 use tribune_replica::NO_LEADER;
-use tribune_replica::reads::Priority;
+use tribune_replica::requests::Priority;
 use tribune_rpc::agent_message::{AgentRead, AgentWork, Reply};
 use tribune_rpc::{OpenConnection, Stream, agent_message, frame};
 use tribune_state::acl::TokenRules;

@@ -20,7 +20,7 @@ use tribune_base::clock::whole_ms;
 use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
 use tribune_cluster::{ClusterError, Contact, Status};
 use tribune_replica::NO_LEADER;
-use tribune_replica::reads::RateLimit;
+use tribune_replica::requests::RateLimit;
 use tribune_rpc::agent_message::{AgentRequest, AgentWork, AnswerHead, Content, Reply};
 use tribune_rpc::{agent_message, frame};
 use tribune_sorted::SortedMap;

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use tribune_cluster::feed::{FeedReader, ReaderStart};
 use tribune_cluster::{ClusterError, ClusterStatus as _, Read, feed};
 use tribune_pki::signatures;
-use tribune_replica::reads::ServerAccess as _;
+use tribune_replica::requests::ServerAccess as _;
 use tribune_rpc::agent_message::Reply;
 use tribune_state::codec::decode_query;
 use tribune_state::feed::{FeedTopic, Seal};

@@ -8,8 +8,7 @@
 use std::time::Duration;
 
 use tribune_metrics::count_as_f64;
-use tribune_replica::NO_LEADER;
-use tribune_replica::Role;
+use tribune_replica::{NO_LEADER, Role};
 use tribune_storage::Batch;
 
 use crate::metrics::{RaftMetrics, ServerMetrics};

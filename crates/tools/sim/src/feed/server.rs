@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribune_replica::reads::answer_cache::CountedAnswer;
-use tribune_replica::reads::local::LocalServer;
-use tribune_replica::reads::{self, Read, ReadRequest, ReadStep, ServerAccess as _, Wait};
+use tribune_replica::requests::answer_cache::CountedAnswer;
+use tribune_replica::requests::local::LocalServer;
+use tribune_replica::requests::{self, Read, ReadRequest, ReadStep, ServerAccess as _, Wait};
 use tribune_replica::{RequestId, Role, StateUpdate};
 use tribune_sorted::SortedMap;
 use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Seal};
@@ -94,7 +94,7 @@ impl Server {
             .iter()
             .flat_map(|entry| self.store.apply(entry).events)
             .collect();
-        reads::publish(
+        requests::publish(
             &self.access,
             StateUpdate {
                 view: self.store.view(),
@@ -103,7 +103,7 @@ impl Server {
         );
         let paused = std::mem::take(&mut self.paused);
         let mut woken = Vec::new();
-        reads::announce(&self.access, |waker, wakeup| woken.push((waker, wakeup)));
+        requests::announce(&self.access, |waker, wakeup| woken.push((waker, wakeup)));
         for (RequestId(number), wakeup) in woken {
             if let Some(stream) = self.streams.get_mut(&number) {
                 let step = stream.request.woken(&self.access, Some(wakeup));

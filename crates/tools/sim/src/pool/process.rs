@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tribune_replica::clusters::Replacement;
-use tribune_replica::reads::local::LEADER_WAIT;
+use tribune_replica::requests::local::LEADER_WAIT;
 use tribune_replica::{
     Effect, Fatal, Hello, Input, Proposal, Replica, ReplicaConfig, RequestId, Role, ServerMessage,
     boot,

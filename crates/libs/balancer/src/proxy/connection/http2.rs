@@ -35,8 +35,7 @@ use crate::proxy::http2::{
 use crate::proxy::instance::errors::BoxError;
 use crate::proxy::limiter::PauseLimit;
 use crate::proxy::refusal::{Failure, Refusal};
-use crate::proxy::router::Exchange;
-use crate::proxy::router::ProxyMode;
+use crate::proxy::router::{Exchange, ProxyMode};
 use crate::proxy::task::spawn_boxed;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{RequestBody, Source};

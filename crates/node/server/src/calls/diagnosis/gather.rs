@@ -26,7 +26,7 @@ use tribune_replica::agents::{
 use tribune_replica::clusters::{ClusterTag, OtherServers};
 use tribune_replica::consul_members::{ConsulQuorum, PoolCensus, awaits_data, is_consul};
 use tribune_replica::disk_health::DiskHealth;
-use tribune_replica::reads::ServerAccess as _;
+use tribune_replica::requests::ServerAccess as _;
 use tribune_state::connect::PairSelection;
 use tribune_state::{Caller, View};
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tribune_agent_core::client_agent::SentRequest;
 use tribune_replica::RequestId;
-use tribune_replica::reads::{Consistency, Wait};
+use tribune_replica::requests::{Consistency, Wait};
 use tribune_state::codec::{decode_query, encode_query};
 use tribune_state::{Caller, Index};
 

@@ -12,7 +12,7 @@ use tribune_agent_core::client_agent::{
 };
 use tribune_replica::RequestId;
 use tribune_replica::clusters::OwnCluster;
-use tribune_replica::reads::wait_time;
+use tribune_replica::requests::wait_time;
 use tribune_state::stamp::Origin;
 
 use super::message::{AgentRequest, ServerAnswer, Work};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tribune_agent_core::client_agent::{ConnectionId, ServerRequests, Ticket};
 use tribune_replica::RequestId;
 use tribune_replica::clusters::OwnCluster;
-use tribune_replica::reads::local::LEADER_WAIT;
+use tribune_replica::requests::local::LEADER_WAIT;
 use tribune_sorted::SortedMap;
 
 use crate::server::machine::Host;

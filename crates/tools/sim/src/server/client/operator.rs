@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use tribune_replica::reads::ServerAccess as _;
+use tribune_replica::requests::ServerAccess as _;
 use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::level::LEVEL_BACKUP;
 use tribune_state::system::{Mode, SystemCommand};

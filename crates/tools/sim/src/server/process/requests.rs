@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use tribune_replica::reads::answer_cache::CountedAnswer;
-use tribune_replica::reads::local::LocalServer;
-use tribune_replica::reads::{
+use tribune_replica::requests::answer_cache::CountedAnswer;
+use tribune_replica::requests::local::LocalServer;
+use tribune_replica::requests::{
     ClusterError, Consistency, Read, ReadRequest, ReadStep, ServerAccess as _, role_changed,
 };
 use tribune_replica::{ConfirmedRead, Input, Proposal, RequestId, Role, Signal};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
-use tribune_replica::reads::ClusterError;
-use tribune_replica::reads::local::LocalServer;
+use tribune_replica::requests::ClusterError;
+use tribune_replica::requests::local::LocalServer;
 use tribune_replica::*;
 use tribune_state::kv::{KvBody, KvCommand, KvQuery, KvSet};
 use tribune_state::{Body, Caller, Command, Key, Outcome, Query, Source, codec};

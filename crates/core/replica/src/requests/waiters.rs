@@ -15,7 +15,7 @@ use tribune_state::{Event, Index, LogIndex, Permissions, Query, Topic, View, wat
 
 use crate::apply::EVENTS_MAX;
 use crate::effect::StateUpdate;
-use crate::reads::answer_cache::query_bytes;
+use crate::requests::answer_cache::query_bytes;
 
 /// The blocking queries that are waiting for a change. Identical queries with the same ACL token
 /// form a group. Groups are indexed by topic, which is the data that their answer depends on.
