@@ -276,9 +276,9 @@ impl DatacenterList {
         {
             Some(datacenter) if !has_name_conflict => Ok(datacenter),
             None if self.is_current => Err(ClusterError::NoPathToDatacenter),
-            // Either several clusters use this datacenter name, or the name is missing from a list
-            // that may be outdated. The datacenter may well exist, so report it as unavailable and
-            // not as unknown.
+            // Either several clusters use this datacenter name, or the name is missing from this
+            // agent's list of datacenters while that list may be outdated. The datacenter may well
+            // exist, so report it as unavailable and not as unknown.
             _ => Err(ClusterError::NoLeader),
         }
     }

@@ -51,10 +51,11 @@ pub async fn promote(
         Ok(CallOutcome::Failed(reason)) => return Err(PromotionError::Failed(reason)),
         Ok(_) | Err(ClusterError::UnknownRequest) => {
             let error = PromotionError::EarlierVersion(name.to_owned());
-            // The datacenter `name` runs a version of Tribune that is too old to become the
-            // primary. A normal dry run reports that in its list of obstacles. A forced dry run
-            // must fail instead, because its report would suggest that forcing can overcome this
-            // obstacle.
+            // The operator wants to make the datacenter `name` the primary, but its version of
+            // Tribune is too old for that. A dry run of the promotion lists this as an obstacle. If
+            // the operator has also asked to force the promotion, return an error instead. Forcing
+            // ignores the listed obstacles, so a report would wrongly suggest that the promotion
+            // can succeed.
             if options.is_dry_run && !options.is_forced {
                 return Ok(Promotion {
                     datacenter: name.to_owned(),

@@ -46,7 +46,8 @@ pub(super) async fn run(store: Arc<CacheStore>, id: StreamId) {
                 Ok(()) | Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}
                 // The server is too busy to run this stream, so the cached data that the stream
                 // updates gets no changes for a while. Keep that data, but wake the blocking
-                // queries that wait on it, because they would not notice a change.
+                // queries that wait on it. Otherwise they would keep waiting on the cache, and miss
+                // changes made on the servers.
                 Err(_) if is_overloaded => cache.views.delay(&id),
                 // If the server does not know the token, the token loses access to all cached data,
                 // and not only to the data that this stream updates.
@@ -107,10 +108,11 @@ async fn follow(
                     .lock()
                     .cache
                     .forget_changed_permissions(caller, &batch);
-                // The cache records when each change arrived. It hides a change from a token if the
-                // change arrived long after a server last confirmed the token's permissions. On a
-                // busy machine this task may run late, so using the current time could hide the
-                // change wrongly. Use the time at which the server's last message arrived instead.
+                // The cache records when each batch of updates arrived. It does not serve updated
+                // data to an ACL token whose permissions were last confirmed long before that time,
+                // since the token may have been revoked meanwhile. On a busy machine this task may
+                // run late, so recording the current time could withhold data wrongly. Use the
+                // arrival time of the server's last message instead.
                 let received_at = store.link.context().heard.at;
                 let may_continue = store.step(|state, _| {
                     state

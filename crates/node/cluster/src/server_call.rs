@@ -204,8 +204,8 @@ pub struct PromoteOptions {
 pub enum CopyOutcome {
     Done,
     /// Says which datacenter is the primary, according to the datacenter that was asked. It is
-    /// `None` while any server in that datacenter runs a version of Tribune that is too old to
-    /// track replicated writes.
+    /// `None` until all servers in that datacenter have been upgraded to a version of Tribune that
+    /// records which writes it has replicated from other datacenters.
     FederationStatus(Option<Box<FederationStatus>>),
     Differences(Differences),
     Promotion(Box<Promotion>),

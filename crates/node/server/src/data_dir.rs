@@ -311,9 +311,10 @@ fn identity_for_start(
         return Ok(Identity::fresh(node_id_to_keep));
     };
     let is_log_lost = accepted_loss.is_some();
-    // `saved` holds the node id and the Raft id from the last run. Keep using both unless this
-    // server has to start a new Raft log. No new log is needed if the directory is complete
-    // (`check_files` has verified that), if the agent is a client, or if a log exists.
+    // `saved` is this agent's identity from its last run. Reuse it unless the agent is a server
+    // that has to start with an empty Raft log. Such a server has forgotten its votes and entries,
+    // so it must not keep its Raft id. If `saved.is_complete` is set, `check_files` has already
+    // checked for missing files.
     if !is_log_lost && (saved.is_complete || options.is_client || has_log(path)) {
         return Ok(saved);
     }
@@ -369,8 +370,8 @@ fn check_without_identity(
     Ok(Some(IDENTITY_FILE))
 }
 
-/// A fragment of the error message for a missing Raft log. `DataDirError::Missing` inserts it after
-/// the log's path and the words "is missing,".
+/// Part of the error message for a missing Raft log. `DataDirError::Missing` uses it to build the
+/// text "PATH is missing, or has no wal- file: ...".
 const MISSING_LOG_TEXT: &str = "or has no wal- file: it contains all keys, sessions and services";
 
 /// Checks that no file is missing from a data directory that has an `identity.json`. If the log is

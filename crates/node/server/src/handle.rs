@@ -55,9 +55,11 @@ const LEAVE_MAX: Duration = Duration::from_secs(5);
 const SUPERSEDED: &str = "this cluster is in standby, and Consul's servers may have newer data, \
     so it answers only stale reads. Run `tribune status` to see why";
 
-/// The explanation that is added to a "no leader" error when this server has sent the leader a test
-/// query, and has received no answer in time. During a migration from Consul, the test
-/// distinguishes an unreachable leader from a cluster that refuses reads on purpose.
+/// The explanation that is added to a "no leader" error if the leader really is unreachable.
+///
+/// During a migration from Consul, a cluster with a healthy leader also refuses reads with "no
+/// leader" if Consul's servers may have newer data. To tell the two cases apart, this server sends
+/// the leader a test query that is never refused for that reason.
 const LEADER_SILENT: &str =
     "no leader answers this server in time. Run `tribune status` on the other servers";
 
@@ -530,8 +532,9 @@ impl ClusterStatus for Server {
                 Ok(Err(ClusterError::NoLeader | ClusterError::LeadershipLost)) | Err(_) => {
                     LEADER_SILENT
                 }
-                // The leader is reachable. So the "no leader" error arose only because the cluster
-                // refuses reads while Consul's servers may be in charge during a migration.
+                // The leader has answered, so the "no leader" error had another cause. During a
+                // migration from Consul, this Tribune cluster refuses reads with that error while
+                // Consul's servers may have newer data.
                 Ok(_) => SUPERSEDED,
             };
             Some(cause.to_owned())

@@ -32,10 +32,11 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         match shared.cluster.list(&folder, index, consistency).await {
             Ok((pairs, new_index)) => {
-                // Choose the index for the next read of the keys. If this read was allowed to be
-                // stale, its data may be outdated, so the next read must return the newest data
-                // without blocking. Otherwise the next read blocks until the keys change. A query
-                // with index 0 would not block, so use at least 1.
+                // Choose the index for the next blocking query on `folder`. If the read that just
+                // finished was allowed to be stale, its data may be outdated. Use `DO_NOT_BLOCK`
+                // then, so that the next read returns the newest data at once. Otherwise use
+                // `new_index`, so that it waits for a change. An index of 0 would not block, so use
+                // at least 1.
                 index = if consistency == Consistency::Any {
                     DO_NOT_BLOCK
                 } else {

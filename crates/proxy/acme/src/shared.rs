@@ -45,8 +45,8 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub fn start(config: Config, store: Arc<Store>, cluster: Cluster) -> Shared {
-        // `HeldKey::start` inserts this text into the warning "a load balancer cannot {purpose}",
-        // which explains its odd grammar.
+        // This text completes a warning that `HeldKey` logs. The whole warning reads "a load
+        // balancer cannot order certificates, and keeps those it has".
         let purpose = "order certificates, and keeps those it has";
         Shared {
             presence: HeldKey::start(

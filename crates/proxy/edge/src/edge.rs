@@ -150,9 +150,10 @@ impl Edge {
                 .set_service(service, &rows.registrations()),
         };
         let is_gone = rows.is_empty() && keep_routes_for.is_none();
-        // Pass the service's new list of instances to the backends. If the list is empty, the
-        // backends forget the service, unless its routes are being kept for a while in case its
-        // agents are only restarting.
+        // Store the service's new list of instances, or `None` to forget the service. A service
+        // without instances is normally forgotten. But its instances may be missing only because
+        // their agents are restarting. `keep_routes_for` is then set, and the load balancer
+        // remembers the service for that long.
         let declared = if is_gone { None } else { Some(rows) };
         state.backends.set_declared(service, declared);
         state.publish(&changes, &self.shared);
@@ -265,8 +266,9 @@ impl Edge {
     pub fn named_instances(&self, service: &str) -> Option<Vec<BalancedInstance>> {
         let by_host = lock(&self.state).backends.by_host();
         match by_host.backend() {
-            // The instances of each service that requests have selected by host name are stored in
-            // the backend's `Family`, along with its connection pools.
+            // With `service = "*"`, a single backend handles the requests for all services.
+            // `backend.family()` holds that backend's connection pools, and the instances of every
+            // service requested so far.
             Ok(backend) => backend.family().named_instances(service),
             // The backend for `service = "*"` could not be set up, so requests reach no instance at
             // all. Return an empty list. `None` would tell the caller to wait for a result from the

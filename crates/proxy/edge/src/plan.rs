@@ -37,9 +37,10 @@ pub(crate) struct PlannedSplit {
     /// The value that replaces the request's `Host` header.
     pub host: Option<HeaderValue>,
     pub rewrites: Box<[Rewrite]>,
-    /// When this value was created, on the load balancer's monotonic clock. A new backend must
-    /// first fetch its instances from the catalog. For a short time after `planned_at`, it is given
-    /// its share of the route's requests even if that fetch has not finished.
+    /// When this `PlannedSplit` was created, on the load balancer's monotonic clock. A new backend
+    /// must first fetch its instances from the catalog. For a short time after `planned_at`, the
+    /// route assigns requests to the backend even though that fetch is unfinished. After that time,
+    /// a backend that is still loading loses this special treatment.
     pub planned_at: Duration,
 }
 

@@ -53,8 +53,8 @@ pub(crate) fn without_login(url: &[u8]) -> Cow<'_, [u8]> {
     redact(url, &mut |piece| redacted_bytes.extend_from_slice(piece));
     let redacted = String::from_utf8_lossy(&redacted_bytes);
     // The URL may contain a login, `user:password@`. If the password contains something like
-    // `?token=`, `redact` has mistaken the rest of it for a secret query parameter, and has removed
-    // it together with the `@`. The start of the password is then still there, but cannot be
+    // `?token=`, `redact` mistakes the end of the password for a secret query parameter, and
+    // removes that part together with the `@`. The start of the password remains, but cannot be
     // recognised as part of a login. So if no `@` is left, hide the whole URL.
     let safe_url = if redacted.contains('@') {
         replace_login(&redacted, "REDACTED@")

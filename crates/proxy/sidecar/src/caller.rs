@@ -135,9 +135,9 @@ impl Caller {
                 return lifetime::already_over();
             };
             let handshake = trust.handshake(peer_chain, Role::Server);
-            // A connection must end when our own certificate or the peer's expires.
-            // `trust.handshake` takes our own certificate from `trust`, which holds only CA roots
-            // and has none. So substitute the certificate that the load balancer really presents.
+            // A connection must end when our own certificate or the peer's expires. But `handshake`
+            // lacks our own certificate, because it was built from `trust`, which holds only CA
+            // roots. So fill in the certificate that the load balancer presents.
             Handshake {
                 own: &caller.own_certificate,
                 ..handshake

@@ -134,11 +134,12 @@ pub(crate) struct Incoming {
 }
 
 impl Incoming {
-    /// Returns the calls that the proxy has received from the service `source` since it last
-    /// reported them to its agent. Returns `None` if no report is due in this second.
+    /// Returns the counts of the calls that the proxy has received from the service `source` since
+    /// its last report to the agent. Returns `None` if it is not yet time for another report.
     ///
-    /// A report is due at once when `source` makes its first allowed call. The same goes for its
-    /// first failed call, and for its first denied call.
+    /// Reports are normally due every `PERIOD_S` seconds while the counts change, and more often
+    /// while calls fail. Without new calls, a reminder is due every `REMINDER_S` seconds. The first
+    /// allowed call, the first failed call and the first denied call are each reported at once.
     pub fn report(&mut self, second: u64, source: &str) -> Option<ReceivedCalls> {
         let totals = self.counters.read();
         let before = self.reported;
@@ -189,9 +190,9 @@ impl Incoming {
 pub(crate) struct SentCounters {
     /// The calls that did not fail.
     answered: AtomicU64,
-    /// The calls that the destination answered with an error response. They are counted apart from
-    /// other failures, because the destination's proxy reports the same errors, and the leader must
-    /// not count them twice.
+    /// The calls that the destination answered with an error response. Both this proxy and the
+    /// destination's proxy report these errors to the cluster's Raft leader. They are kept apart
+    /// from other failures so that the leader can avoid counting them twice.
     error_responses: AtomicU64,
     /// The calls that never arrived at the target.
     unreached: AtomicU64,
@@ -258,11 +259,12 @@ impl SentCounters {
 pub(crate) struct Outgoing {
     pub counters: Arc<SentCounters>,
     pace: Pace,
-    /// The time at which the proxy stops reporting its calls to this destination, in seconds since
-    /// the proxy started. It is `AFTER_FAILURE_S` after the most recent failed call.
+    /// The proxy reports its calls to this destination to the cluster's leader only for
+    /// `AFTER_FAILURE_S` seconds after a failed call. This field is the end of that period, in
+    /// seconds since the proxy started.
     ///
-    /// While no calls fail, the proxy need not report them to the cluster's leader, because the
-    /// destination's proxy reports the same calls.
+    /// While no calls fail, a report is unnecessary, because the destination's proxy reports the
+    /// same calls.
     quiet_from: u64,
 }
 

@@ -25,9 +25,10 @@ use crate::tls::{Expected, Identity};
 /// How many pairs of source and destination are counted separately. Further callers are counted
 /// together, under the source `*`.
 const PAIRS_MAX: usize = 4096;
-/// A proxy counts its calls separately for each pair of a calling and a called service. This is the
-/// maximum number of received pairs, and also of sent pairs, in one `Report::Traffic`. It keeps the
-/// report below the agent's limit on the size of a request, even if every pair includes latencies.
+/// A proxy counts its calls separately for each pair of a calling and a called service. One
+/// `Report::Traffic` lists at most this many pairs for incoming calls, and as many again for
+/// outgoing calls. That keeps the report below the agent's limit on the size of a request, even if
+/// every pair includes latencies.
 ///
 /// `Report::Calls` needs no such limit, because it has only a few numbers for each pair.
 const REPORTED_PAIRS_MAX: usize = 100;

@@ -88,10 +88,10 @@ impl CallOutcome {
             return;
         }
         counters.add_error();
-        // The client has already given up, so the calling service's proxy never sees this error
-        // response. That proxy has counted the call as a timeout instead, provided that the client
-        // waited long enough. Mark the error as one that both proxies have counted, so that the
-        // leader counts it only once.
+        // The calling application has already given up, so its sidecar proxy never sees this error
+        // response. If the application waited at least `PATIENCE_MIN` for a response, that proxy
+        // has counted the call as a timeout. Mark the error as one that the proxies at both ends
+        // have counted, so that the cluster's leader counts it only once.
         if self.has_client_left.get() {
             counters.add_late_error();
             counters.note_cause(FailureCause::Timeout);
@@ -102,9 +102,9 @@ impl CallOutcome {
     /// connection before sending a byte. TCP has no error responses, so this is how a proxy signals
     /// a failure.
     ///
-    /// The call is counted like one that got an error response. That is because the destination's
-    /// proxy reports the same failure to the leader, provided that it has identified the calling
-    /// service.
+    /// The destination's proxy reports the same failure to the cluster's leader, provided that it
+    /// has identified the calling service. The leader knows that error responses are reported by
+    /// both ends, and counts them only once. So this call is recorded as an error response too.
     pub fn reject(&self, counters: &Counters) {
         // `sent_counters` is already `None` if `fail` or `count_error` has counted this call. The
         // same call is therefore never counted as an error twice.

@@ -63,9 +63,9 @@ struct DueResources {
     /// False if some resources cannot be sent yet, because the client does not have the Envoy
     /// clusters that they refer to.
     ///
-    /// While this is false, the client is not told to remove any listeners or clusters. Nor does
-    /// its first request for listeners or clusters get an empty response. The flag has no effect
-    /// for other resource types.
+    /// While this is false, the client is not told to remove any listeners or clusters. If its
+    /// first response with listeners or clusters would be empty, that response is postponed. The
+    /// flag has no effect for other resource types.
     is_all_sendable: bool,
 }
 
@@ -384,9 +384,10 @@ impl Session {
         let mut is_all_sendable = true;
         for (name, resource) in subscription.lacking(snapshot.of(kind)) {
             // Some gRPC clients fail calls if they get routes before they have loaded the routes'
-            // clusters. Such a client is first sent a preview: its current routes, plus dummy
-            // routes that make it load the new clusters. That requires knowing its current routes,
-            // so check whether any were sent on this stream.
+            // clusters. Such a client is first sent a preview: the routes that it already has, plus
+            // dummy routes that make it load the new clusters. If this stream has not sent the
+            // resource before, there are no old routes to build a preview from, so the preview is
+            // skipped.
             let is_new = subscription
                 .held
                 .get(name)
@@ -497,10 +498,10 @@ impl Session {
             .of(Endpoints)
             .get(cluster)
             .map(|resource| &resource.version);
-        // The client must have acknowledged or rejected this cluster's endpoints. If it was only
-        // sent a temporary, empty list (`placeholder`), it must also get the real list. The
-        // exception is a real list with the same version, and thus the same content, because that
-        // list will never be sent.
+        // Decide whether the client has this cluster's endpoints. It must have acknowledged or
+        // rejected an endpoint list for the cluster. A temporary, empty list (`placeholder`) does
+        // not count, unless the real list has the same version. In that case the two lists are
+        // equal, and the real one will never be sent.
         let has_endpoints = has_answered(Endpoints)
             && placeholder.is_none_or(|placeholder| current_version == Some(&placeholder.version));
         let awaits_endpoints = resource.needs_endpoints && !has_endpoints && !is_rejected;

@@ -168,10 +168,10 @@ impl Selection {
             .chain(exempt_from_checks.into_iter().map(Instance::of_any))
             .collect();
         let critical: Vec<_> = checked.into_iter().filter_map(Instance::critical).collect();
-        // If a service loses all its healthy instances, the balancer keeps using those whose agents
-        // may only be restarting. `away_until` is the deadline for that. An existing deadline is
-        // never extended. Once it has passed, the balancer stops using those instances until they
-        // are healthy again.
+        // A service can lose all its healthy instances just because their agents are restarting.
+        // The balancer therefore keeps using an instance whose agent seems to be restarting, until
+        // the deadline `away_until`. An existing deadline is never extended. After the deadline, an
+        // instance must be healthy again to get requests.
         let away_until = self.away_until.unwrap_or(now + AWAY_TIME_MAX);
         if !usable.is_empty() || now >= away_until {
             return self.update_all(usable, critical, now);
@@ -189,8 +189,9 @@ impl Selection {
             .filter(|(instance, _)| !away_ids.contains(instance.id.as_str()))
             .collect();
         Selection {
-            // `away_until` is the deadline for using instances whose agents may only be restarting.
-            // `update_all` resets that field to `None`, so put the deadline back.
+            // The service has no healthy instance, so the balancer keeps using the instances in
+            // `away`, whose agents might just be restarting. It must stop using them at
+            // `away_until`. Set that deadline here, because `update_all` resets it to `None`.
             away_until: Some(away_until),
             ..self.update_all(away, excluded, now)
         }
@@ -234,7 +235,8 @@ impl Selection {
     /// requests, each with the reason. The returned `Selection` still tracks the instances in
     /// `out`, so that their statistics are not lost.
     ///
-    /// The result has no deadline after which its instances go out of use (`away_until` is `None`).
+    /// The result's `away_until` is `None`. A caller that keeps unhealthy instances in use while
+    /// their agents restart must set that field afterwards, to limit how long they stay in use.
     #[must_use]
     pub fn update_all(
         &self,
@@ -316,11 +318,12 @@ impl Selection {
         by_id
     }
 
-    /// Returns a new `Selection` that has the settings of `self`, and balances over the service
-    /// instances that `earlier` has in use.
+    /// Returns a new `Selection` that has the settings of `self` and the service instances of
+    /// `earlier`.
     ///
-    /// Instances with a critical health check are not copied, because they get no requests anyway.
-    /// They reappear when the balancer next reads the service from the catalog.
+    /// Instances that `earlier` excludes because of a critical health check are not copied, since
+    /// they get no requests anyway. The new `Selection` learns about them when the balancer next
+    /// reads the service from the catalog.
     #[must_use]
     pub fn take_over(&self, earlier: &Selection, now: Duration) -> Selection {
         let settings = self.settings.clone();
@@ -396,9 +399,10 @@ impl Selection {
         let mut instances = Vec::new();
         for group in &self.groups {
             for target in &group.targets {
-                // `reason` explains why this instance gets no requests. It is empty if the balancer
-                // has no usable instance that is closer, because this one then does get requests.
-                // An instance that is being drained counts as the most distant of all.
+                // The balancer sends requests to the usable instances that are closest to it. If an
+                // earlier, closer group has a usable instance, this instance gets no requests, and
+                // `reason` says why. An instance that is being drained counts as the most distant
+                // of all.
                 let reason = if !has_usable_closer {
                     ""
                 } else if target.instance.is_drained {
@@ -545,9 +549,9 @@ const AWAY_TIME_MAX: Duration = Duration::from_secs(120);
 /// instances of a service have disappeared.
 ///
 /// Looking up an instance's node shows why the instance is gone. If the node is still there, the
-/// instance was deregistered. If the node is gone too, its agent may only be restarting, so the
-/// balancer keeps using the instance. There is no need to look up every node, because keeping a
-/// single instance in use is enough to keep the service available.
+/// instance was deregistered. If the node is gone too, its agent might just be restarting, so the
+/// balancer keeps using the instance. A few lookups are enough, because the service stays available
+/// as long as one working instance is kept.
 const LOOKUPS_MAX: usize = 16;
 /// How many times the balancer tries round robin or least requests on one group of instances, such
 /// as those in its own zone. A try fails if the chosen instance cannot take the request. If all

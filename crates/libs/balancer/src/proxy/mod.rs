@@ -319,8 +319,8 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
                 return tcp::serve(handler, stream, addresses).await;
             }
             Some(ConnectionHandler::Http(handler)) => Some(handler),
-            // An HTTP connection need not have a routing handler. Each of its requests is then
-            // routed by the listener's latest settings.
+            // No custom code has supplied a handler to route this HTTP connection's requests. Each
+            // request will be routed by the listener's latest settings instead.
             None => None,
         };
         connection::serve(worker, stream, addresses, permit, http_handler).await;

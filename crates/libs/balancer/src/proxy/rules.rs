@@ -103,11 +103,11 @@ impl Rules {
         }
     }
 
-    /// Builds the configuration of a balancer in which `acceptor` decides which clients may
-    /// connect, and creates the handlers that route their requests.
+    /// Builds the configuration of a balancer that leaves two jobs to `acceptor`: deciding which
+    /// clients may connect, and creating the handler that routes each connection's requests.
     ///
-    /// The proxy performs the TLS handshake with each client. To perform the handshake yourself,
-    /// use `Rules::of_admission` instead.
+    /// The balancer itself performs the TLS handshake with each client. To perform the handshake
+    /// yourself, use `Rules::of_admission` instead.
     pub fn of_acceptor(
         acceptor: Arc<dyn Acceptor>,
         limits: Limits,

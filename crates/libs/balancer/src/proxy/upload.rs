@@ -159,12 +159,13 @@ impl RequestBody {
         }
     }
 
-    /// Buffers a body of unknown length for a moment, so that a short one can be sent with a
-    /// `Content-Length`. Old servers require that header.
+    /// Reads a request body of unknown length into a buffer, for at most `GATHER_TIME_MAX`. If the
+    /// body ends in that time, it can be sent with a `Content-Length` header, which old servers
+    /// require.
     ///
-    /// This function ignores `buffer_bytes_max`, the limit on how much of a body is kept for
-    /// retries. If it buffers more than that, the request can still be retried as long as no
-    /// further data arrives.
+    /// The same buffer keeps the body for retries, and is normally limited to `buffer_bytes_max`.
+    /// This function ignores that limit. The limit is only enforced if more of the body arrives
+    /// later, and the request can then not be retried.
     ///
     /// # Errors
     /// Fails if the client sends an invalid or incomplete body.

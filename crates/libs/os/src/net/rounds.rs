@@ -31,9 +31,10 @@ pub async fn before_write() {
     let events_at_entry = count_yield_event();
     tokio::task::yield_now().await;
     let events_at_exit = count_yield_event();
-    // The point of the yield was to group this task's write with those of other tasks. Every task
-    // increments `YIELD_EVENTS` before and after its yield. If the counter has risen only by this
-    // task's own first increment, no other task was about to write, and the yield was wasted.
+    // This task is about to write to a socket. It has just yielded, so that other tasks can get
+    // ready to write at the same time. Each of those tasks increments the same counter as this one.
+    // If only this task has incremented the counter, yielding was useless, so the next few writes
+    // do not yield.
     let was_alone = events_at_exit == events_at_entry + 1;
     if was_alone {
         SKIPS_LEFT.set(SKIPPED_WRITES);
@@ -42,8 +43,9 @@ pub async fn before_write() {
 
 /// Increments the thread's counter `YIELD_EVENTS`, and returns its previous value.
 ///
-/// `before_write` calls this before and after it yields. If the two results differ by more than
-/// one, another task has called `before_write` in between, and so is about to write too.
+/// `before_write` calls this before and after it yields. If the two results are consecutive
+/// numbers, no other task has touched the counter in between. `before_write` then knows that no
+/// other task is about to write, and stops yielding for a while.
 fn count_yield_event() -> u64 {
     YIELD_EVENTS.replace(YIELD_EVENTS.get() + 1)
 }

@@ -103,8 +103,9 @@ impl Processes {
     pub fn include_detached(&self, adoption: &Adoption) {
         match &self.tracking {
             Tracking::Groups(groups, _) => groups.include_detached(adoption),
-            // In this mode, signals always go to all descendants of this process. That already
-            // includes daemons, so there is nothing to do.
+            // With `Tracking::Descendants`, signals always go to all descendants of this process.
+            // The daemons that the child program has started are among them, so they need not be
+            // added.
             #[cfg(linux_forms)]
             Tracking::Descendants { .. } => {}
         }

@@ -46,12 +46,14 @@ pub(super) const SHORT_BYTES_MAX: usize = 4 << 10;
 pub(super) struct KeeperCredentials {
     certificate: Vec<u8>,
     key: Vec<u8>,
-    /// A statement, signed by a server, that the holder of `certificate` may connect to other
-    /// client agents until a given time. `note.is_checked` is true if the server verified this
-    /// agent's ACL token first, and false if ACLs were disabled.
+    /// A server's statement that this agent, identified by `certificate`, may exchange cached
+    /// service instances with other client agents. The statement has an expiry time. Its field
+    /// `is_checked` is true if the server verified this agent's ACL token, and false if ACLs were
+    /// disabled.
     pub note: Note,
-    /// A server's signature over the `note` field. Other client agents verify this signature before
-    /// they accept a connection with this agent.
+    /// A server's signature over `note`, the statement that this agent may connect to other client
+    /// agents. Those agents verify the signature to make sure that a server really issued the
+    /// statement.
     signature: Bytes,
     pub servers: ServerKeys,
 }

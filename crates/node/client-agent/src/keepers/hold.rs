@@ -186,9 +186,10 @@ impl Keeper {
         let mut stream = own_credentials.accept(socket).await?;
         let service: ServiceName = credentials::read(&mut stream, SHORT_BYTES_MAX).await?;
         let living = self.keepers.living.load_full();
-        // Each service is cached for outages by only a few of the agents in `living`, and that
-        // assignment changes as agents come and go. `hand_out` returns `None` unless this agent is
-        // one of those few. An agent that has lost a service may have stopped updating its copy.
+        // Look up the cached instances of `service`, to send them to the agent that asked. Each
+        // service is assigned to a few of the agents in `living`, which cache it in case the
+        // servers fail. `hand_out` returns `None` if the service is not currently assigned to this
+        // agent, because data left over from an earlier assignment may be outdated.
         let keeper_names = living.keys().map(String::as_str);
         let signed_list = self
             .store

@@ -163,9 +163,10 @@ async fn follow_pool(
         let living = Arc::new(living);
         keepers.living.store(living.clone());
 
-        // `remembered` is the fallback list of the agents that cache services for a server outage.
-        // Update it only while this agent knows of a server. Otherwise the outage may already have
-        // begun, and the list from before the outage must not be overwritten.
+        // During a server outage, this agent can fetch services from keepers (client agents that
+        // cache services for others). `remembered` records which keepers were alive before the
+        // outage. So update it only while this agent knows of a server. Otherwise the outage may
+        // already have begun.
         let has_server = !own_cluster.borrow().servers.is_empty();
         if has_server && !living.is_empty() {
             let previous = keepers.remembered.swap(living.clone());
@@ -212,10 +213,11 @@ async fn renew_credentials(
                 RENEWAL_INTERVAL
             }
             Err(error @ (ClusterError::Denied(_) | ClusterError::UnknownRequest)) => {
-                // If the server has denied the agent's ACL token, this agent may not exchange
-                // services with other client agents any more, so delete its credentials for that.
-                // The file of ACL rules that `own_permissions` wrote can stay, because it is only
-                // loaded together with credentials.
+                // This agent's credentials let it share cached service instances with other client
+                // agents during a server outage. If the server has denied the agent's ACL token,
+                // the agent has lost that right, so delete the credentials. The file of ACL rules
+                // that `own_permissions` wrote can stay, because it is only loaded together with
+                // credentials.
                 if matches!(error, ClusterError::Denied(_)) {
                     keepers.pass.store(None);
                     if let Some(data_dir) = &data_dir {

@@ -48,10 +48,10 @@ impl ReceivedAnswer {
     /// applied it. Any failure then becomes `LeadershipLost`, which tells the caller that the
     /// outcome is unknown.
     ///
-    /// In that case, the reply "another datacenter owns this data" becomes `LeadershipLost` too.
-    /// Otherwise the caller would forward the write to the owning datacenter, and the write could
-    /// be applied twice. The second server may still hold the write, and would accept it if its own
-    /// datacenter became the primary and thus the owner.
+    /// With `is_uncertain`, the reply "another datacenter owns this data" also counts as a failure.
+    /// The caller normally reacts to that reply by forwarding the write to the owner. But the write
+    /// may still be pending on the second server, which would apply it if its datacenter became the
+    /// primary. The write would then be applied twice.
     pub fn into_result(self, is_uncertain: bool) -> Result<ReceivedAnswer, ClusterError> {
         let is_rejected = self.is_failure() || self.is_owned_elsewhere();
         if is_uncertain && is_rejected {

@@ -166,9 +166,8 @@ impl Traffic {
 
     /// Handles a report of the cluster's status that a server has sent without being asked.
     ///
-    /// This deliberately does not update `status_leader`, the leader as of the last status that the
-    /// agent asked for. The agent compares that field with the leader named in each reply to a
-    /// request. So after a change of leader, the agent still asks for the status itself.
+    /// This deliberately leaves `status_leader` unchanged. That field names the leader at the time
+    /// when a server last answered a status request from this agent.
     fn receive_report(
         &mut self,
         now: Duration,
@@ -180,9 +179,10 @@ impl Traffic {
             return Ok(PendingWork::Handled);
         };
         let has_same_leader = head.leader != NO_LEADER && head.leader == self.contact.leader;
-        // The agent polls its server for the cluster's status. If the server has just sent the
-        // status unasked, and the leader has not changed, `reported_status` postpones the next
-        // poll.
+        // The server has sent the cluster's status without being asked. If the leader is unchanged,
+        // this agent need not poll for the status so soon, and `reported_status` postpones the next
+        // poll. It returns false if the sender is not the server that this agent currently uses.
+        // The status is then ignored.
         let is_from_current_server = self.requests.reported_status(now, id, has_same_leader);
         if !is_from_current_server {
             return Ok(PendingWork::Handled);
@@ -294,9 +294,9 @@ impl Traffic {
     pub fn send_work(&self, id: ConnectionId, number: u64, work: &AgentWork) {
         let request = SentRequest {
             number,
-            // In a request, `answered: n` tells the server that the agent has stopped waiting for
-            // its writes numbered up to `n`. A control message has nothing to report, so it sends
-            // 0.
+            // The field `answered: n` tells the server that the agent has stopped waiting for its
+            // writes numbered up to `n`. Messages such as cancellations do not pass on that
+            // information, so they send 0.
             answered: 0,
             remaining: Duration::ZERO,
             body: agent_message::encode(work).into(),

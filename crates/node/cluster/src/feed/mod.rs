@@ -82,9 +82,8 @@ struct Latest {
     /// The most recently fetched changes, or `None` before the first ones. After an error, no more
     /// changes are fetched, and all subscribers get the error.
     fetched: Result<Option<FetchedBatch>, ClusterError>,
-    /// The point in the stream of changes since which the subscribed data has not changed. That is
-    /// the point of its last change, or the start of the subscription if there has been no change
-    /// yet.
+    /// The position in the stream of changes at which the subscribed data last changed. If it has
+    /// not changed yet, this is the position at which the subscription started.
     quiet_from: Position,
     /// The point up to which the stream of changes has been read. The subscribed data did not
     /// change between `quiet_from` and `quiet_until`.
@@ -101,13 +100,14 @@ struct FetchedBatch {
 }
 
 impl Latest {
-    /// Subscribers with the same query share one task that fetches changes, and `self` is that
-    /// task's latest result. Returns true if a new subscriber can use this task too. `reader` says
-    /// how far the subscriber has read.
+    /// Returns true if a new subscriber, which has read up to the position `reader`, can share an
+    /// existing task that fetches changes for the same query. `self` is the latest result of that
+    /// task.
     ///
-    /// A subscriber notices that it has missed changes by comparing `reader` with the last batch
-    /// that the task fetched. If there is no batch yet, it could not notice. So in that case, it
-    /// must not be behind the point at which the task started.
+    /// If the task has fetched a batch of changes, the subscriber can compare its position with
+    /// that batch, and fetch any missed changes itself. Without a batch, missed changes would go
+    /// unnoticed. The result is then true only if the subscriber has read at least up to the task's
+    /// starting position.
     fn serves(&self, reader: Position) -> bool {
         match &self.fetched {
             Ok(Some(_)) => true,
@@ -271,13 +271,14 @@ impl FeedReader {
         // received completely.
         let is_in_quiet_stretch = quiet_from.index <= self.position.whole_index()
             && self.position.index <= quiet_until.index;
-        // One write can make several changes. `quiet_until.place` is `Some` if only some of the
-        // last write's changes have been read, and `None` if all of them have.
+        // `quiet_until` is the position up to which the shared background task has read the stream
+        // of changes. One write can make several changes, so that position may be in the middle of
+        // a write. Its `place` is `Some` in that case.
         let ends_after_whole_write = quiet_until.place.is_none();
         let is_catching_up = self.catching_up.is_some();
-        // `scope` records from which cluster, and with which ACL permissions, the changes were
-        // read. Skipping ahead is only safe if they were the same for this subscriber and for
-        // `quiet_until`.
+        // This subscriber may jump forward to the position `quiet_until` if its data has not
+        // changed up to there. That is only safe if both positions have the same `scope`, which
+        // means that they were read from the same cluster and with the same ACL permissions.
         let has_same_scope = self.position.scope == quiet_until.scope;
         if is_in_quiet_stretch && ends_after_whole_write && !is_catching_up && has_same_scope {
             self.position = quiet_until;
@@ -352,9 +353,9 @@ impl FeedReader {
             // `self.position` past the changes that the task has written in the meantime.
             let mut reader = self.group.direct.add(&mut self.position, send_now.clone());
             // From now on, a shared background task writes new changes straight to this
-            // subscriber's connection, so the subscriber can sleep. But a batch that arrived just
-            // before the `add` above would never be written that way. Sleep only if no batch has
-            // arrived.
+            // subscriber's connection. But it does not write changes that arrived just before the
+            // `add` above. If there are any, the subscriber must handle them itself. Otherwise it
+            // can sleep until it is woken.
             if matches!(self.latest.has_changed(), Ok(false)) {
                 reader.woken().await;
                 return Ok(None);
@@ -520,10 +521,10 @@ async fn follow(
                 return;
             }
         };
-        // The batch was read starting at `position`. But announce it as starting at `quiet_from`,
-        // the point of the previous change. That is equivalent, because nothing changed in between.
-        // It matters because subscribers are only woken for changes, so many of them are still at
-        // `quiet_from`.
+        // Subscribers are told at which position each new batch of changes starts. This batch was
+        // read from `position`, but they are told `quiet_from`, the end of the last batch that had
+        // changes. Nothing changed between the two positions, so both are correct. Many subscribers
+        // are still at `quiet_from`, and would otherwise conclude that they have missed changes.
         let from = latest.borrow().quiet_from;
         // `is_rewind` is true if the cluster may have lost writes that subscribers have already
         // received, as in a restore. The batch then holds a full snapshot of the data. So it never

@@ -262,9 +262,10 @@ impl PortAccess {
         let mut tls_changes = self.tls.clone();
         let tls = tls_changes.borrow_and_update().clone();
         // With `auto_encrypt`, a client agent must have received its TLS certificate before it
-        // opens a connection for requests (`CLIENT_AGENTS`). Connections of the kind `WITH_WAN_KEY`
-        // carry requests too, but need not wait. They are only opened after an attempt with
-        // `CLIENT_AGENTS`, which has already waited.
+        // opens a connection for requests (`CLIENT_AGENTS`). There is no need to wait for
+        // `WITH_WAN_KEY`, a connection for requests that is authenticated with the WAN gossip key.
+        // That kind is only a fallback after an attempt with `CLIENT_AGENTS`, which has already
+        // waited.
         if tls.settings.has_auto_encrypt && purpose == CLIENT_AGENTS {
             // Wait until this agent has received its certificate. The wait cannot fail, because the
             // sender lives as long as the settings.
@@ -577,10 +578,10 @@ impl PortAccess {
             return Ok(());
         }
         // Older versions of Tribune cannot prove that they know the gossip key, so they are
-        // recognized by their addresses in the gossip pool. This peer's address is not one of
-        // those. Accept the peer anyway if the pool contains older agents and allows unencrypted
-        // gossip. In that case no key is needed to connect, so checking the address would protect
-        // nothing.
+        // recognized by their addresses in the gossip pool. This peer's address did not match, but
+        // if the pool has older agents, the peer may still be one of them. Accept it if the pool
+        // also allows unencrypted gossip. Anyone can join such a pool without a key, so checking
+        // the address would protect nothing.
         if accepts_plain_gossip && !old_addresses.is_empty() {
             return Ok(());
         }

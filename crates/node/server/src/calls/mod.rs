@@ -183,9 +183,10 @@ pub(super) async fn call(
             let permissions = permissions.await?;
             permissions.require(Resource::Service.read("").and_below())?;
             permissions.require(Resource::Node.read("").and_below())?;
-            // `is_checked` tells other agents that this agent's ACL token has passed the two checks
-            // above. It is false if ACLs are disabled, which is the only case in which a client
-            // agent has `Permissions::All`.
+            // The server signs a permit that lets the calling agent share cached services with
+            // other client agents. The permit's `is_checked` field says that the agent's ACL token
+            // was found to have read access to all services and nodes. It is false if ACLs are
+            // disabled, which is the only case in which a client agent has `Permissions::All`.
             let is_checked = permissions != Permissions::All;
             sign_keeper_permit(server, certificate, is_checked).ok_or(ClusterError::NoLeader)
         }
@@ -365,9 +366,9 @@ fn sign_keeper_permit(
     };
     let view = server.view();
     let root = view.connect().active()?;
-    // Refuse to sign the client agent's permit (`note`) while this server knows no leader. The
-    // server's ACL data may then be outdated, and the agent's token may already have lost its
-    // permissions.
+    // `note` permits a client agent to share cached services with other client agents. Refuse to
+    // sign it while this server knows no leader. The server's ACL data may then be outdated, and
+    // the agent's token may already have lost its permissions.
     if !server.contact().known_leader {
         return None;
     }

@@ -97,9 +97,9 @@ pub(super) async fn call(
     let result = execute(server, request, caller, consistency, purpose).await?;
     Ok(match call {
         ServerCall::Execute(..) => CallOutcome::Executed(result.map(|(execution, _)| execution)),
-        // DNS lookups and proxies get the same kind of reply as watches. Besides the query's
-        // result, that reply has the indexes of all data that the query read. The caller needs
-        // those indexes to notice later changes.
+        // This call comes from a DNS lookup, a proxy, or a watch on the prepared query. Each of
+        // them must notice when the result changes. So besides the result, the reply contains the
+        // indexes of all data that the query read.
         _ => CallOutcome::ExecutedForWatch(result),
     })
 }

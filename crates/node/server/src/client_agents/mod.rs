@@ -246,10 +246,13 @@ impl AgentConnection {
         };
         let bytes = work.len();
         let work = agent_message::decode(&work);
-        // Servers of secondary datacenters forward writes with `WriteIfOwner`, or with `WriteOf` if
-        // they run an older version of Tribune. Record now which kind of sender this is, because
-        // all writes are converted to `WriteOf` below. The sender matters later: a forwarded write
-        // is never forwarded again, and an older server cannot decode the refusal `NotOwner`.
+        // Work out who sent this write, before all writes are converted to `WriteOf` below. A
+        // server in a secondary datacenter forwards writes as `WriteIfOwner`, or as `WriteOf` if it
+        // runs an older version of Tribune.
+        //
+        // The sender matters later for two reasons. A write that was already forwarded must not be
+        // forwarded again. And an older server must not be sent the refusal `NotOwner`, which it
+        // cannot decode.
         let sender = match work {
             Ok(AgentWork::WriteOf(..)) => WriteSender::EarlierSecondary,
             Ok(AgentWork::WriteIfOwner(..)) => WriteSender::Secondary,

@@ -137,9 +137,10 @@ impl Peers {
         let mut old_peers = std::mem::take(&mut *peers);
         for (id, address) in servers {
             let old_peer = old_peers.remove(id);
-            // `is_found` is true if the gossip pool lists this server, which keeps us connected to
-            // it even when Raft does not need it. Carry that over even if the server's address has
-            // changed. `keep_found` later checks the new address against the gossip pool.
+            // `is_found` is true if the peer was discovered through the gossip pool. We stay
+            // connected to such a peer even if Raft does not need to reach it. Keep the flag even
+            // if the peer's address has changed. `keep_found` later checks the new address against
+            // the gossip pool.
             let is_found = old_peer.as_ref().is_some_and(|peer| peer.is_found);
             let at_same_address = old_peer.filter(|peer| peer.address == *address);
             let mut peer = at_same_address.unwrap_or_else(|| Peer::dial(self, *id, address));
@@ -154,10 +155,11 @@ impl Peers {
         // The peers that are still in `old_peers` are not in the new list.
         for (id, mut peer) in old_peers.into_iter().filter(|(_, peer)| peer.is_found) {
             if peer.is_listed {
-                // Raft has just dropped this peer from the servers that it needs, and has forgotten
-                // everything about it. But the peer is still in the gossip pool. Open a new
-                // connection, so that the peer identifies itself again and Raft learns about it
-                // anew. The new `Peer` starts with `is_listed` false, so this happens only once.
+                // Raft has just removed this peer from its list of servers to connect to, and has
+                // forgotten everything about it. But the peer is still in the gossip pool. Open a
+                // new connection, so that the peer identifies itself again and Raft learns about it
+                // anew. The new `Peer` has `is_listed` set to false, so later calls skip this
+                // branch and do not reconnect again.
                 peer = Peer::dial(self, id, &peer.address);
                 peer.is_found = true;
             }

@@ -224,9 +224,10 @@ impl SnapshotTransfers {
         offset: u64,
     ) -> Result<SnapshotPart, FetchError> {
         let RemoteSnapshot { index, term, .. } = snapshot;
-        // `is_proven` says whether the other server has proved in the handshake that it knows the
-        // gossip key. Only Tribune's first version does not, so below, `is_proven` also selects the
-        // request format.
+        // `is_proven` is true if the other server has proved in the handshake that it knows the
+        // gossip key. A server that has not done so runs the first version of Tribune. That version
+        // expects a shorter request, so the code below uses `is_proven` to choose the request
+        // format.
         let OpenConnection {
             stream, is_proven, ..
         } = match connection {

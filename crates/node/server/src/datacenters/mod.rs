@@ -93,9 +93,10 @@ pub(super) async fn remove(server: &LocalServer<'_>, name: &str) -> Result<(), R
     }
     let (pool, _) = server.wan.ok_or(RemovalError::Unknown)?;
     let members = pool.members_in(name);
-    // A datacenter can be removed even if none of its servers is left in the WAN gossip pool,
-    // provided that the mesh CA still keeps old roots for it. After this function succeeds, the
-    // caller deletes the CA's record of that datacenter with `ledger::forget`.
+    // A dead datacenter can leave two traces: its servers in the WAN gossip pool, and a record for
+    // which the mesh CA keeps old roots. Report the datacenter as unknown only if it has left
+    // neither. After this function succeeds, the caller deletes the CA's record with
+    // `ledger::forget`.
     let ca_ledger = server.view.connect().ledger();
     let is_known_to_mesh_ca = ca_ledger.datacenters.contains_key(name);
     if members.is_empty() && !is_known_to_mesh_ca {

@@ -186,12 +186,13 @@ async fn promote(
                 return Ok(report);
             }
             Ok(()) => {
-                // Fetch the old primary's last changes, using this datacenter's replication token.
-                // The operator may have forced the change of primary precisely because that token
-                // is broken. So if the fetch fails, try again with the operator's token.
+                // The old primary datacenter has stepped down. Fetch its last changes, using this
+                // datacenter's replication token. That token may be broken, which could be why the
+                // operator is forcing this promotion. So if the fetch fails, try again with the
+                // operator's token.
                 //
-                // `current` was read before the old primary stepped down. That does no harm,
-                // because only the replication token is taken from it.
+                // `current` is a snapshot of our state from before the old primary stepped down.
+                // That does no harm, because only the replication token is taken from it.
                 let has_caught_up =
                     reconcile::catch_up(server, old_primary, &current.context().token()).await;
                 if !has_caught_up {

@@ -118,10 +118,10 @@ impl ScopeCopy<'_> {
             FollowStep::AskEarlier(waits_for_change) => {
                 let remote: Arc<dyn Cluster> = link(server, source).await.map_err(source_error)?;
                 let index = follower.status().index;
-                // Wait until the rows to be replicated change in the datacenter `source`, or until
-                // a change in this datacenter makes waiting pointless. Ending the wait early cannot
-                // lose a change, because all of those rows are read from `source` afterwards in any
-                // case.
+                // Wait until the replicated rows change in the datacenter `source`. Stop waiting if
+                // `follower` finds that its decision to wait was based on local state that has
+                // since changed (`until_outdated`). Stopping early cannot lose a change, because
+                // all the rows are read from `source` afterwards in any case.
                 if waits_for_change {
                     tokio::select! {
                         changed = rolling_upgrade::change(&*remote, scope, &token, index) => {

@@ -35,8 +35,8 @@ pub(super) async fn unreached(server: &Server, keys: &Key, caller: &Caller) -> V
         )
         .await
         {
-            // The other datacenter has none of the old KV values that were purged here, so leave it
-            // out of the list.
+            // This datacenter has none of the purged KV values. Leave it out of the function's
+            // result, which lists the datacenters that may still have some.
             Ok(Ok(None)) => return None,
             Ok(Ok(Some(reason))) => reason,
             _ => "it does not answer. If it has a copy, it erases them when it is back".to_owned(),
@@ -73,8 +73,9 @@ async fn why_unreached(
             keys,
             write: view.last_erasure(),
         };
-        // Ask the other datacenter to wait until it has replicated the purge. The call `AwaitWrite`
-        // needs no ACL token, so it is sent anonymously.
+        // An operator has erased old values from our KV history. Ask the remote datacenter to wait
+        // until it has replicated that erasure. The call `AwaitWrite` needs no ACL token, so it is
+        // sent anonymously.
         match remote
             .call(ServerCall::Copies(Box::new(call)), Caller::Anonymous)
             .await
@@ -141,17 +142,18 @@ fn is_any_copy_behind(
             continue;
         };
         let is_behind = if direct_source == source {
-            // The keys are replicated directly from the datacenter `source`, so check whether
-            // `write` has arrived here. `knows` expects the key that was written, but only checks
-            // which replicated prefix the key is under. Passing a prefix therefore works just as
-            // well.
+            // We replicate the keys under `common_prefix` directly from the datacenter `source`.
+            // Check whether we have received `write`, a write that `source` has made. `knows`
+            // normally takes a single key, but it only uses that key to find the replicated prefix,
+            // so a prefix works just as well.
             !copies.seen(&scope).knows(&RowId::Key(common_prefix), write)
         } else {
-            // We want to know whether `write`, which the datacenter `source` has made, has been
-            // replicated to this datacenter. But this prefix is replicated from a third datacenter,
-            // which may itself get the keys from `source`. There is no way to check for one
-            // particular write in that case. So report that `write` is missing only if replication
-            // of the prefix is failing or has not started.
+            // We want to know whether `write`, made in the datacenter `source`, has arrived here.
+            // But we replicate the keys under `common_prefix` from a third datacenter, so we cannot
+            // check for that particular write.
+            //
+            // Assume that the write is missing if two things hold: the third datacenter gets the
+            // keys from `source`, and our own replication of them is failing or has not started.
             let stream = copies.streams().get(&scope);
             // We replicate the keys from the datacenter `direct_source`, which may itself replicate
             // them from other datacenters. `upstream` lists those other datacenters.

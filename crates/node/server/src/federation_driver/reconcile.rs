@@ -61,11 +61,10 @@ pub(super) async fn run(server: Server) {
             has_new_members,
         );
         logger.report(&server, current.context());
-        // This loop may sleep for longer if there are no other datacenters. But it must first
-        // switch on the record of writes that replication relies on, and `has_begun` is false until
-        // then. That is possible only once all servers have been upgraded to support the record.
-        // Nothing wakes the loop after the last upgrade, so it keeps polling frequently in the
-        // meantime.
+        // If there are no other datacenters, this loop can poll less often. But one job must be
+        // done first: the loop makes the cluster start recording its writes for replication, which
+        // sets `has_begun`. It can only do that after all servers have been upgraded. Nothing wakes
+        // the loop when the last server is upgraded, so it polls frequently until then.
         let is_quiet = current.view.copies().has_begun() && is_alone(&server, current.context());
         drop(current);
         let has_changed_state = carry_out(&server, step).await;
@@ -296,11 +295,10 @@ fn announce(server: &Server, context: ServerContext<'_>) {
     let mut errors = statuses.values().filter_map(|status| status.error.as_ref());
     let has_bad_token = errors.any(CopyError::is_about_token);
     drop(statuses);
-    // This server announces which datacenter is the primary only if some data is replicated between
-    // the primary and the other datacenters: ACL data, or the mesh's configuration entries. The
-    // entries count only once this datacenter has stored a record of which datacenter is the
-    // primary (`ownership`). A datacenter that has never known another datacenter has no such
-    // record.
+    // This server gossips the name of the primary datacenter only if the datacenters share data.
+    // They do if ACLs are enabled. They also share configuration entries if the mesh is enabled and
+    // this datacenter has recorded which one is the primary (`ownership`). A datacenter that has
+    // never known another one has no such record.
     let shares_entries = context.settings.has_mesh && context.view.copies().ownership().is_some();
     let has_shared_rows = context.settings.has_acl || shares_entries;
     let announcement = Announcement {

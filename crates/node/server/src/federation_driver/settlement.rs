@@ -33,13 +33,13 @@ struct ScopeHeads {
     scope: CopyScope,
     source: String,
     source_head: SourceHead,
-    /// The name and report of each datacenter other than this one and `source`. Before the local
-    /// rows overwrite those in `source`, these reports are checked for newer writes that would be
-    /// undone.
+    /// What each of the remaining datacenters (neither this one nor `source`) has reported about
+    /// the writes that it has seen, with that datacenter's name.
     ///
-    /// An error in fetching the reports matters only if a row in `scope` is to be overwritten. The
-    /// list is empty if the operator has listed the rows to overwrite by name, because the check is
-    /// then skipped.
+    /// An operator can resolve a replication conflict by overwriting rows in the datacenter
+    /// `source` with ours. This list is used to check that no newer write would be undone, so an
+    /// error here matters only if a row is to be overwritten. If the operator has named the rows
+    /// explicitly, the check is skipped and the list is empty.
     peer_heads: Result<Vec<(String, SourceHead)>, SettleError>,
 }
 
@@ -69,9 +69,10 @@ pub(super) async fn settle(
     let (mut current, mut chosen) = choose(server, permissions, settlement)?;
     if settlement.keep == Side::Copy {
         let mut heads = Vec::new();
-        // Normally we check that no other datacenter has a newer write that the local rows would
-        // overwrite. An operator who lists the rows by name accepts that risk, so the check is
-        // skipped.
+        // The operator wants to resolve replication conflicts by writing this datacenter's rows to
+        // the datacenter that we replicate from. That could undo a newer write from another
+        // datacenter, so we normally check for one. An operator who lists the rows by name accepts
+        // that risk, and the check is skipped.
         let checks_heads = settlement.names.is_empty();
         for (scope, stream) in current.view.copies().streams() {
             // `chosen` holds the conflicting rows that the operator wants to resolve. Skip each
@@ -104,15 +105,17 @@ pub(super) async fn settle(
                 check_heads(&current, &chosen, scope_heads)?;
             }
         }
-        // The local versions of the rows in `chosen` are about to be written to the datacenter that
-        // we replicate from. Check that it will also get the ACL policies and roles to which those
-        // rows refer. Also check that its configuration entries will still be valid afterwards.
+        // The operator is resolving the conflicting rows in `chosen` in favour of this datacenter,
+        // so our versions will be written to the source datacenter. Check that the source will also
+        // get the ACL policies and roles to which those rows refer. Also check that the source's
+        // configuration entries will still be valid afterwards.
         settle::check_links(current.context(), &chosen)?;
         settle::check_entries(current.context(), &chosen)?;
     } else {
-        // The operator wants the rows in `chosen` to be reset to the other datacenter's versions.
-        // This deletes any of them that exists only here. Check that it deletes no ACL policy or
-        // role to which a remaining token or role refers.
+        // The operator is resolving the conflicting rows in `chosen` in favour of the datacenter
+        // that we replicate from. Any of those rows that exists only in our datacenter will
+        // therefore be deleted. Refuse if a remaining token or role still refers to an ACL policy
+        // or role that would be deleted.
         settle::check_users(current.context(), &chosen)?;
     }
 
@@ -189,12 +192,12 @@ impl From<SettleError> for CallError {
 }
 
 /// Waits until this datacenter has replicated all changes that the datacenter `source` has made to
-/// the data in `scope`. Returns the log position of `source`, and a summary of the writes that
-/// `source` has made or replicated.
+/// the data in `scope`. Returns how far the Raft log of `source` has advanced, and which writes
+/// `source` has seen.
 ///
-/// An operator may resolve replication conflicts by overwriting rows in `source` with the local
-/// ones. Without this wait, that could undo a recent change in `source`, such as the revocation of
-/// a token.
+/// An operator may resolve replication conflicts by overwriting rows in `source` with this
+/// datacenter's rows. If this datacenter were behind, it would not know of a recent change in
+/// `source`, such as the revocation of a token, and could undo that change.
 async fn await_changes(
     server: &Server,
     scope: &CopyScope,

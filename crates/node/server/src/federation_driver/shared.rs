@@ -87,9 +87,10 @@ impl CopiesState {
         if view.copies().is_only_here(id) {
             return true;
         }
-        // While some servers run an older version of Tribune, replication does not store which rows
-        // exist only in this datacenter. It fails with the error `OwnRows` instead, which lists the
-        // local rows that it would have to delete or overwrite. So look for `id` in that list too.
+        // The stored state does not mark the row `id` as existing only in this datacenter. But
+        // those marks are not stored while some servers run an older version of Tribune.
+        // Replication then fails with the error `OwnRows`, which lists the local rows that it would
+        // have to delete or overwrite. Check whether such an error lists `id`.
         lock(&self.statuses)
             .values()
             .any(|status| match &status.error {

@@ -331,8 +331,8 @@ pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshErro
     }
     // `mesh_ca().primary` holds the CA roots that this datacenter copied from the primary while it
     // was a secondary. If that field is still set, this datacenter has only just become the
-    // primary. It must then create its own root for the mesh before it signs anything, which
-    // `inherit` does below.
+    // primary. A primary signs certificates with a root of its own. So `inherit` below takes over
+    // the old primary's settings and roots, and creates that new root.
     let Some(trust) = &view.mesh_ca().primary else {
         return Ok(view);
     };
@@ -400,11 +400,11 @@ pub(super) async fn sign_leaf(
     // Choose the CA certificate under which to sign. The private key is that of `local_root` in
     // every case.
     //
-    // - A secondary datacenter uses the intermediate certificate that the primary has issued for
-    //   that key.
-    // - The primary uses its own root certificate.
-    // - A former primary also uses its own root certificate until it receives an intermediate,
-    //   because that root belongs to the mesh's trust domain.
+    // - The primary datacenter uses its own root certificate.
+    // - A secondary uses the intermediate certificate that the primary has issued for its key. It
+    //   cannot sign without one, because the mesh does not trust a secondary's own root.
+    // - A secondary that was once the primary is an exception. The mesh does trust its root, so it
+    //   uses that root until it receives an intermediate.
     let current = server.context();
     let signing_certificate = match &view.mesh_ca().primary {
         Some(from_primary) => from_primary.chain.first(),

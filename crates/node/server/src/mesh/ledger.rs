@@ -139,10 +139,10 @@ pub(crate) async fn forget(
     }
     let call = MeshCall::ForgetDatacenter(name.to_owned());
     match ask_datacenter(server, current.context().primary(), call, caller).await {
-        // We have asked the primary datacenter to stop keeping old CA roots for the removed
-        // datacenter. `UnknownRequest` means that the primary runs an older version of Tribune.
-        // That version keeps no list of the datacenters that need old roots, so it has nothing to
-        // remove.
+        // An operator has removed the datacenter `name`, so we have asked the primary to stop
+        // keeping old CA roots for it. `UnknownRequest` means that the primary runs an older
+        // version of Tribune. That version keeps no list of the datacenters that need old roots, so
+        // it has nothing to remove.
         Ok(_) | Err(MeshError::Cluster(ClusterError::UnknownRequest)) => {}
         Err(error) => tracing::warn!(
             datacenter = name,

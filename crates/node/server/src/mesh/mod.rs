@@ -140,9 +140,9 @@ pub(super) fn call(
     Box::pin(async move {
         let until = Instant::now() + MOVE_WAIT_MAX;
         loop {
-            // Only the primary datacenter handles a write, or a call that another datacenter has
-            // forwarded. For these two kinds of calls, wait while it is unclear which datacenter is
-            // the primary.
+            // Two kinds of calls must be handled by the primary datacenter: writes, and calls
+            // forwarded by another datacenter. Before handling either kind, wait until it is clear
+            // which datacenter is the primary.
             if is_passed_on || matches!(call, MeshCall::Write(_)) {
                 server.await_owner(until).await;
             }
@@ -264,11 +264,11 @@ fn require_secondary(permissions: &tribune_state::Permissions) -> Result<(), Den
 /// Applies a change to configuration entries in this datacenter, which the caller believes to be
 /// the primary.
 ///
-/// Another datacenter may have become the primary meanwhile. If the write changes an entry, the
-/// state machine notices that and refuses it. But a write that changes nothing here may never reach
-/// the state machine, and the new primary may have different entries, which the write would change.
-/// So this function checks that case itself and fails with `NotPrimary`. The caller then sends the
-/// write to the new primary.
+/// Another datacenter may have become the primary meanwhile. The state machine normally notices
+/// that and refuses the write. But if our entries already match the write, it may never reach the
+/// state machine, and would seem to succeed although the new primary's entries may differ. So if
+/// nothing was changed and we are not the primary, this function fails with `NotPrimary`. The
+/// caller then sends the write to the new primary.
 async fn store_as_primary(
     server: &dyn MeshHost,
     permissions: &tribune_state::Permissions,

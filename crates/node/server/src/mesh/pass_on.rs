@@ -62,10 +62,10 @@ pub(super) async fn write(
         },
     }
 
-    // While we waited for the primary's answer, replication may already have removed the
-    // configuration entry that the client wants to delete. `current_route` then returns `Primary`,
-    // which means that the write concerns only the primary datacenter. Nothing is left to delete
-    // here in that case.
+    // The client wants to delete a configuration entry, and we were going to delete it in this
+    // datacenter too. But replication may have removed it here while we waited for the primary's
+    // answer. With nothing left to delete locally, `current_route` returns `Primary` ("send the
+    // write only to the primary"), and we are done.
     if current_route() == EntryRoute::Primary {
         return Ok(MeshOutcome::Written(Vec::new()));
     }

@@ -94,10 +94,10 @@ pub(crate) async fn obstacles(
         Ok(after) => after,
         Err(error) => return vec![error.to_string()],
     };
-    // When this datacenter becomes the primary, it takes over the CA settings in `stored_copy`, its
-    // stored copy of the current primary's settings. Fetching `primary_settings` above normally
-    // updates that copy. But if a server in either datacenter runs an older version of Tribune, the
-    // copy cannot be updated, and the primary's real settings would be lost.
+    // When this datacenter becomes the primary, it takes its CA settings from `stored_copy`, its
+    // copy of the current primary's settings. Fetching `primary_settings` above normally updates
+    // that copy. This is impossible if a server in either datacenter runs an older version of
+    // Tribune. Detect an outdated copy here, so that the operator can be warned below.
     let cannot_be_inherited = primary_settings != stored_copy;
     // Warn the operator if the primary's CA settings cannot be taken over when this datacenter
     // becomes the primary. No warning is needed if this datacenter already uses the same

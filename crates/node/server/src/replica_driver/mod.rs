@@ -270,10 +270,11 @@ impl<D: Disk + Clone + 'static> Driver<D> {
     /// Makes a new state visible to readers, and wakes the queries that wait for its changes.
     fn publish(&mut self, published: StateUpdate) {
         let previous = self.shared.view();
-        // Freeing a complete copy of the cluster's state is slow, so find out whether dropping
-        // `previous` might do that. One such case is the restore of a backup, which builds up a
-        // second complete state while it runs. When that restore ends or is replaced by another,
-        // `previous` may hold the last reference to the state that it built.
+        // `previous` is the cluster state that is being replaced. If dropping it may free a
+        // complete copy of the state, which is slow, it is dropped on another thread below. One
+        // such case is the restore of a backup, which builds up a second complete state. When that
+        // restore ends or is replaced by another, `previous` may hold the last reference to that
+        // second state.
         let restore_id = |view: &View| view.restore_progress().map(|progress| progress.id);
         let may_free_whole_state = published.events.contains(&Event::Reset)
             || restore_id(&previous) != restore_id(&published.view);

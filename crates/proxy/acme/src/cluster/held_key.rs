@@ -217,9 +217,9 @@ impl Holder {
             Some(id) if self.renew(&id).await? => id,
             _ => {
                 // There is no session, or it has expired, so create a new one. Clear `session`
-                // first, so that an expired id is not kept if the creation fails. The name of our
-                // KV key contains the session id, so the value must be written again under the new
-                // name.
+                // first, so that an expired id is not kept if the creation fails. This function
+                // stores `value` in a KV key that is named after the session id. A new session
+                // means a new key, so reset `is_written`.
                 *session = None;
                 is_written = false;
                 session.insert(self.create().await?).clone()

@@ -84,10 +84,10 @@ pub(crate) struct ReachabilityHints<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EarlyRetry {
     pub at_ms: u64,
-    /// The ACME challenge type with which to order the certificate again. It is set if the CA can
-    /// probably reach the port for that type (80 or 443), because the load balancer has started
-    /// listening on it, or because a client has connected to it. With `None`, the order uses the
-    /// type that did not fail last time.
+    /// The ACME challenge type to use when retrying a failed certificate order. It is set if the CA
+    /// can probably reach the port for that type (80 or 443), because the load balancer has started
+    /// listening on it, or because a client has connected to it. With `None`, the retry avoids the
+    /// type that failed in the last attempt.
     pub challenge: Option<ChallengeKind>,
     /// The retry is rate-limited as an order of this kind, which has a higher limit than
     /// [`OrderKind::Retry`].
@@ -126,19 +126,21 @@ impl FailedValidations {
         let next_failure = 1;
         let rate_limit_wait_ms = wait_for_room_ms(debt_ms, next_failure);
         let allowed_at_ms = now_ms + rate_limit_wait_ms.max(attempt.retry_after_ms);
-        // The CA validates a host name by connecting to port 80 or 443. If the load balancer has
-        // listened on only one of them so far, the operator may fix the failure by adding a
-        // listener on the other. We then want to order again at once, but the CA allows only a few
-        // failed validations per hour. So reserve one of them, which the retries that clients' TLS
-        // handshakes trigger may not use.
+        // The CA has just failed to validate the host name, which it does by connecting to port 80
+        // or 443. If the load balancer has not listened on both ports yet, the operator may fix
+        // this by adding a listener. We then want to order again at once, but the CA allows only a
+        // few failed validations per hour. So keep one attempt in reserve. Retries that are
+        // triggered by a client's TLS handshake must not use it.
         let has_untried_port = self.ports.len() < VALIDATION_PORTS.len();
         let reserved_failures = u64::from(has_untried_port);
         let reserve_kept_at_ms =
             now_ms + wait_for_room_ms(debt_ms, next_failure + reserved_failures);
-        // Compute the earliest time at which a client's TLS handshake may trigger a new certificate
-        // order. Three conditions must hold by then. The minimum pause for such retries has passed,
-        // and the CA allows another validation (`allowed_at_ms`). Also, another failure would not
-        // use up the validation that was reserved above (`reserve_kept_at_ms`).
+        // A client's TLS handshake can trigger a retry of the failed certificate order. Compute the
+        // earliest time for that, which is the latest of three times:
+        // - the end of `pause_ms`, the minimum pause after a failure;
+        // - `allowed_at_ms`, when the CA allows another validation;
+        // - `reserve_kept_at_ms`, when another failure would still leave one attempt for a port
+        //   that has not been tried yet.
         let visit_at_ms = visit_pause_ms(debt_ms, refusals).map(|pause_ms| {
             (now_ms + pause_ms)
                 .max(allowed_at_ms)
@@ -170,9 +172,10 @@ impl FailedValidations {
             return Some(EarlyRetry {
                 at_ms: last.allowed_at_ms,
                 challenge: Some(challenge),
-                // The load balancer has started listening on port 80 or 443, and the CA has never
-                // tried to validate the host name on that port. This retry is as likely to succeed
-                // as a first order, so it gets the same, higher rate limit.
+                // The last certificate order failed, but the load balancer has since started
+                // listening on a new port (80 or 443). Ordering again is as likely to succeed as a
+                // first order. So apply the rate limit for first orders, which allows more orders
+                // than the limit for retries.
                 order_kind: OrderKind::First,
             });
         }
@@ -182,9 +185,9 @@ impl FailedValidations {
         // A client has reached the HTTPS port, so the CA probably can too. Therefore prefer the
         // TLS-ALPN-01 challenge, which uses that port.
         //
-        // But if the attempt that just failed was itself a retry ahead of the normal backoff, this
-        // kind of guess has already proved wrong. Choose `None` then, which makes the order use the
-        // challenge type that did not fail last time.
+        // But `was_early` means that the last attempt was also started because a port seemed
+        // reachable, and it failed anyway. Do not guess again in that case. `None` makes the order
+        // avoid the challenge type that failed last time.
         let challenge = if last.was_early {
             None
         } else {

@@ -37,9 +37,12 @@ const PAUSE_MS_MAX: u64 = HOUR_MS;
 pub(crate) enum OrderKind {
     /// An order that replaces an existing or lost certificate.
     Renewal,
-    /// The order for a host name's first certificate. A retry also has this kind if the load
-    /// balancer has started listening on port 80 or 443 since the last failure, because the CA has
-    /// never tried to validate the name on that port.
+    /// The order for a host name's first certificate. Such orders have a more generous rate limit
+    /// than retries.
+    ///
+    /// A retry also counts as `First` if the load balancer has started listening on port 80 or 443
+    /// since the last failure. The CA has not tried that port yet, so the retry is as likely to
+    /// succeed as a first order.
     First,
     /// A repeated order for a host name whose earlier orders the CA has all refused.
     Retry,
@@ -48,12 +51,12 @@ pub(crate) enum OrderKind {
 }
 
 impl OrderKind {
-    /// Returns the kind under which a certificate order is rate-limited, given that it may be a
-    /// retry ahead of the normal backoff.
+    /// Returns the `OrderKind` whose rate limit applies to a certificate order.
     ///
-    /// `early` is set if there are signs that the CA can now reach the host name. A retry is then
-    /// likely to succeed. So `Retry`, which has the lowest rate limit, is replaced by
-    /// `early.order_kind`, which has a higher one. Other kinds are returned unchanged.
+    /// Ordinary retries (`Retry`) have the strictest limit, because they are likely to fail again.
+    /// `early` is set if there are signs that the CA can now reach the host name. `Retry` is then
+    /// replaced by `early.order_kind`, which has a more generous limit. Other kinds are returned
+    /// unchanged.
     pub fn with_early_retry(self, early: Option<EarlyRetry>) -> OrderKind {
         match early {
             Some(early) if self == OrderKind::Retry => early.order_kind,

@@ -411,10 +411,11 @@ impl Backends {
                 }),
                 _ => None,
             };
-            // `follow` builds the backend's new list of instances from the catalog entries in
-            // `rows`. An instance that was already in the list keeps its state, such as its count
-            // of failures. Several backends may contain the same instance, and `share` makes them
-            // all use the same counters for it.
+            // A backend is the set of service instances to which a route sends requests.
+            // `rows.follow` rebuilds that set from the latest catalog entries. An instance that was
+            // already in the set keeps its state, such as its count of failures. An instance can
+            // belong to several backends, so `selection.share` makes them all use the same counters
+            // for it.
             let mut selection = rows.follow(&backend.selection(), &slot.key, tagged);
             selection.share(
                 shared_targets

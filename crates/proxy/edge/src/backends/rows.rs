@@ -181,13 +181,14 @@ impl Rows {
         left_out
     }
 
-    /// Groups the instances by the backends to which their route tags assign them. `declarations`
-    /// is the result of [`Rows::declarations`].
+    /// Groups the instances by backend. A backend is the set of instances to which a route sends
+    /// requests, and an instance joins it through its service tags. `declarations` is the result of
+    /// [`Rows::declarations`].
     ///
-    /// Some critical instances are left out. If a backend has healthy instances, its routes are
-    /// built from their tags alone. A critical instance may have other tags, which restrict who may
-    /// access it. It can still get requests if too few instances are healthy (the panic threshold),
-    /// and those requests would bypass its restrictions. So it is included only if a healthy
+    /// Some critical instances are left out. If a backend has healthy instances, its routes and
+    /// their access rules are built from the tags of those instances alone. Stricter rules in a
+    /// critical instance's tags are then not enforced. Yet that instance can get requests if too
+    /// few instances are healthy (the panic threshold). So it is included only if a healthy
     /// instance's tags define the same routes as its own.
     pub fn by_backend<'a>(
         &'a self,
@@ -197,19 +198,21 @@ impl Rows {
     ) -> HashMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
         let rows = self.tagged_rows().zip(declarations);
         let mut healthy_backends: HashSet<&BackendKey> = HashSet::new();
-        // Find the backends that have at least one healthy instance. `is_down` takes an instance's
-        // service tags, and returns true if no healthy instance defines the same routes as those
-        // tags do. The healthy instance may spell its tags differently.
+        // Collect the backends (the sets of instances behind routes) that have a healthy instance.
+        // `keys` names the backends to which an instance's service tags assign it. `is_down` is
+        // false if this instance is healthy, or if a healthy instance defines the same routes, even
+        // with differently spelled tags.
         for (tagged, keys) in rows.clone() {
             if !table.is_down(service, &tagged.tags) {
                 healthy_backends.extend(keys.iter());
             }
         }
         let has_threshold = self.rows.iter().any(SharedRow::has_panic_threshold);
-        // A service can set a panic threshold: if the share of healthy instances falls below it,
-        // critical instances get requests too. For a service that is called through the mesh, the
-        // threshold may be set in the registrations of its sidecar proxies. `self` does not include
-        // those registrations, so assume that such a service has a threshold.
+        // `may_panic` says whether critical instances can get requests. That happens if the service
+        // sets a panic threshold, and its share of healthy instances falls below it. A mesh service
+        // may set the threshold in the registrations of its sidecar proxies, which are not in
+        // `self.rows`. To be safe, assume that critical instances of a mesh service can always get
+        // requests.
         let may_panic = |key: &BackendKey| has_threshold || key.is_mesh;
         let mut rows_by_backend = HashMap::<_, Vec<_>>::new();
         for (TaggedRow { row, tags }, keys) in rows {

@@ -53,10 +53,11 @@ impl Handshake {
     /// browser then opens a new connection, and reaches that route.
     pub fn check_host(&self, table: &Table, wanted: Connection<'_>) -> Result<(), Refusal> {
         let name = host::name(wanted.server_name.unwrap_or_default());
-        // If the request is for another host than the TLS handshake was, we may tell the client to
-        // reconnect, so that it reaches that host's TCP route. Skip this for a client that sent no
-        // server name in its handshake. It would send none on a new connection either, and so would
-        // end up here again.
+        // A client may reuse a TLS connection for a host other than the one that it named in the
+        // handshake. If that other host has a TCP route, we tell the client to reconnect, because
+        // TCP routes are chosen by the server name in the handshake. Skip this for a client that
+        // sent no server name. It would send none on a new connection either, and so would end up
+        // here again.
         let is_other_host = !self.server_name.is_empty()
             && !host::name(&self.server_name).eq_ignore_ascii_case(name);
         if !is_other_host {

@@ -115,11 +115,12 @@ pub async fn serve(
 }
 
 /// While a connection is shutting down, the proxy gives the client time to read the remaining data.
-/// This function estimates how long ago the client last read any of it. It returns `None` if the
-/// proxy should not wait for this client at all.
+/// This function estimates how long ago the client last read any of it. It returns `None`, meaning
+/// "do not wait", if all data has reached the client's kernel and the proxy is at its connection
+/// limit.
 ///
-/// Whenever it finds data that has not reached the client's kernel, it stores the current time in
-/// `last_undelivered_at`. That time and `since_shutdown` both count from the start of the shutdown.
+/// `since_shutdown` is the time since the shutdown began. While some data has not reached the
+/// client's kernel, each call stores `since_shutdown` in `last_undelivered_at`.
 fn reading_pause(
     client: &Client,
     since_shutdown: Duration,
@@ -136,10 +137,10 @@ fn reading_pause(
     if client.pause_limit.limiter.is_full() {
         return None;
     }
-    // The proxy cannot see whether the client reads data that is already in the client's kernel. So
-    // assume that the client has read nothing since the last data arrived there. If the client does
-    // read, it acknowledges the last ping of the HTTP/2 shutdown, and the connection then closes
-    // without waiting for a timeout.
+    // Return the time since data was last seen on its way to the client. The proxy cannot observe
+    // the client reading from its own socket buffer, so it assumes that the client has read nothing
+    // since then. This does not delay a client that does read. That client acknowledges the ping
+    // that ends a graceful HTTP/2 shutdown, and the connection closes at once.
     Some(since_shutdown - last_undelivered_at.get())
 }
 

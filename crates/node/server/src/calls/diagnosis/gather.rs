@@ -249,9 +249,10 @@ fn consul(server: &Server) -> ConsulFacts {
     ConsulFacts {
         living_servers: census.living_servers().map(str::to_owned).collect_set(),
         could_elect: census.consul_quorum == ConsulQuorum::Electable,
-        // `others.were_met` is true if one of our servers has seen servers of another cluster in
-        // the gossip pool. Count those as failed Consul servers too, even if this server's own
-        // member list does not show them.
+        // This flag lets the diagnosis warn that failed Consul servers may have newer data than
+        // this cluster. `others.were_met` means that one of our servers has seen servers of another
+        // cluster in the gossip pool. Those servers may hold the real data too, so set the flag
+        // even if our own member list does not show them.
         has_failed_servers: others.were_met
             || census.consul_servers.iter().any(|server| !server.is_alive),
         preferred_servers: others.preferred,

@@ -94,8 +94,9 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
         after: server.shared.role().term,
     };
     // Some problems, such as failing calls between services, are tracked only in the leader's
-    // memory, so a newly elected leader does not know them yet. `handover` remembers the previous
-    // leader's answers, and adds the missing problems to `leader_facts`.
+    // memory, so a newly elected leader does not know them yet. `handover` holds what the previous
+    // leader told this server during earlier diagnoses. It adds the problems that are missing from
+    // `leader_facts`.
     memory
         .handover
         .complete(&mut leader_facts, terms, wall_ms());
