@@ -101,9 +101,10 @@ impl<K, V> SortedMap<K, V> {
         // `compare` never returns `Equal`, so the search ends just after the last key for which
         // `is_low` is true.
         let (Ok(at) | Err(at)) = self.search_by(compare);
-        // The wanted entry is the one just before `at`. The search picks a chunk other than the
-        // first only if `is_low` is true for that chunk's first key. So an offset of 0 can occur
-        // only in the first chunk, and means that `is_low` is false for every key.
+        // The search has returned `at`, the position just after the wanted entry, so step back by
+        // one. The map stores its entries in chunks, but this step never has to cross into the
+        // previous chunk. The search returns an offset of 0 only in the first chunk, and then no
+        // key satisfies the predicate `is_low`.
         let offset = at.offset.checked_sub(1)?;
         Some(self.entry_at(Position { offset, ..at }))
     }

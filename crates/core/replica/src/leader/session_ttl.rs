@@ -76,12 +76,14 @@ impl SessionTtl {
     /// applied.
     pub fn note_risk(&mut self, risk: SessionRisk, index: u64, applied: u64) {
         if risk.has_unknown_node_id {
-            // The write at `index` registers a node id that is not in the catalog yet. An earlier
-            // write that is still unapplied may give that id to a different node. The write at
-            // `index` would then rename that node, which ends the node's sessions.
+            // The write at `index` registers a node under an id that is not in the catalog yet. An
+            // earlier write, which is still unapplied, may give the same id to a node with another
+            // name. Registering a known id under a new name renames the node, and renaming a node
+            // ends its sessions.
             //
-            // It is not known which node that would be. So assume that the write at `index` may end
-            // any session that an earlier unapplied write may end.
+            // The leader cannot tell which node would be renamed. So take all sessions that earlier
+            // unapplied writes have put at risk, and keep them at risk until the write at `index`
+            // is applied.
             self.at_risk
                 .retain(|_, earlier_index| *earlier_index > applied);
             for earlier_index in self.at_risk.values_mut() {

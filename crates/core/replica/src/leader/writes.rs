@@ -295,10 +295,11 @@ impl Writes {
         caller: Caller,
     ) -> Result<(), ClusterError> {
         if self.has_clock_jumped_ahead {
-            // The wall clock has jumped ahead. That could make data expire early, because its age
-            // is measured by adding up the time between the timestamps of consecutive log entries.
-            // If an empty entry lies between two entries, the time between those two is not added.
-            // So append an empty entry here, which keeps the jump from being counted.
+            // The wall clock has jumped ahead, which could make stored data, such as ACL tokens,
+            // expire early. The cluster measures the age of stored data by adding up the time
+            // between the timestamps of consecutive log entries. An empty entry has no timestamp,
+            // so the time between its two neighbours is not added. Append an empty entry here, so
+            // that the jump is not counted.
             let empty_entry = Vec::new();
             context
                 .consensus
@@ -499,9 +500,9 @@ fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
 /// standby, whether it finishes a restore, and which sessions it creates or might destroy.
 fn note_for_admission(context: &mut WriteContext<'_>, command: &Command) {
     let stored_sessions = context.apply.view().sessions();
-    // Remember the log index at which a restore finishes. This is not an arm of the `match` below,
-    // because `Finish` must also reach the `_` arm there, which records that the restore may end
-    // any session.
+    // `Finish` completes the restore of a backup, so remember its log index. A restore can also
+    // destroy sessions, which the `_` arm of the `match` below records. If `Finish` had its own arm
+    // in that `match`, it would skip the `_` arm.
     if let Command::Backup(BackupCommand::Finish { .. }) = command {
         context.leader_state.restored_through = context.consensus.last_index();
     }

@@ -238,9 +238,10 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
     // Do not enable a newer data format while a new cluster still waits for an expected server.
     // That server may run an older version that cannot read the format.
     let has_expected_servers = !added.is_empty() && server_count >= expected as usize;
-    // The data format may be upgraded only if no further server is expected, since that server
-    // might be too old to read the new format. `role.is_leader` shows that none is expected: it
-    // becomes true only once the new cluster has all its expected voters.
+    // A newly created cluster must not upgrade its data format while it still waits for some of its
+    // `bootstrap_expect` servers, because they might be too old to read the new format. The server
+    // that wins the election sets `role.is_leader`, and begins to accept writes, only once all
+    // expected voters have joined. So if that flag is set, no server is missing.
     let accepts_writes = replica.role.is_leader;
     let knows_all_servers = accepts_writes || has_expected_servers;
     let Some(common) = common_level(replica, members, added) else {
@@ -250,10 +251,10 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
         return;
     }
 
-    // The command that is proposed below upgrades the cluster's data format. If this leader already
-    // accepts writes, let it use the new format at once, because all further writes come after that
-    // command in the log. A leader that accepts no writes yet has no use for the new format until
-    // the command is applied.
+    // The command proposed below upgrades the cluster's data format. Let the leader accept writes
+    // in the new format without waiting for that command to be applied. This is safe, because those
+    // writes come after the command in the log. Skip this step if the server has only just been
+    // elected and does not accept writes yet.
     if accepts_writes {
         replica.leadership.tasks.state.level = common;
     }

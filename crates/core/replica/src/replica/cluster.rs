@@ -155,10 +155,13 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
         return;
     }
     let cluster = view.system().cluster_id;
-    // Decide whether this cluster should stop accepting writes. If the gossip pool contains another
-    // cluster, stop if this cluster has no user data, or if it is only minutes old, even with user
-    // data. If the only reason is the setting `start_in_standby`, stop only if the cluster has no
-    // user data.
+    // Decide whether to put this cluster in standby, a mode that rejects writes. If gossip has
+    // found servers of another cluster, this cluster may have been created by accident, while the
+    // other one holds the real data. So go into standby if this cluster is only minutes old or has
+    // no user data.
+    //
+    // If no other cluster was found, go into standby only if a server has the setting
+    // `start_in_standby` and this cluster has no user data.
     let is_due = if tasks.pool.has_met_servers(cluster) {
         is_young(replica) || is_unused(replica)
     } else {
@@ -286,8 +289,9 @@ pub(super) fn give_way(
     // can commit new ones.
     let is_sole_voter =
         members.voters == [own_id] && !members.is_changing() && consensus.is_elected();
-    // A learner (a Raft member without a vote) can also discard its log safely, because its log
-    // does not count towards any majority.
+    // To leave its newly started cluster and join an existing one, this server must discard its
+    // Raft log. That is safe if it is the only voter. It is also safe if it is a learner (a member
+    // without a vote), because a learner's log does not count towards any majority.
     let is_dispensable = is_sole_voter || members.learners.contains(&own_id);
     // Wait until the whole gossip pool is known before abandoning this cluster for another. The
     // first server that gossip finds may belong to an unrelated cluster, which this server must not
@@ -333,10 +337,13 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
         && log.consensus.is_elected()
         && log.applied_own_term()
         && !has_learner_with_entries(replica, members);
-    // If `is_forming_alone` is false, this server might be a valid member of the cluster that the
-    // other servers have formed, and merely lag behind. It must then keep its data, unless that
-    // cluster's leader has refused it with `Refusal::Unformed`. That refusal says that this
-    // server's log is left over from a failed attempt to form a different cluster.
+    // Decide whether this server may drop its data to join a cluster that other servers have
+    // formed. It may if it is the only voter of a cluster that has not finished forming
+    // (`is_forming_alone`).
+    //
+    // Otherwise this server might already be a member of the formed cluster, and merely lag behind.
+    // It then drops its data only if the formed cluster's leader has sent it `Refusal::Unformed`,
+    // which says that its log is left over from a failed attempt to form a cluster.
     let has_live_leader =
         || log.follows() && membership.is_alive(log.consensus.leader(), replica.clock.now());
     let is_refused = membership.refused_by == Some(Refusal::Unformed) && !has_live_leader();

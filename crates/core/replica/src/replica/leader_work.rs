@@ -117,10 +117,11 @@ fn refuse_unsupported(
             if command::may_write(leader_level, command).is_ok() {
                 return None;
             }
-            // The leader's version does not support this command. Build the error that the leader
-            // itself would return, by checking the command again, this time against the data format
-            // that the cluster has enabled. That format is never newer than the one that the leader
-            // supports, so this second check always yields an error.
+            // The leader runs a version that is too old for this command, so refuse the command
+            // here with the error that the leader would return. The leader checks commands against
+            // the data format that the cluster has enabled, so make the same check. It always
+            // fails, because the enabled format is never newer than the one that the leader
+            // supports.
             let refusal = command::may_write(replica.log.view().system().level, command).err()?;
             Some(Ok(LeaderAnswer::Write {
                 outcome: Outcome::Refused(refusal),

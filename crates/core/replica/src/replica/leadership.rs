@@ -96,9 +96,9 @@ pub(super) struct Transfer {
     /// later time without waiting for the lease to expire, so the lease is not renewed in this
     /// term.
     pub term: u64,
-    /// The Raft term in which `takeover_until` was last set. That deadline limits how long a leader
-    /// that is short of disk space holds writes back. Remembering the term keeps the deadline from
-    /// being extended within one term.
+    /// The Raft term in which `takeover_until` was last set. A leader that is short of disk space
+    /// queues writes until that deadline, while it waits for another server to take over as leader.
+    /// Remembering the term keeps the deadline from being extended within one term.
     pub takeover_term: u64,
     /// A leader that is short of disk space tries to hand the leadership to another server. Until
     /// this deadline, it holds writes back instead of failing them. The deadline is set at most

@@ -127,10 +127,10 @@ pub(super) fn receive(
             refuse_other(replica, &hello, refusal, effects);
             return Ok(());
         }
-        // The `Hello` comes from a cluster that an operator has rebuilt without this server.
-        // Normally this server would then stop, because its data is outdated. But its own cluster
-        // still has a leader, and clients may be using it. So this server keeps running, and
-        // refuses the server that the `Hello` describes.
+        // The `Hello` message describes a server of a cluster that an operator has rebuilt without
+        // this server. Normally this server would stop, because its data is outdated. But its own
+        // cluster still has a leader, and clients may be using it. So keep running, and refuse to
+        // accept the other server as a member.
         Comparison::Outdated(_) if has_leader => {
             refuse_other(replica, &hello, Refusal::Divided, effects);
             return Ok(());

@@ -1,6 +1,5 @@
 //! The replica, which is the core of a server. It does no I/O: [`Replica::step`] takes inputs, such
-//! as requests and messages, and returns effects, which are the actions that its caller carries
-//! out.
+//! as requests and messages, and returns effects, which its caller carries out.
 //!
 //! `ReplicaState` has four main parts: `log` is the replicated log, `membership` knows the other
 //! servers, `requests` holds clients' requests until they are answered, and `leadership` has the
@@ -407,9 +406,9 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         cluster::stand_by_if_new(replica);
         let (leader_tasks, context) = replica.leader_context();
         leader_tasks.tick(context);
-        // When the leader's disk is full, writes stay queued for a limited time in case another
-        // server takes over. Set the same disk space again, so that those writes fail once that
-        // time is up.
+        // A leader with a full disk queues writes until a deadline, in the hope that another server
+        // takes over. `set_disk_space` also checks that deadline, and fails the queued writes once
+        // it has passed. So call it on every tick, even if the free space has not changed.
         transfer::set_disk_space(replica, replica.disk_space());
         transfer::tick(replica, now, effects);
     }

@@ -105,8 +105,9 @@ pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
 pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
     let consensus = &replica.log.consensus;
     if replica.leads() {
-        // Of the entries that a new leader writes when it starts, those that register it in the
-        // catalog come last. Once they are committed, all the others are too.
+        // Reads must wait until all log entries that this leader wrote on taking office are
+        // committed. The last of those entries registers the leader in the catalog, so return true
+        // while that entry is uncommitted.
         return consensus.committed() < registered_through(replica);
     }
     // If the cluster has no id yet, it is new. Reads must then wait for the first log entries,

@@ -104,10 +104,10 @@ fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u6
         HandOver::FullDisk if !replica.disk_space().is_blocked() => {
             quick_successor(replica, DELAY_TICKS_MAX, has_space)
         }
-        // The leader cannot store any more entries, because its disk is full or unwritable. The
-        // time that it has been waiting for its disk therefore keeps growing. Look for a new leader
-        // that has free space, and that stores an entry in a fraction of that time
-        // (`better_ticks`).
+        // The leader's disk is full or unwritable, so look for a new leader that has free space and
+        // a much faster disk. `better_ticks` is a fraction of the time for which the leader has
+        // been trying to store a log entry. That time keeps growing while the leader's disk is
+        // blocked, so even a slow server qualifies eventually.
         _ => quick_successor(replica, better_ticks, has_space),
     }
 }
@@ -156,8 +156,9 @@ pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
         && space != DiskSpace::Ample
         && hand_over_reason(replica, now, space).is_some()
         && successor(replica, ANY_SERVER).is_some();
-    // Writes that do not fit on the disk stay queued until `queue_until`. Zero lies in the past, so
-    // by default they fail at once.
+    // If the leader's disk is too full for a write, the write can wait in a queue for another
+    // server to take over as leader. `queue_until` is the deadline for that wait. If no takeover is
+    // expected, the deadline stays zero, and those writes fail at once.
     let mut queue_until = Duration::ZERO;
     if expects_takeover {
         let transfer = &mut replica.leadership.transfer;
@@ -199,10 +200,11 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
     }
     transfer.delays.tick(&replica.log.consensus);
     let space = replica.disk_space();
-    // To pick a new leader, this leader must know how fast each voter's disk is. `probe_disks`
-    // measures that by appending a no-op entry. If the leader's disk accepts no more entries, try
-    // that on every tick. If the disk is only almost full, `refresh_delays` does it rarely, because
-    // each no-op entry uses up space.
+    // A leader whose disk is full or unwritable should hand over to a voter with a fast disk. To
+    // measure the voters' disks, `probe_disks` appends a no-op entry, which the followers can store
+    // even if the leader cannot. Call it on every tick while the leader's disk is blocked. A disk
+    // that is only almost full is handled by `refresh_delays`, which probes rarely, because each
+    // entry uses up space.
     if space.is_blocked() {
         probe_disks(replica);
     }
@@ -256,9 +258,9 @@ fn probe_disks(replica: &mut ReplicaState) {
     }
 }
 
-/// Measures the speed of the voters' disks again, for a leader whose disk is full and that wants to
-/// transfer its leadership. This is done only if some voter could take over, except that the last
-/// measurements showed slow disks.
+/// Measures the speed of the voters' disks again. Call this when a leader with a full disk has
+/// found no server to hand its leadership to. Does nothing if no server could take over even with
+/// fast disks.
 ///
 /// Speeds are normally measured during writes, but a leader with a full disk accepts few writes.
 /// Without this function, one bad measurement could block the transfer for ever.

@@ -70,9 +70,10 @@ impl Write {
     /// Rebuilds the options of a write from the metadata in its log entry (`stamp`), so that the
     /// write can be proposed again.
     pub(crate) fn of_stamp(stamp: Stamp, caller: Caller) -> Write {
-        // When the leader logs a write without a token, it moves the client's address from
-        // `Write::note` into the source, as `Source::Client`. Undo that here, because
-        // `Source::Client` may appear only in log entries.
+        // `stamp.source` says where a logged write came from. For an HTTP request without an ACL
+        // token, the leader stores it as `Source::Client`, with the client's address. That variant
+        // is valid only in log entries, and not in a write that is to be proposed. So convert it
+        // back to `Source::Http`, and put the address in `Write::note`.
         let (source, address) = match stamp.source {
             Source::Client(address) => (Source::Http, Some(address)),
             source => (source, None),

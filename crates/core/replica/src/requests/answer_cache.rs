@@ -214,9 +214,10 @@ pub(super) fn answer<S: ServerAccess>(
     let key = (query.clone(), permissions.id());
     let (found, cache_size) =
         server.with_answers(|cache| (cache.find(&key, index), cache.size.clone()));
-    // `found` is a cached answer with the right index, which for most queries proves that it is up
-    // to date. For a list of keys, the current rows have already been looked up (`computed`), so
-    // also require that the cached answer has the same rows.
+    // `found` is a cached answer whose index equals the index that the query would report now. For
+    // most queries, that proves that the answer is up to date. For a KV list query, the current
+    // rows have already been looked up (`computed`). So check directly that the cached answer holds
+    // the same rows.
     let matches_computed = |cached: &Arc<S::Shared>| {
         let counted: &CountedAnswer = cached.as_ref().as_ref();
         computed

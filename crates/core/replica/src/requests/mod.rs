@@ -195,10 +195,10 @@ pub fn announce<S: ServerAccess>(
         // Get all waiting queries, with identical ones grouped together. Passing `Event::Reset`
         // does that, because this event affects every query.
         let groups = server.with_waiters(|waiters| waiters.affected(&[Event::Reset]));
-        // Find the waiting queries whose token's permissions have changed, and restart them. Check
-        // against the newest state, and not against `view`, which may already be outdated. A query
-        // that has just arrived may have got its permissions from a state newer than `view`, and
-        // would wrongly seem to have had them changed.
+        // Restart each blocking query whose token's permissions have changed since the query began
+        // to wait. Look up the current permissions in the newest state, because `view` may already
+        // be outdated. A query that has just arrived may have been authorized against a state newer
+        // than `view`. Comparing its permissions with `view` could restart it needlessly.
         let newest = server.view();
         let has_changed = |permissions| {
             !server
@@ -216,10 +216,10 @@ pub fn announce<S: ServerAccess>(
     }
 
     for group in server.with_waiters(|waiters| waiters.affected(&events)) {
-        // A blocking query is woken once the index of its result exceeds the index that its client
-        // has sent. For a catalog query with a filter, take that index from the catalog without
-        // running the query. Run any other query here, and pass its answer to all the waiting
-        // clients.
+        // Find the current index of this query's result, to decide which waiting clients to wake.
+        // Normally, run the query once here, and share the answer among those clients. For a
+        // catalog query with a filter, only look up the index of the last change to its data. The
+        // woken clients then run the query themselves.
         let (index, answer) = match view.indexes(&group.query) {
             Some(indexes) if group.query.has_filter() => (indexes.change, None),
             _ => {

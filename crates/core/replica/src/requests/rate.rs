@@ -225,9 +225,9 @@ fn may_borrow(whole: &RateLimit, token_share: &RateLimit, address_share: &RateLi
     if shares_with_other_addresses && address_share.available < 1.0 {
         return false;
     }
-    // The exception to the overall rate limit exists to protect a client from other, busier
-    // clients. If this is the only active ACL token and the only active address, the client has
-    // used up the limit all by itself, and gets no exception.
+    // A client that has stayed within its fair share may send a request even when the overall rate
+    // limit is used up. This protects it from other, busier clients. But if no other ACL token or
+    // address is active, the client has used up the limit by itself, so return false.
     shares_with_other_tokens || shares_with_other_addresses
 }
 

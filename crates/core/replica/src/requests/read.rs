@@ -173,9 +173,10 @@ impl ReadRequest {
             {
                 match authorize(server, &server.view(), &self.read.caller, &self.query) {
                     Ok(permissions) => self.permissions = permissions,
-                    // The leader has allowed the read, but this server's outdated state would deny
-                    // it. A query can wait on this server only if its permissions are known here.
-                    // So return the leader's answer at once, although it has nothing new.
+                    // The leader has allowed the read, but this server's outdated state denies it.
+                    // This server cannot hold a blocking query open without first authorizing it
+                    // locally. So return the leader's answer at once, although it has nothing new
+                    // for the client.
                     Err(_) => {
                         return ReadStep::Done(Ok(Arc::new(CountedAnswer::from(answer).into())));
                     }
@@ -194,10 +195,10 @@ impl ReadRequest {
                     authorize(server, &server.view(), &self.read.caller, &self.query).err();
                 ReadStep::Done(Err(denial.map_or(ClusterError::AnswerTooLong, Into::into)))
             }
-            // The read was forwarded to the leader, which sent no result, so this server has to
-            // answer it from its own state. Ask the replica to prepare the consistent read again,
-            // but pass an empty query, so that the read cannot be forwarded. The replica then
-            // responds only once this server has caught up far enough.
+            // The read was forwarded to the leader, which sent no result, for example because the
+            // result was too long. So this server must answer from its own state, once it has
+            // applied all entries that the leader has committed. `Confirm` waits for that. Pass an
+            // empty query, so that the read is not forwarded to the leader again.
             None => {
                 let no_query = Bytes::new();
                 ReadStep::Confirm(no_query)
@@ -364,10 +365,12 @@ pub fn current_view<S: ServerAccess>(server: &S) -> Option<Arc<View>> {
 }
 
 /// True if the query belongs to a feature, such as prepared queries, that the cluster has not
-/// enabled yet. A feature is enabled only once every server runs a version that supports it.
+/// enabled yet. A feature is enabled only once every server runs a version that supports it. A
+/// server answers these queries from its own state, because the leader may be too old to decode
+/// them.
 ///
-/// For queries about the service mesh, the result is always false while the cluster has no active
-/// CA root, as in a cluster that has only just formed.
+/// This shortcut applies to service mesh queries only once the cluster has an active CA root. Until
+/// then, as in a cluster that has only just formed, they are handled like any other read.
 fn needs_higher_level(query: &Query, view: &View) -> bool {
     match query {
         Query::Prepared(_) => view.system().level < LEVEL_QUERIES,

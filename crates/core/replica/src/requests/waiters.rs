@@ -238,9 +238,8 @@ impl<W> Waiters<W> {
     /// Records that the blocking queries have been woken for the changes from
     /// [`Waiters::take_unannounced`].
     ///
-    /// Always call this after waking them. `published` normally discards a state change that
-    /// affects no waiting query, but that optimization is off while earlier changes are being
-    /// processed.
+    /// Always call this after waking them. Until it is called, new state changes are queued for
+    /// processing even if they affect no waiting query, which wastes work.
     pub fn announced(&mut self) {
         self.is_announcing = false;
     }
@@ -300,9 +299,9 @@ impl<W> Waiters<W> {
             self.drop_group(affected.group);
             return due;
         }
-        // `group.topics` lists the data that these waiting queries depend on, and is recomputed
-        // from `view` below. Skip that if the list was computed from a state newer than `view`,
-        // which happens if the queries have only just arrived.
+        // `group.topics` lists the data that this group of blocking queries depends on, and is
+        // recomputed from the state `view` below. But the group may have been created after `view`
+        // was taken, with a list from a newer state. In that case, keep the newer list.
         if view.at() < group.topics_at {
             return due;
         }

@@ -111,12 +111,12 @@ fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
     if loser.precedence.is_unplaced {
         return "it is for an unknown listener, and another route names this one".to_owned();
     }
-    // Only one other rule lets `winner` beat a route that normally comes first. An HTTPS request
-    // goes to a Traefik router with the option `tls` before other routes. However, a route that
-    // answers 503 or restricts access can come before even that router.
+    // The route `winner` got the request although `loser` ranks higher, and the checks above found
+    // no reason. The remaining reason is that an HTTPS request prefers Traefik routers with the
+    // option `tls`. So `winner` is either a router with `tls`, or a route that answers 503 or
+    // restricts access, which can take precedence even over those routers.
     //
-    // Find out which of these two cases applies. A router with `tls` never accepts plain HTTP. So
-    // if `winner` does, it must be a route that answers 503 or restricts access.
+    // A router with `tls` never accepts plain HTTP, so use that to tell the two cases apart.
     let is_tls = false;
     let winner_accepts_plain_text = winner.route.transport.accepts(is_tls);
     if winner_accepts_plain_text {

@@ -55,9 +55,9 @@ impl AllowedHosts {
         if any_overlaps(service_patterns, pattern) {
             return Claim::Part;
         }
-        // `service` may use a part of the pattern if some of its hosts are open to all services
-        // (`self.shared`). That does not hold if the whole pattern is set aside for particular
-        // services (`self.reserved`).
+        // `service` may use some of the hosts that `pattern` matches, if those hosts are open to
+        // all services (`self.shared`). The exception is a pattern whose hosts are all set aside
+        // for particular services (`self.reserved`).
         if any_overlaps(&self.shared, pattern) && !any_covers(&self.reserved, pattern) {
             return Claim::Part;
         }

@@ -88,12 +88,12 @@ pub struct SplitBlock {
     /// The load balancer's advanced settings, such as routes from tags and certificates. `None` if
     /// the configuration block uses none of them.
     pub front_door: Option<Settings>,
-    /// The basic settings of the `load_balancer` block, to be passed to `LoadBalancer::parse`.
+    /// What remains of the `load_balancer` block after removing the settings that this crate reads.
+    /// It is passed to `LoadBalancer::parse`.
     ///
-    /// If the field `front_door` is `Some`, the setting `routes` is stored there and is missing
-    /// from this value. In that case, this value always has the keys `listen` and `service`,
-    /// because `LoadBalancer::parse` requires them. If the user has set no `service`, it is the
-    /// placeholder `NO_SERVICE`.
+    /// If the block uses any of this crate's settings (`front_door` is `Some`), `routes` is removed
+    /// too. The user may then omit `listen` and `service`, but `LoadBalancer::parse` requires both,
+    /// so they are filled in. A missing `service` becomes the placeholder `NO_SERVICE`.
     pub rest: Value,
 }
 
@@ -108,8 +108,9 @@ impl Settings {
     pub fn is_used_by(block: &Value) -> bool {
         let has_front_door_routes = match block.get("routes") {
             Some(Value::Array(routes)) => routes.iter().any(needs_front_door),
-            // `routes` may be a single object instead of a list of objects. The basic parser,
-            // `LoadBalancer::parse`, does not accept that form, so this crate has to read it.
+            // `routes` may be a single object instead of a list of objects. Only this crate can
+            // parse that form, and `LoadBalancer::parse` cannot. So a single object counts as using
+            // an advanced setting.
             other => other.is_some_and(Value::is_object),
         };
         has_front_door_routes
@@ -150,8 +151,10 @@ impl Settings {
 
         let settings = Settings::read(&mut Block::top(members))?;
         // `rest` holds the settings that this crate does not read. They go to
-        // `LoadBalancer::parse`, which requires `listen` and `service`. A load balancer that has
-        // its own list of listeners or routes may omit these two, so fill them in.
+        // `LoadBalancer::parse`, which requires `listen` and `service`. The user may have omitted
+        // those two keys, and configured listeners and routes through this crate's settings
+        // instead. So default `listen` to the first listener's address, and `service` to a
+        // placeholder.
         let first_address = settings
             .listeners
             .first()

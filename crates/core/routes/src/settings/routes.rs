@@ -39,9 +39,8 @@ pub(super) fn read(
         ..BackendKey::default()
     };
     // The top-level settings `tags` and `filter` select among the instances of the top-level
-    // `service`, so they have no effect if `service` is missing. Report that as an error, unless
-    // the load balancer takes its routes only from the setting `routes`, and none from service
-    // tags.
+    // `service`, so they have no effect if `service` is missing. The checks below report that as an
+    // error in two cases: if `routes_from_tags` is on, or if the setting `routes` is missing too.
     let has_unused_subset = fallback.service.is_empty() && fallback.subset != Subset::All;
     if has_unused_subset && settings.routes_from_tags {
         let reason = "and filter do not select the services with routing tags; use allowed_hosts";
@@ -314,12 +313,13 @@ impl RouteReader<'_> {
         if may_inherit && inherited.subset != Subset::All {
             return inherited.subset.clone();
         }
-        // Otherwise, use the load balancer's top-level `tags` and `filter`. They apply if the
-        // top-level `service` is this service, or is `*`, which stands for every service.
+        // The backend has no `tags` or `filter` of its own or from its route. Use those from the
+        // top level of the load balancer's configuration (`self.fallback`), if the top level names
+        // the same service as the backend, or names `*` for every service.
         //
-        // The parameter `service` is empty for a route that names its services only in its `split`
-        // blocks. Such a route inherits nothing here, and this function is called again for each of
-        // those blocks.
+        // The backend's service name is empty for a route that names its services only in its
+        // `split` blocks. Such a route inherits nothing here, and this function is called again for
+        // each of those blocks.
         let matches_fallback = self.fallback.service == service || self.fallback.service == "*";
         if !service.is_empty() && matches_fallback {
             return self.fallback.subset.clone();

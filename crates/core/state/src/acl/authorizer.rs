@@ -103,20 +103,21 @@ impl Authorizer {
     /// Returns the smallest set of rules that allows the permissions in `used` and nothing else.
     /// The result never allows anything that this authorizer denies.
     pub fn narrowed_to(&self, used: &[Rule]) -> Vec<Rule> {
-        // First collect every name or prefix that may need a rule in the list that this function
-        // returns. Each value in `scopes` is a pair. The first part is some rule for that name or
-        // prefix, whose access is ignored. The second part lists the permissions in `used` that are
-        // for exactly that name or prefix.
+        // This function builds ACL rules that allow only `used`, the permissions that a token has
+        // actually used. Begin by grouping those permissions by the resource name or prefix that
+        // they are for. Each value in `scopes` holds one `Rule` that serves only to identify the
+        // name or prefix, and the list of permissions used on it.
         let mut scopes: SortedMap<_, (&Rule, Vec<&Rule>)> = SortedMap::new();
         for rule in used {
             let key = scope_key(rule);
             let (_, uses) = scopes.entry(key).or_insert((rule, Vec::new()));
             uses.push(rule);
         }
-        // The returned rules must not allow more than the current policies do. Suppose that `used`
-        // contains a read of all keys under `app/`, and a current rule denies `app/secret`. A new
-        // rule that allows `app/` then needs an exception for `app/secret`. So also collect the
-        // names of the current rules that lie under each prefix in `used`.
+        // The rules that this function builds must not allow more than the token's current policies
+        // do. Suppose that the token has read the keys under `app/`, and a current rule denies
+        // `app/secret`. A new rule that allows `app/` then needs an exception for `app/secret`. So
+        // for each prefix that the token has used, also collect the names of the current rules
+        // under that prefix.
         for prefix in used.iter().filter(|rule| rule.is_prefix) {
             for CompiledRule { rule, .. } in self.rules_below(prefix.need()) {
                 let key = scope_key(rule);
@@ -125,11 +126,11 @@ impl Authorizer {
         }
 
         let mut rules: Vec<Rule> = Vec::new();
-        // The loop visits the names and prefixes in sorted order, and builds `rules`.
-        // `covering_uses` holds the permissions from `used` that apply to the current name.
-        // `covering_rules` holds the entries of `rules` that apply to it. Because of the order, an
-        // item that does not apply to the current name cannot apply to a later one, so it is
-        // removed.
+        // Build `rules`, a minimal policy for the permissions that a token has used. The loop
+        // visits the resource names and prefixes, such as KV keys, in sorted order. `covering_uses`
+        // holds the used permissions that apply to the current name, and `covering_rules` holds the
+        // new rules that apply to it. Because of the order, an item that does not apply to the
+        // current name cannot apply to a later one, so it is removed.
         let mut covering_uses: Vec<&Rule> = Vec::new();
         let mut covering_rules: Vec<Rule> = Vec::new();
         for (scope, uses) in scopes.into_values() {
@@ -137,9 +138,10 @@ impl Authorizer {
             covering_uses.extend(uses);
             covering_rules.retain(|rule| covers(rule, scope));
 
-            // Choose the access for the name or prefix `scope`. It is the highest access, such as
-            // write over read, that the token has used on `scope` and that its policies still
-            // allow. If there is none, deny access.
+            // Decide what access the new, minimal policy grants to `scope`, a resource name or
+            // prefix. Take the highest access (write is higher than read) that the token has
+            // actually used there and that its current policies still allow. If there is none, deny
+            // access.
             let access = covering_uses
                 .iter()
                 .map(|rule| rule.access)
@@ -149,8 +151,9 @@ impl Authorizer {
             let inherited = covering_rules
                 .last()
                 .map_or(Access::Deny, |rule| rule.access);
-            // `inherited` is the access that `scope` already gets from the longest prefix rule
-            // generated so far. Add a rule for `scope` only if it needs a different access.
+            // Keep the new policy as short as possible. A resource name inherits the access of the
+            // longest prefix rule that matches it, here `inherited`. So add a rule for the current
+            // name or prefix, `scope`, only if it needs a different access.
             if access != inherited {
                 let rule = Rule {
                     access,

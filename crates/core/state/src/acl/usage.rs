@@ -146,10 +146,11 @@ fn widened(need: Need<'_>, step: usize) -> Need<'_> {
     let slash = match step {
         // If `step` is 0 or 1, cut `need.name` after its last slash: `a/b/c` becomes `a/b/`.
         0 | 1 => bytes.rposition(|byte| *byte == b'/'),
-        // If `step` is 2, cut `need.name` after its first slash: `a/b/c` becomes `a/`.
+        // The second stage of shortening keeps the name only up to its first slash: `a/b/c` becomes
+        // `a/`. More names then share one usage counter, which saves memory.
         2 => bytes.position(|byte| *byte == b'/'),
-        // If `step` is 3 or more, replace `need.name` with the empty prefix. Accesses to all names
-        // are then counted together.
+        // The last stage of shortening replaces the name with the empty prefix. All names then
+        // share a single counter of how often the token has used the permission.
         _ => None,
     };
     let prefix = slash

@@ -72,11 +72,12 @@ impl AgeClock {
         self.now_ms
     }
 
-    /// Returns what this clock would show if the next log entry had the wall-clock timestamp
+    /// This clock measures how long the cluster has been running, by adding up the time between log
+    /// entries. Returns what it would show if the next entry had the wall-clock timestamp
     /// `stamp_ms`.
     ///
-    /// Returns `None` if `stamp_ms` is before the last entry's timestamp, or if this clock is
-    /// paused, as it is after a change of leader.
+    /// Returns `None` if `stamp_ms` is before the last entry's timestamp. Also returns `None` right
+    /// after a change of leader, because the time between two leaders' entries is not counted.
     pub fn running_ms_at(&self, stamp_ms: u64) -> Option<u64> {
         let passed_ms = stamp_ms.checked_sub(self.last_stamp_ms?)?;
         Some(self.now_ms.saturating_add(passed_ms))
@@ -105,10 +106,10 @@ impl AgeClock {
     /// Advances this clock by the time that has passed since the previous log entry. `index` and
     /// `stamp_ms` are the index and the wall-clock timestamp of the entry being applied.
     pub fn advance(&mut self, index: Index, stamp_ms: u64) {
-        // Prepare a record (`AgeMark`) which says that the previous log entry had been written by
-        // the time that this clock showed for that entry. Do so before advancing the clock. If the
-        // cluster was idle for an hour and the record had the new time, the entries from before
-        // that hour would seem to have been written just now.
+        // Pair the previous log entry's index with the clock's current reading. This record, an
+        // `AgeMark`, is later used to tell how old entries are. Take the reading before advancing
+        // the clock. Otherwise, after an idle hour, the entries from before that hour would seem to
+        // have been written just now.
         let previous_entry = AgeMark {
             through: Index(index.0.saturating_sub(1)),
             at_ms: self.now_ms,
@@ -118,9 +119,10 @@ impl AgeClock {
 
         let needs_mark = self.marks.last().is_none_or(|last_mark| {
             let has_unmarked_entries = last_mark.through < previous_entry.through;
-            // A new `AgeMark` is stored at most once per `MARK_INTERVAL_MS`. Measure that interval
-            // up to the time of the entry being applied, and not of the previous entry. That way,
-            // the first entry after a long idle period always finds that the interval has passed.
+            // A mark records when a log entry was written, and at most one is stored per
+            // `MARK_INTERVAL_MS`. Measure that interval up to the entry being applied, so that the
+            // first entry after an idle period always stores a mark. Otherwise the entries from
+            // before the idle period would be dated by a later mark, and would seem too young.
             let since_last_mark_ms = self.now_ms.saturating_sub(last_mark.at_ms);
             has_unmarked_entries && since_last_mark_ms >= MARK_INTERVAL_MS
         });
@@ -151,18 +153,20 @@ impl AgeClock {
     }
 }
 
-/// Drops some of `marks`, the past clock readings that tell when log entries were written.
+/// Thins out `marks` to save space. Each mark pairs a log index with the time by which that entry
+/// had been written.
 ///
-/// The age of a log entry is computed from the first reading at or after its index. If that reading
-/// is dropped, the age comes from a later one. An entry can thus seem younger than it is, but never
-/// older. [`PRECISION_PARTS`] limits the error.
+/// A log entry is dated by the first mark at or after its index. If that mark is dropped, the entry
+/// is dated by a later mark. An entry can thus seem younger than it is, but never older.
+/// [`PRECISION_PARTS`] limits the error.
 fn merge_marks(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
     let mut kept: Vec<AgeMark> = Vec::with_capacity(marks.len());
     for mark in marks {
-        // Decide whether `_last`, the newest clock reading in `kept`, can be dropped. The log
-        // entries between `second_last` and `_last` would then count as written at the time of
-        // `mark`. That is too late by at most the time from `second_last` to `mark`. Drop `_last`
-        // if this error is small compared with the age of those entries.
+        // `second_last`, `_last` and `mark` are three successive records of a log index and its
+        // time. A log entry is dated by the first record at or after its index. So if `_last` is
+        // dropped, the entries that it dated get the later time of `mark`. The error is at most the
+        // time from `second_last` to `mark`. Drop `_last` if that is small compared with the age of
+        // those entries.
         if let [.., second_last, _last] = kept.as_slice() {
             let error_ms = mark.at_ms.saturating_sub(second_last.at_ms);
             let age_ms = now_ms.saturating_sub(mark.at_ms);

@@ -23,9 +23,10 @@ pub(crate) fn removable_tokens(tables: &Tables) -> impl Iterator<Item = &String>
 /// Returns the accessors of the expired tokens that share their accessor or secret with a new
 /// token. Clients cannot see an expired token, so it must not keep them from reusing its ids.
 pub(crate) fn expired_conflicting_tokens(tables: &Tables, new: &AclRow) -> Vec<String> {
-    // The tokens that this function returns are removed, so that a new token can reuse their
-    // accessor or secret. Older data formats do not do that, so return none for them. A cluster on
-    // such a format is recognized by having no `age_clock`.
+    // When a new token reuses the accessor or secret of an expired token, the expired token is
+    // removed. Older versions of Tribune do not remove it, and all servers must apply a write in
+    // the same way. So return no tokens until the cluster has upgraded its data format, which is
+    // when it gets an `age_clock`.
     let measures_running_time = tables.system.age_clock.is_some();
     if !measures_running_time || new.kind() != AclKind::Token {
         return Vec::new();

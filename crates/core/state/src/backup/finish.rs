@@ -99,8 +99,10 @@ fn replace_history(tables: &mut Tables, staged: HistoryTables, highest: Index, i
     // which recording was never started.
     if staged.has_begun() {
         let previous_history = replace(&mut tables.history, staged);
-        // Log formats older than `LEVEL_SAFETY` did not call `keep_off` in a restore. Skip it for
-        // them, so that replaying an old log entry gives the same result as it did originally.
+        // The step below keeps the KV change history turned off for the keys for which it was off
+        // before the restore. Older versions of Tribune lack this step. Skip it while the cluster's
+        // log format is older than `LEVEL_SAFETY`, so that replaying an old log entry gives its
+        // original result.
         if tables.has_safety_rules() {
             // If an operator has turned off the change history for some keys, the restore must not
             // turn it back on.
@@ -128,9 +130,10 @@ fn replace_mesh(tables: &mut Tables, staged: ConnectTables, index: Index) {
         mesh.ca = staged.mesh.ca.clone();
         let previous_roots = replace(&mut tables.connect.roots, staged.roots);
         tables.connect.index = index;
-        // Keep trusting the CA roots from before the restore, if they belong to the same CA as the
-        // backup's. Log formats older than `LEVEL_EXPIRY` did not do that. Skip it for them, so
-        // that replaying an old log entry gives the same result as it did originally.
+        // If the backup is an older state of this datacenter's own CA, keep trusting the root
+        // certificates from before the restore. Older versions of Tribune lack this step. Skip it
+        // while the cluster's log format is older than `LEVEL_EXPIRY`, so that replaying an old log
+        // entry gives its original result.
         if tables.system.level >= LEVEL_EXPIRY {
             tables
                 .connect

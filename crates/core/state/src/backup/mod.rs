@@ -152,9 +152,10 @@ fn replace_tables(
     }
 
     if let RestoreScope::All(saved_at) = scope {
-        // This datacenter keeps a list of recently deleted intentions. After a restore, it tells
-        // the other datacenters about those deletions again, in case they missed one. So first take
-        // the intentions that have since been created again off that list.
+        // This datacenter keeps a list of recently deleted intentions. After a restore, it sends
+        // those deletions to the other datacenters again, in case they missed one. An intention
+        // that was deleted and then recreated must not be deleted again, so take it off the list
+        // first.
         copies::forget_undone_deletions(writer);
         finish::all(writer, staged, highest_index);
         if let Some(mode) = &mut writer.tables.settings.mode {

@@ -70,8 +70,8 @@ pub struct TokenUse {
 ///
 /// The copied rows get indexes above `saved_at`, the index at which the backup was saved, so that
 /// they count as new writes. Another datacenter may already have replicated everything up to
-/// `saved_at`. If it received an unknown row with a lower index, it could conclude that it had seen
-/// that row before and had deleted it.
+/// `saved_at`. That datacenter could mistake a copied row with a lower index for an old row that
+/// has been deleted.
 ///
 /// A token that also exists in the backup can keep the backup's indexes instead: see `keep_token`.
 pub fn keep_needed(
@@ -111,9 +111,9 @@ pub fn keep_needed(
     changes
 }
 
-/// A restore keeps some of the cluster's current tokens only if an agent has reported that it uses
-/// them. Returns the hashed secrets of those tokens that no agent has reported yet, according to
-/// `usage`. As things stand, the restore would remove these tokens or reduce their permissions.
+/// Returns the hashed secrets of the current tokens that a restore would remove or give fewer
+/// permissions, only because no agent has reported using them. A token leaves this set once an
+/// agent's report of it is added to `usage`.
 pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> BTreeSet<u64> {
     let has_manager = has_common_manager(present, restored);
     tokens(present)
@@ -134,21 +134,24 @@ enum TokenNeed {
     /// The restore keeps the token only if an agent says that it uses it. The value is the hash of
     /// the token's secret, by which agents identify it.
     IfInUse(u64),
-    /// The backup has this token too, and gives it all the permissions that it has at present. So
-    /// the current version does not need to be added.
+    /// The backup contains the same token, with at least the permissions that the token has now. So
+    /// the restore can simply use the backup's version.
     Covered,
-    /// The token is not added to those from the backup, even if an agent reports that it uses the
-    /// token.
+    /// The restore does not carry the token over from the running cluster, even if an agent reports
+    /// that it uses the token.
     Never,
 }
 
-/// Decides whether `row`, a token in the running cluster, must survive the restore of a backup that
-/// lacks it or gives it fewer permissions. `has_manager` is true if some management token works
-/// both before and after the restore.
+/// Decides whether a restore must carry over `row`, a token of the running cluster, so that nobody
+/// is locked out. For example, the tokens of agents, of replication and of the operator who
+/// requested the restore must keep working.
 ///
-/// A token with `acl:write` can grant itself any permission. So if the backup's version of the
-/// token has `acl:write`, that version is always sufficient (`TokenNeed::Covered`). If only the
-/// current version has `acl:write`, the backup's version is never sufficient.
+/// The token need not be carried over if its version in the backup has all its current permissions,
+/// or has `acl:write` and so can grant itself the rest.
+///
+/// `has_manager` is true if some token with `acl:write` works both before and after the restore. If
+/// it is false, permanent tokens with `acl:write` are carried over too, so that someone can still
+/// manage ACLs.
 fn token_need(
     present: &AclTables,
     row: &AclRow,
@@ -332,14 +335,14 @@ fn covers_permissions(
 /// ACL tables of the backup. The policies and identities of its roles are attached to the token
 /// directly, since the backup's roles may differ.
 ///
-/// `old` is the backup's version of the same token. It is `None` if the backup has no such token.
-/// It is also `None` if `row` can manage ACLs or serve as an agent's token, and the backup's
-/// version cannot.
+/// `old` is the backup's version of the same token, as chosen by `usable_version`. It is `None` if
+/// the backup lacks the token, or if the backup's version is unusable because it would take away
+/// the ability to manage ACLs or to serve as an agent's token.
 ///
-/// If `old` is given, the stored token gets the permissions of both `row` and `old`. Some
-/// permissions of `old` may have been revoked since the backup, and must not spread to other
-/// datacenters. So the stored token keeps the modify index of `old`, and replication does not see
-/// it as a new write.
+/// If `old` is given, the stored token gets the permissions of both versions, so that a restore can
+/// repair a token whose permissions were broken. But some permissions of `old` may have been
+/// revoked on purpose, and must not spread to other datacenters. So the stored token keeps the
+/// modify index of `old`, and replication does not see it as a new write.
 fn keep_token(
     present: &AclTables,
     row: &AclRow,
@@ -357,9 +360,10 @@ fn keep_token(
     if let Details::Token(token) = &mut kept.details {
         token.grants = unique_grants.into_iter().collect();
     }
-    // If the backup has a token with the same secret, overwrite that token by reusing its accessor
-    // id. Look it up again here, because the parameter `old` is `None` if the backup's token lacks
-    // essential permissions.
+    // `kept` is the current token that must survive the restore. If the backup has a token with the
+    // same secret, give `kept` that token's accessor id, so that `kept` replaces it. The parameter
+    // `old` cannot be used for this check, because it can be `None` even though the backup has the
+    // token.
     if let Some(same_secret) = same_token(restored, row) {
         kept.id = same_secret.id.clone();
         kept.create_index = same_secret.create_index;
@@ -403,12 +407,12 @@ fn carry_over_grants(
     grants
 }
 
-/// Returns a copy of `row`, a row of the running cluster, that counts as written after the backup.
-/// Its create and modify indexes are raised above `saved_at`, the index at which the backup was
-/// saved.
+/// Returns a copy of `row`, a row of the running cluster, with its create and modify indexes raised
+/// above `saved_at`, the index at which the backup was saved.
 ///
-/// Replication between datacenters takes any row with an index up to `saved_at` for a write from
-/// the backup's history. `row` can have such a low index if the backup comes from another cluster.
+/// `row` can have lower indexes if the backup comes from another cluster. A datacenter that has
+/// replicated up to `saved_at` would then assume that it had already seen the row, and would not
+/// treat it as a new write.
 fn written_after(row: &AclRow, saved_at: Index) -> AclRow {
     let after = |index: Index| index.max(Index(saved_at.0.saturating_add(1)));
     let create_index = after(row.create_index);

@@ -46,9 +46,9 @@ pub(crate) struct WatchIndexes {
     pub by_node: HotTable<NodeName, Index>,
 }
 
-/// A service without instances has no index of its own. The methods below then return an index that
-/// is shared by the whole catalog. Which one they return depends on the kind of query, to match
-/// Consul.
+/// These methods return the indexes that blocking catalog queries report. A service without
+/// instances has no index of its own, so each method falls back to a catalog-wide index. The
+/// fallback differs between kinds of query, to match Consul.
 impl WatchIndexes {
     /// Returns the index that a blocking query for a service reports.
     ///

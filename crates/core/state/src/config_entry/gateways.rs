@@ -110,10 +110,11 @@ pub(crate) fn index(tables: &Tables, query: &CatalogQuery) -> Index {
     };
 
     let mut highest = entry_indexes.gateways;
-    // Whether an ingress gateway's wildcard `*` applies to a service depends on whether the service
-    // has sidecar proxies or Connect-native instances. So an ingress query must include the index
-    // of their last change. A Connect query needs no such step, because its index always includes
-    // that change. `CatalogQuery::topics` makes the same change wake a blocking ingress query.
+    // An ingress gateway's wildcard `*` applies to a service only if the service has sidecar
+    // proxies or Connect-native instances. So the index of an ingress query must rise whenever
+    // those proxies or instances change. `CatalogQuery::topics` makes sure that a blocking ingress
+    // query is also woken then. A Connect query needs no extra step, because its index already
+    // covers them.
     if let Catalog::Ingress(read) = &query.what
         && !names.is_empty()
     {

@@ -123,19 +123,20 @@ impl ConnectTables {
     /// certificates that they have signed are still in use. If the backup is from another CA, the
     /// replaced roots are dropped.
     ///
-    /// This function also uses `self.mesh.ledger`, which records how much longer each root is
-    /// needed by the certificates that it has signed. A backup does not contain that record, so it
-    /// still describes this datacenter before the restore. If the backup is from another CA, its
-    /// entries for the certificates of client agents are removed.
+    /// `self.mesh.ledger` records how much longer each root is needed by the certificates that it
+    /// has signed. The ledger is not part of a backup, so a restore does not replace it. If the
+    /// backup is from another CA, this function removes the ledger's records for the certificates
+    /// of client agents.
     pub(crate) fn reconcile_after_restore(&mut self, replaced: &[Arc<CaRoot>], index: Index) {
         let is_same_ca = self
             .roots
             .iter()
             .any(|restored| self.was_own_root(restored, replaced));
         if !is_same_ca {
-            // The backup is from another CA, so the roots from before the restore are dropped.
-            // `holds_ms` records how much longer each of those roots is needed by the certificates
-            // that it has signed. Remove the records for the certificates of client agents.
+            // The backup is from another CA, so the roots from before the restore are dropped. Also
+            // remove the records in `holds_ms` which say that those roots have signed certificates
+            // for client agents. `was_own_root` reads those records, and in a later restore it
+            // would take the dropped roots for earlier roots of the current CA.
             let holds_ms = &mut Arc::make_mut(&mut self.mesh).ledger.holds_ms;
             holds_ms.retain(|root_use, _| root_use.kind != LeafKind::Agent);
             return;
@@ -156,10 +157,10 @@ impl ConnectTables {
     /// roots at some time. `replaced` lists the roots that the datacenter had just before the
     /// restore.
     fn was_own_root(&self, root: &CaRoot, replaced: &[Arc<CaRoot>]) -> bool {
-        // `replaced` has only the roots that this datacenter trusted just before the backup was
-        // restored. An older root, which was removed earlier, can be recognized in another way. If
-        // it has signed certificates for agents in this datacenter, `holds_ms` still has an entry
-        // for it.
+        // `root` was one of this datacenter's own roots if it is in `replaced`, the roots that were
+        // trusted just before the restore. But `root` may have been retired earlier than that. So
+        // also look in `holds_ms`, which keeps a record for each root that has signed certificates
+        // for this datacenter's agents, even after the root is retired.
         let use_by_agents = RootUse {
             root_id: root.id.clone(),
             kind: LeafKind::Agent,

@@ -102,10 +102,13 @@ impl Epochs {
         let mut vector = VersionVector::default();
         let mut previous_era = None;
         for (start, end) in self.0.iter().zip(end_indexes) {
-            // Leave out a range of the log that starts after `last`, unless it is the first range
-            // since a restore or recovery (`begins_era`). Other datacenters need the id of such a
-            // range to recognize that they share a history with this one. Including it claims no
-            // extra writes, because its index in `vector` is capped at `last`.
+            // The log is divided into epochs, each of which begins with an election, a restore or a
+            // recovery. `vector` maps each epoch's id to its last index, capped at the log index
+            // `last`.
+            //
+            // Leave out the epochs that begin after `last`, except for the first epoch after a
+            // restore or recovery (`begins_era`). Other datacenters need that epoch's id to
+            // recognize that they share a history with this one.
             let begins_era = previous_era != Some(start.era());
             if begins_era || start.index <= last {
                 vector.0.insert(start.epoch, end.min(last));
@@ -121,13 +124,15 @@ impl Epochs {
     /// get a shared id, to save space.
     pub(super) fn begin_for_leader(&mut self, random: u64, first_index: Index) {
         let Some(present) = self.0.last().copied() else {
-            // The list is empty until all servers support recording writes for replication between
-            // datacenters. Until then, leaders get no ids.
+            // `self.0` lists the ids with which leaders tag their writes for replication between
+            // datacenters. It stays empty until all servers support that tagging. Until then, there
+            // is nothing to record for a new leader.
             return;
         };
-        // The leader chose `first_index` before it proposed this change. Since then, a range with a
-        // higher first index (`present`) may have been added to `self.0`. Use the higher of the two
-        // indexes, so that `self.0` stays sorted.
+        // `self.0` lists the epochs (the stretches of the log between elections, restores and
+        // recoveries), sorted by their first index. The new leader chose `first_index` when it
+        // proposed its epoch, and an epoch with a higher first index may have been added since. Use
+        // the higher of the two indexes, so that the list stays sorted.
         self.begin(
             present.era().leader_epoch(random),
             first_index.max(present.index),
@@ -157,15 +162,19 @@ impl Epochs {
         leader_epochs
     }
 
-    /// Saves space by forgetting the random id with which an old Raft leader tagged its writes.
-    /// `oldest` is that leader's element of the list. Its id is replaced with a common id, which
-    /// stands for all old leaders between the same two restores or recoveries.
+    /// Saves space by forgetting the id of `oldest`, the epoch (stretch of the log) that one former
+    /// Raft leader wrote.
+    ///
+    /// Each epoch has a random id, by which other datacenters identify its writes. This function
+    /// replaces that id with one that all forgotten epochs share, as long as no restore or recovery
+    /// lies between them.
     fn fold(&mut self, oldest: EpochIndex) {
         if let Some(start) = self.0.iter_mut().find(|start| **start == oldest) {
             start.epoch = oldest.era().folded_epoch();
         }
-        // The previous element of the list may already have the common id that was assigned above.
-        // If so, merge the two ranges of the log by keeping only the earlier element.
+        // `self.0` holds the id and the first index of each stretch of the log. Two neighbouring
+        // stretches may have the same id after the assignment above. Merge them by keeping only the
+        // earlier element.
         self.0.dedup_by_key(|start| start.epoch);
     }
 }

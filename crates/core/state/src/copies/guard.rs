@@ -7,8 +7,7 @@
 //! its source, which an operator settles. A row that is *only here* was never at the source.
 //!
 //! A stream is *guarded* if its rows are read-only. A stream from an older version of Tribune
-//! usually is not, because it stores its rows with ordinary writes. Wherever a function returns an
-//! `Option<Outcome>`, `None` allows the command.
+//! usually is not, because it stores its rows with ordinary writes.
 
 use super::{CopiedRow, CopyCommand, CopyScope, CopyTables, RowFamily, RowId};
 use crate::acl::AclCommand;
@@ -105,10 +104,10 @@ fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome
         return None;
     };
     let mut ids = put.iter().map(CopiedRow::id).chain(delete.iter().cloned());
-    // Refuse the command if any of its rows is replicated from another datacenter. This includes
-    // rows that are replicated from an older version of Tribune. Those rows stay open to ordinary
-    // writes, because that is how they are replicated, but their replication never needs the
-    // command `Adopt`.
+    // `Adopt` stores rows as this datacenter's own writes, so refuse it if any of its rows is
+    // replicated from another datacenter. Refuse it even if that datacenter runs an older version
+    // of Tribune. Replication from an older version stores rows with ordinary writes, which must
+    // therefore stay allowed, but it never uses `Adopt`.
     let stream_of = |id: RowId| copies.streams.iter().find(|(scope, _)| scope.has(&id));
     let (scope, stream) = ids.find_map(stream_of)?;
     let source = stream.settings.source.clone();
@@ -209,17 +208,20 @@ impl CopiedPrefix<'_> {
     }
 
     /// Returns true if a client may delete all keys under `tree`. Call this only if `tree` overlaps
-    /// `self.prefix`, whose keys are replicated from another datacenter.
+    /// `self.prefix`, whose keys are replicated from another datacenter and are read-only here.
     ///
-    /// A key under `self.prefix` may be deleted only if that other datacenter has never had it.
+    /// The prefix can also hold leftover local keys that never existed in the other datacenter.
+    /// Those keys may be deleted. If `tree` contains any other key under `self.prefix`, the whole
+    /// delete is refused.
     fn may_delete_overlapping_tree(&self, kv: &KvTables, tree: &Key) -> bool {
         // Of two overlapping prefixes, the longer one sorts last.
         let longer_prefix = tree.max(self.prefix);
         let mut rows = kv.under(longer_prefix).peekable();
         let is_empty = rows.peek().is_none();
-        // `tree` lies within the replicated, read-only keys, and no key exists under it. Refuse the
-        // delete although it would change nothing. Deleting a single key that does not exist there
-        // is refused too.
+        // The keys under `self.prefix` are read-only, because they are replicated from another
+        // datacenter. If the prefix to delete, `tree`, starts with `self.prefix` and matches no
+        // key, refuse the delete although it would change nothing. Deleting a single missing key
+        // under `self.prefix` is refused too.
         if is_empty && self.contains(&tree.0) {
             return false;
         }

@@ -71,11 +71,14 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     // incomplete.
     let copies = Arc::make_mut(&mut writer.tables.copies);
     let recent_changes = &mut copies.lines.of_mut(RowFamily::Entries).log;
-    // `recent_changes` is complete only after the index `floor`. A datacenter that has not yet
-    // replicated up to that index must fetch all entries.
+    // `recent_changes` lists the configuration entries that have changed after the log index
+    // `floor`. Raise `floor` to the current index. Every secondary datacenter is then too far
+    // behind to use the list, and must fetch all configuration entries, which is how it learns of
+    // the deleted intention.
     recent_changes.floor = writer.index;
-    // This datacenter tells the others that it has made writes up to the index `last`. Deleting the
-    // intention counts as one of those writes, so advance `last` to the current log entry.
+    // `last` is the log index of the latest change to configuration entries, and is reported to the
+    // datacenters that replicate them. This function has just recorded the deletion of an
+    // intention, which counts as a change, so advance `last` to the current log entry.
     recent_changes.last = writer.index;
     writer.events.push(Event::Copies);
     true

@@ -7,7 +7,6 @@
 //! An era is all epochs between two restores or recoveries. To save space, the old epochs of an era
 //! are merged ("folded") under one id. An epoch id has the era in its low 32 bits.
 //! A scope is a set of rows, such as one key prefix. Its family is the kind of row, such as keys.
-//!
 //! Source: Preguiça et al., "Dotted Version Vectors" (2010).
 
 use serde::{Deserialize, Serialize};
@@ -17,8 +16,9 @@ use tribune_sorted::{SortedMap, SortedSet};
 use super::{CopyScope, RowFamily, RowId};
 use crate::Index;
 
-/// Identifies one write across all datacenters, by its log index and by `epoch`, the random id of
-/// the range of the log that contains it.
+/// Identifies one write across all datacenters, by its log index and its epoch. An epoch is a
+/// stretch of one cluster's log, and has a random id. Each election, restore or recovery begins a
+/// new epoch.
 ///
 /// This type is also used to say how far replication has got. It then identifies the last write
 /// that one datacenter has replicated from another.
@@ -54,11 +54,11 @@ impl Era {
         Era(epoch & ERA_MASK)
     }
 
-    /// Returns the common id for the writes of all old Raft leaders in this period of the cluster's
-    /// history.
+    /// Returns the id that the writes of all old Raft leaders in this era share. An era is the time
+    /// from one restore or recovery of the cluster to the next.
     ///
     /// Each leader tags its writes with a random id of its own. To save space, only the ids of
-    /// recent leaders are remembered, and those of older leaders are replaced with this common id.
+    /// recent leaders are remembered, and those of older leaders are replaced with the shared id.
     pub(super) fn folded_epoch(self) -> u64 {
         let high_bits_all_ones = !ERA_MASK;
         high_bits_all_ones | self.0
@@ -100,37 +100,36 @@ impl VersionVector {
     /// True if this version vector includes `write`.
     ///
     /// A write is identified by its index and by the random id of the Raft leader that made it. To
-    /// save space, the ids of old leaders are later replaced with one common id, `folded_epoch`.
-    /// That replacement may have happened in `write`, in this vector, or in both, so each of these
-    /// cases is handled.
+    /// save space, only recent leaders keep their own id, and earlier leaders share the id
+    /// `folded_epoch`. So `write` and this vector may name the same leader by different ids, which
+    /// this function allows for.
     fn has(&self, write: EpochIndex) -> bool {
         let folded_epoch = write.era().folded_epoch();
         if write.epoch == folded_epoch {
-            // `write` is so old that the id of its Raft leader has been replaced with the common id
-            // for old leaders. So count it as included if this vector has reached its index under
-            // any leader from the same period between restores (`era`). This can wrongly return
-            // true if the write was lost and its index was reused. ADR 34 accepts that risk for
-            // such old writes.
+            // `write` is so old that it does not name the Raft leader that made it, but only its
+            // era (the period between two restores or recoveries). So treat `write` as seen if this
+            // version vector has reached its index under any leader of that era. This can wrongly
+            // return true if the write was lost and its index was reused. ADR 34 accepts that risk
+            // for such old writes.
             return self
                 .last_writes()
                 .any(|last| last.era() == write.era() && last.index >= write.index);
         }
-        // This vector may list the write's Raft leader under that leader's own id. If the leader is
-        // old, the vector lists it under `folded_epoch`, the common id that replaces the ids of old
-        // leaders. Check both. The entries of other leaders prove nothing, because those leaders
-        // may have lost the write and reused its index.
+        // Check whether this version vector has reached the write's index under the id of the Raft
+        // leader that made the write. After enough further elections, a leader's id is replaced
+        // with the shared id `folded_epoch` to save space, so check that id too. Do not check the
+        // ids of other leaders, because those leaders may have lost the write and reused its index.
         self.reaches(write.epoch, write.index) || self.reaches(folded_epoch, write.index)
     }
 
-    /// True if this version vector includes the writes with the id `epoch` at least up to the log
-    /// index `index`.
+    /// True if this version vector has reached at least the log index `index` in the given epoch.
+    /// An epoch is a stretch of one cluster's log, normally the entries of one Raft leader.
     fn reaches(&self, epoch: u64, index: Index) -> bool {
         self.0.get(&epoch).is_some_and(|last| *last >= index)
     }
 
-    /// Returns the entries of this version vector. Each entry identifies the last write that was
-    /// seen from one Raft leader. To save space, old leaders are merged, so that a single entry
-    /// stands for several of them.
+    /// Returns the last write that was seen in each epoch, as the epoch's id and a log index. An
+    /// epoch is a stretch of one cluster's log, normally the entries of one Raft leader.
     fn last_writes(&self) -> impl Iterator<Item = EpochIndex> {
         self.0.iter().map(|(epoch, index)| EpochIndex {
             epoch: *epoch,

@@ -32,10 +32,11 @@ fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     if created.epoch == UNKNOWN_EPOCH {
         return true;
     }
-    // `created` is the write that created the token. Normally the token was issued here if that
-    // write belongs to the history of this datacenter's own log. But a secondary that was restored
-    // from the primary's backup has taken over the primary's history as its own. So first check
-    // whether the write belongs to the log of the primary from which this datacenter replicates.
+    // `created` identifies the write that created the token. If that write was made in the primary
+    // datacenter's log, the token was not issued here, so return false. Check this before looking
+    // for the write in this datacenter's own history. A secondary that was restored from the
+    // primary's backup has inherited the primary's history, and would mistake the primary's writes
+    // for its own.
     let acl_replication = copies.streams.get(&CopyScope::Access);
     let position_in_primary = acl_replication.and_then(|stream| stream.cursor);
     if position_in_primary.is_some_and(|position| position.era() == created.era()) {
@@ -70,9 +71,10 @@ pub fn method_was_deleted_here(copies: &CopyTables, token: &VersionedRow) -> boo
     // Find out whether the token was issued before its auth method was deleted. If it was issued
     // later, it comes from a new method with the same name, and is valid.
     //
-    // The timestamps can mislead, because the clock may have been ahead when the token was issued.
-    // Deleting the method also revoked its tokens in this datacenter. So a token that was revoked
-    // here counts as issued before the deletion, whatever its timestamp says.
+    // The timestamps can mislead, because the leader's wall clock may have been ahead when the
+    // token was issued. But deleting the method revoked all tokens that it had issued until then.
+    // So a token that this datacenter has revoked counts as issued before the deletion, whatever
+    // its timestamp says.
     let predates_deletion =
         details.created_ms <= *deleted_ms || copies.was_revoked(&token.row.id());
     predates_deletion && was_issued_here(copies, token)
@@ -151,13 +153,14 @@ fn remember_deletion(writer: &mut Writer<'_>, method: &str) {
     deleted.insert(method, now_ms);
 }
 
-/// Call this after the primary datacenter has stored `row`, which until then only a secondary
-/// datacenter had.
+/// Call this after the primary datacenter has taken over `row` from a secondary datacenter. It does
+/// nothing unless `row` is a global token from a login with an auth method.
 ///
-/// This matters only for a token that an auth method has issued. When a datacenter deletes an auth
-/// method, it revokes only the tokens that it has issued itself. The primary has just written this
-/// token, so the primary would look like its issuer, and the real issuer could not revoke it. So
-/// this function records the issuer as unknown, which lets every datacenter revoke the token.
+/// When a datacenter deletes an auth method, it revokes only the tokens from logins in that
+/// datacenter. It recognizes those tokens by where they were first written. The primary has just
+/// written `row`, so the login would seem to have happened there, and the datacenter of the real
+/// login could not revoke the token. So this function records the token's origin as unknown, which
+/// lets every datacenter revoke it.
 pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
     let is_login = matches!(row, CopiedRow::Acl(token) if is_login_token(token));
     if !is_login || writer.tables.system.level < LEVEL_EXPIRY {
@@ -171,18 +174,19 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
             index,
         },
         changed: copies.own_write(RowFamily::Access, index),
-        // `branch` is nonzero only if a datacenter has rejected a replicated change to the row, and
-        // kept its own version.
+        // `branch` marks a version of a row that a datacenter has kept in spite of a conflicting
+        // write from another datacenter. No write is rejected here, so use 0, which means no mark.
         branch: 0,
     };
     copies.versions.insert(row.id(), (version, index));
 }
 
-/// A backup may not say which datacenter issued each of its global tokens from auth methods.
-/// Without that information, those tokens would count as issued by this datacenter.
+/// Preserves, across a restore, the record of which datacenter issued each global login token. Call
+/// this after the restore. `before` is the table `CopyTables::versions` as it was before the
+/// restore.
 ///
-/// Call this after a restore. It fills in the missing issuers from `before`, which is the table
-/// `CopyTables::versions` as it was before the restore.
+/// A backup may lack that record. The tokens would then count as issued by this datacenter, and
+/// deleting a local auth method of the same name would wrongly revoke them.
 pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVersion, Index)>) {
     if writer.tables.system.level < LEVEL_EXPIRY {
         return;
@@ -198,9 +202,11 @@ pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVe
                 created: version_before.created,
                 ..restored
             };
-            // `versions` stores each version together with a log index. If the row's create or
-            // modify index is higher than that, the row counts as written locally since, and the
-            // stored version is overridden. So choose an index that is at least as high as both.
+            // `versions` records which writes created and last changed the token, together with the
+            // log index at which that record was made. If the token's create or modify index is
+            // higher than the record's index, readers of `versions` assume that a later local write
+            // has superseded the record. So store the record with an index that is at least as high
+            // as both.
             let stored_at = row.modify_index.max(row.create_index);
             copies.versions.insert(id, (version, stored_at));
         }

@@ -65,10 +65,11 @@ impl Failures {
         let shows_success = self.extend_streak(observation.counts);
         let errors = observation.counts.errors();
         if errors == 0 {
-            // A proxy has reported successful calls and no errors. If calls still count as failing
-            // (`self.outage`), end that period early. A proxy that still saw errors would report
-            // them within `repeats_within` of the last error, so the period need not last beyond
-            // that time.
+            // The proxy that sent this report saw no errors. If it saw successful calls, and an
+            // outage is recorded between the calling and the called service, shorten that outage.
+            // Do not end it at once, because calls through other proxies may still fail. Those
+            // proxies would report a further error within `repeats_within` of the last error, so
+            // the outage lasts until then at most.
             if shows_success && let Some(outage) = &mut self.outage {
                 let next_report_due_at = self.last_error_at + observation.repeats_within;
                 outage.until = outage.until.min(next_report_due_at);
@@ -86,9 +87,10 @@ impl Failures {
         // last two errors. Otherwise the called service would seem to recover between two failed
         // calls.
         let streak_errors = self.streak.errors();
-        // Assume that calls are rare if the proxy has reported only a few errors this time, and no
-        // call has succeeded since the error before those. `streak_errors` counts the errors since
-        // the last success, so it exceeds `errors` only if there was such an earlier error.
+        // A service that makes few calls also produces few errors, so its outage must outlast the
+        // long gaps between them. Recognize that case by two signs: this report contains only a few
+        // errors, and it continues a run of errors from earlier reports, with no successful call in
+        // between.
         let continues_streak = streak_errors > errors;
         let calls_are_rare = errors < BAD_CALLS_MIN && continues_streak;
         let keep_open_for = if calls_are_rare {
@@ -97,10 +99,10 @@ impl Failures {
             Duration::ZERO
         };
         let mut until = at.now + keep_open_for.max(observation.repeats_within);
-        // `until` is the time until which the calls count as failing. For rare calls, it depends on
-        // the gap between the last two errors. If the proxies at both ends report the same failed
-        // call, the second report looks like a new error after a very short gap, which would move
-        // `until` earlier. Keep the later time in that case.
+        // The proxies of the calling and the called service may both report the same failed call.
+        // The second report then looks like a new error right after the first. The end of the
+        // outage, `until`, can depend on the gap between the last two errors, so this tiny gap
+        // could end the outage too early. Never let a repeated report shorten the outage.
         let is_repeated_report = streak_errors == streak_errors_before;
         if is_repeated_report && let Some(outage) = &self.outage {
             until = until.max(outage.until);
@@ -143,10 +145,10 @@ impl Failures {
 
     /// True if enough of the `recent` calls have failed to start or extend an outage.
     fn is_outage(&self, recent: Counts) -> bool {
-        // `requests` mostly relies on the number of calls that the called service's proxy has
-        // reported. That number is too low if only the caller's proxy has reported the newest calls
-        // so far, which would overstate the share of errors. So use the caller's number, `sent`, if
-        // it is higher.
+        // The proxies of the calling and the called service report their call counts separately.
+        // `requests()` normally returns the called side's count, which is too low if that side's
+        // report has not arrived yet. The share of failed calls would then seem too high. So use
+        // the calling side's count, `sent`, if it is higher.
         let calls = recent.requests().max(recent.sent);
         let errors = recent.errors();
         let fails_at_least = |percent| errors.saturating_mul(100) >= calls.saturating_mul(percent);

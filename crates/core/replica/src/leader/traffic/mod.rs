@@ -107,9 +107,10 @@ impl Traffic {
 
     /// Adds the calls that the reporting proxy has received from other services.
     fn add_received(&mut self, at: ClockReading, report: &CallReport, repeats_within: Duration) {
-        // The leader keeps statistics for a limited number of (caller, called service) pairs. Once
-        // `pairs_max` pairs are stored, the calls of further callers are counted together under the
-        // name `*`.
+        // The leader keeps statistics for each (caller, called service) pair, up to a limit.
+        // `pairs_max` is the total number of pairs, across all services, up to which new callers of
+        // this service are stored by name. Beyond it, the new callers are counted together under
+        // the name `*`.
         let pairs_max = self.pairs.room_for(&report.service);
         for received in &report.received {
             let calls = &received.calls;
@@ -139,9 +140,8 @@ impl Traffic {
                 datacenter: sent.datacenter.clone(),
                 ..Pair::local(&sent.destination, &report.service)
             };
-            // Get the key under which to count the calls between these two services. No limit is
-            // passed here, because `send` itself limits how many (caller, called service) pairs are
-            // stored on the word of the caller's proxy alone.
+            // Get the key under which to count the calls between these two services. `send` limits
+            // how many pairs of services it stores, so the returned key can differ from `pair`.
             let pair = self.pairs.send(at.now, pair);
             let observation = Observation {
                 counts: Counts {

@@ -26,9 +26,10 @@ const PAIRS_WITH_WILDCARDS_MAX: usize = PAIRS_MAX + CALLERS_MAX;
 /// The maximum number of (caller, called service) pairs that are tracked although only the caller's
 /// proxy has reported them.
 const UNCONFIRMED_PAIRS_MAX: usize = 5000;
-/// Calls are normally reported by the called service's proxy, but sometimes only by the caller's
-/// proxy. For one caller, the leader tracks at most this many called services of the second kind.
-/// This keeps a single caller from using up `UNCONFIRMED_PAIRS_MAX`.
+/// Sometimes the leader learns of calls to a service only from the caller's proxy, because the
+/// called service's proxy does not report them. This is the maximum number of called services that
+/// are tracked in this way for one caller. It keeps a single caller from using up
+/// `UNCONFIRMED_PAIRS_MAX`.
 pub(super) const DESTINATIONS_MAX: usize = 1000;
 pub(super) const NAME_BYTES_MAX: usize = 256;
 /// The leader forgets that one service calls another if the called service's proxy has not reported

@@ -168,9 +168,10 @@ impl Counts {
     /// destination. The source's count is used if the destination does not report, for example
     /// because it runs Envoy or is in another datacenter.
     pub fn requests(self) -> u64 {
-        // `received` is the number of calls that the called service's proxy has reported, and may
-        // lag behind. If the caller's proxy has already reported a higher number of calls that
-        // arrived and then failed, use that number.
+        // Work out how many calls reached the called service. Its proxy reports that number as
+        // `received`, but the report may be late. The caller's proxy counts the calls that reached
+        // the service and then failed, and at least that many must have arrived. So use the higher
+        // of the two counts.
         let arrived = self.received.max(self.failed_at_source());
         let requests = arrived.saturating_add(self.unreached);
         // Find out whether the called service's proxy reports its calls to the leader at all. Calls
@@ -184,16 +185,17 @@ impl Counts {
         }
     }
 
-    /// Returns the number of failed calls. A call counts once even if the proxies at both ends saw
-    /// it fail.
+    /// Returns the number of failed calls. A call counts once even if the proxies of the calling
+    /// and the called service both saw it fail.
     ///
-    /// Proxies of older Tribune versions do not say which failures both ends saw, so some failures
-    /// may be counted twice. To reduce that error, the number of calls that failed after reaching
-    /// the called service is capped at the number of calls that reached it.
+    /// Proxies of older Tribune versions do not say which failures both sides saw, so adding up the
+    /// two sides' counts may count a failure twice. To limit the overcount, that sum is capped at
+    /// the number of calls that reached the called service.
     pub fn errors(self) -> u64 {
-        // No more calls can have failed at the called service than have reached it. `received` may
-        // lag behind the true number, so raise this cap to `unanswered` or `error_responses` if one
-        // of those is higher.
+        // Compute an upper bound for the failures at the called service: the number of calls that
+        // reached it. Its proxy reports that number as `received`, but the report may be late.
+        // Calls that timed out (`unanswered`) or got an error response (`error_responses`) must
+        // also have reached the service, so use the highest of the three counts.
         let errors_max = self.received.max(self.unanswered).max(self.error_responses);
         let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
         let failed_after_arrival = self

@@ -274,9 +274,10 @@ impl<'a> Section<'a> {
             .routes
             .extend(routers::routes(reader, parsed_routers));
 
-        // `strays` are the tags whose section name is misspelled. Normally they make a router
-        // answer 503, and are reported as that router's problem. If there is no router, warn about
-        // them here, or they would go unnoticed.
+        // `strays` are tags with a misspelled section, such as `traefik.http.ruoters...` for
+        // `traefik.http.routers...`. Normally a misspelled tag is reported as an error of each
+        // router that it may have been meant for. If the tags declare no router, warn about the
+        // misspelled tags here, or they would go unnoticed.
         if router_names.is_empty() {
             for (name, problem) in strays {
                 reader.warn(&name, problem, Effect::Dropped);

@@ -56,16 +56,17 @@ pub(super) fn read(
     Some(router)
 }
 
-/// Converts the Traefik routers of one instance to routes.
+/// Converts the Traefik routers of one service instance to routes.
 ///
-/// If Tribune cannot evaluate any part of a router's rule, it does not know which requests the
-/// router is for, and the route answers 503. Applying that route to all requests would block the
-/// routes of all other services. So the route gets a substitute condition: it matches a request
-/// only if another router of the same instance matches it.
+/// A router's rule may consist only of matchers that Tribune cannot evaluate. The router may be
+/// meant to restrict access, so its requests must get a 503 rather than reach the instance through
+/// another router. But Tribune cannot tell which requests those are, and matching every request
+/// would block other services too. So the router's route matches the requests that the instance's
+/// other routers match, and answers 503 wherever it outranks them.
 ///
-/// Each substitute condition takes memory. So for each transport (such as HTTPS or TCP), only the
-/// router with the highest priority gets one. The remaining routers with unusable rules are dropped
-/// with a warning.
+/// Copying the other routers' conditions takes memory. So for each transport (such as HTTPS or
+/// TCP), this is done only for the unusable router with the highest priority. The remaining
+/// unusable routers are dropped with a warning.
 pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<DeclaredRoute> {
     let mut unevaluable: Vec<_> = routers
         .extract_if(.., |router| router.unevaluable_rule.is_some())
@@ -82,10 +83,11 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
             continue;
         }
 
-        // Of the routes whose rules cannot be evaluated, at most one per transport is kept, and
-        // `route` is not that one. The route `kept` answers 503 in its place, so it must also apply
-        // on the listeners of `route`. If their listeners differ, clear those of `kept`, because an
-        // empty list means all listeners.
+        // Tribune cannot evaluate the rule of `route`, and drops the route here. To save memory,
+        // only one route with an unusable rule is kept for each protocol, such as HTTPS or TCP.
+        // That route, `kept`, answers 503 in place of the dropped ones, so it must apply on their
+        // listeners too. If the listeners differ, clear those of `kept`, because an empty list
+        // means all listeners.
         if let Some(kept) = restricted.get_mut(&route.transport)
             && kept.listeners != route.listeners
         {
@@ -140,10 +142,11 @@ fn read_matching(
         },
     };
 
-    // If one of the router's options is invalid, the router still gets a route, and an entry in
-    // `parts` makes that route answer 503. The exceptions are an invalid rule and an invalid list
-    // of entry points. Without those, it is unknown which requests should get the 503, so this
-    // function returns an error and no route is created.
+    // A router with an invalid option still gets a route, but the route answers 503. To that end,
+    // the error is added to `parts`, the steps that each request passes through.
+    //
+    // If the rule or the list of entry points is invalid, it is unknown which requests should get
+    // the 503. This function then returns an error, and no route is created.
     let mut parts = Vec::new();
     let syntax = value_or_close(read_syntax(options), &mut parts);
 
@@ -161,10 +164,13 @@ fn read_matching(
     // The rule contains a matcher that Tribune cannot evaluate, so `condition` may match too many
     // requests. Such a route must not forward any of them.
     if let Some(problem) = translator.untested {
-        // Without the matchers that Tribune cannot evaluate, the rule matches every request. Drop
-        // the router, unless it has middlewares. Those may restrict access, so its requests must
-        // get a 503 and not reach another route. The function `routes` later limits the router to
-        // the requests that the instance's other routers match.
+        // Tribune cannot evaluate some matchers in this router's rule. If `condition` is `ALWAYS`,
+        // nothing is left that narrows down which requests the router is for, so drop the router.
+        //
+        // But keep a router that has middlewares, and let it answer 503. The middlewares may
+        // restrict access, and without the router, requests could bypass them through another
+        // route. The function `routes` later gives the router a narrower condition, so that it does
+        // not block other services.
         if condition == Condition::ALWAYS {
             if !options.has("middlewares") {
                 return Err(problem);
