@@ -116,12 +116,14 @@ pub(crate) fn on_due(state: &mut State) {
         .nodes
         .next_for_gossip(state.timing.gossip_nodes, is_wanted)
     {
-        // The member list can show a node as left although the node never announced its departure
-        // to the failure detector. This happens if an operator forced it to leave, or if it fell
-        // silent while leaving. The node has probably stopped. In case it has not, send it the
-        // liveness, join and leave messages, so that it can refute its removal. Do not send it
-        // events, because each event is retransmitted only a few times, and this send would
-        // probably be wasted.
+        // A node can be listed as left even though the node itself never said that it had stopped.
+        // An operator may have forced it to leave, or it may have gone silent halfway through
+        // leaving.
+        //
+        // Such a node has probably stopped, so do not send it events. Each event is sent only a few
+        // times, and one of those sends would be wasted. But do send it the messages that say which
+        // members are alive, dead, joining or leaving. If the node is still running, it can then
+        // refute its removal.
         let last_topic = if state.members.has_left(&name) {
             Topic::Intent
         } else {

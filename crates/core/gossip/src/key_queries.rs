@@ -62,9 +62,9 @@ pub(crate) fn on_query(state: &mut State, query: &QueryMessage<'_>) -> bool {
 fn is_safe_to_forward(keyring: &Keyring, action: KeyAction) -> bool {
     if keyring.keys.is_empty() {
         // Gossip is not encrypted, so an outsider may have forged this request about encryption
-        // keys. Forward it only if it asks for the list of keys, because that kind of request
-        // contains no key itself. We forward it without encryption, so other members will not take
-        // it for an authenticated request.
+        // keys. Most of these requests contain a key, which we would reveal by forwarding them as
+        // plain text. So forward only a request to list the keys, which contains none. It stays
+        // unencrypted, so other members will not mistake it for an authenticated request.
         return action == KeyAction::List;
     }
     keyring.is_strict()

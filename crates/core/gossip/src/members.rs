@@ -404,9 +404,9 @@ pub(crate) fn on_join_intent(state: &mut State, intent: &JoinIntent<'_>) -> bool
     if time <= listed.status_time {
         return false;
     }
-    // This test must come after the comparison of Lamport times above. Gossip brings our own join
-    // messages back to us, and that comparison filters them out. Otherwise, we would react to each
-    // of them by broadcasting another one.
+    // Keep this `if` below the comparison of Lamport times. Gossip brings our own join messages
+    // back to us, and the comparison discards them. If they reached this `if`, we would answer each
+    // one by broadcasting another, without end.
     if *intent.node == *state.local.name && state.local.stage.is_member() {
         // This join message is about us, but we did not send it. Another node sends one on our
         // behalf when it thinks that some members still have us marked as left. Broadcast a newer
@@ -463,12 +463,14 @@ pub(crate) fn merge(state: &mut State, other: &SerfState<'_>) -> Result<(), Wire
         if is_present || !state.members.listed.contains_key(node) {
             continue;
         }
-        // The push/pull partner lists this member as left, so mark it as left here too. Increase
-        // the Lamport time, because `on_leave_intent` ignores a leave message that is no newer than
-        // the last one it saw for the member.
+        // The node with which we are exchanging member lists says that this member has left, so
+        // mark the member as left here too. `time` is the Lamport time that the other node has
+        // stored for the member. Use a later time, because `on_leave_intent` ignores a leave
+        // message that is no newer than the last message about the member.
         //
-        // Add 2 rather than 1. We give odd times to leave messages and even times to join messages,
-        // so that the two never have the same time.
+        // Tribune gives odd times to leave messages and even times to join messages, so that the
+        // two never tie. Adding 2 keeps an odd time odd, whereas adding 1 would turn it into the
+        // time of a join.
         let intent = LeaveIntent {
             time: time.saturating_add(2),
             node,

@@ -180,9 +180,9 @@ pub(crate) struct FeignedFailure {
     /// pretends that for a moment when Consul's agents should stop using it, because they drop a
     /// server only when it fails.
     pub tags: Tags,
-    /// How many more dead messages this node will send about itself before it announces that it is
-    /// alive again. A server sends these messages when Consul's agents should stop using it,
-    /// because they drop a server only when it fails.
+    /// How many more times this node will falsely announce that it is dead, before it announces
+    /// that it is alive again. Consul's agents stop using a server only when the server fails, so a
+    /// server that wants to be rid of them pretends to fail.
     pub reports_left: u8,
 }
 

@@ -50,28 +50,35 @@ pub fn plan_rotation(
     let own = Trust::of_own_roots(context.view.connect());
     let mut chain = vec![cross_signature];
     chain.extend(own.chain.iter().cloned());
-    // Each certificate in `chain` was signed by an earlier root, and is useful only while that root
-    // is trusted. Remove certificates from the old end of the chain if their root has been retired.
-    // Always keep the first certificate, which links the new root to the current one.
+    // `chain` lists cross-signed certificates, newest first. Each one is useful only while the root
+    // that signed it is still trusted. So remove the last certificate for as long as its signer is
+    // no longer trusted. Never remove the first certificate, in which the root that is being
+    // replaced signs its replacement.
     let has_retired_issuer = |pem: &String| issuer(context, pem, &own).is_none();
     while chain.len() > 1 && chain.last().is_some_and(has_retired_issuer) {
         chain.pop();
     }
 
-    // When a secondary datacenter becomes the primary, it creates a root from its former
-    // intermediate certificate. That intermediate is the root's only link to earlier roots, and it
-    // is allowed to sign only leaf certificates. So a chain from yet another root through that
-    // intermediate would not verify. If the active root was created in this way, keep only the
-    // certificate that links the new root to the active one.
+    // We are replacing the active CA root, and `chain` links the replacement to older roots through
+    // cross-signed certificates.
+    //
+    // The active root may have been created when this datacenter was promoted from secondary to
+    // primary. Its only link to older roots is then the datacenter's former intermediate
+    // certificate, which may sign leaf certificates but not other CAs. A chain from the replacement
+    // through that intermediate would fail verification. So in this case, keep only the first
+    // certificate, in which the active root signs its replacement.
     let is_promoted = own
         .active()
         .is_some_and(|root| is_from_promotion(context, root));
     let length_max = if is_promoted { 1 } else { CROSS_SIGNATURES_MAX };
     let is_cut_short = chain.len() > length_max;
     chain.truncate(length_max);
-    // If the chain was shortened, check that all other datacenters can still verify it. Only the
-    // primary needs this check (`owns_mesh_roots`). A secondary's roots sign only the certificates
-    // of its own agents, which no other datacenter verifies.
+    // `chain` links the new CA root to older roots. If we have just cut certificates off it, a
+    // datacenter that knows only an old root may be unable to verify our new certificates. Refuse
+    // the rotation in that case.
+    //
+    // Only the primary datacenter needs this check. The roots of a secondary sign only the
+    // certificates of its own agents, which no other datacenter verifies.
     if is_cut_short && context.owns_mesh_roots() {
         let lagging = unreached_datacenters(context, wan, &chain, &own);
         if !lagging.is_empty() {
@@ -103,11 +110,12 @@ fn unreached_datacenters(
 }
 
 /// Checks that a secondary datacenter can safely rotate its CA key. The new key needs a new
-/// intermediate certificate, which the primary signs with its active root.
+/// intermediate certificate, which the primary signs with its active root. All other datacenters
+/// must be able to verify that intermediate.
 ///
-/// A datacenter that has not received that root yet can normally verify the intermediate through a
-/// cross-signature from an earlier root. That does not work if the root was created when the
-/// primary was promoted from secondary.
+/// A datacenter that lacks the primary's active root can normally do so, because an older root has
+/// cross-signed the active one. But a root that was created during a promotion (when a secondary
+/// became the primary) is linked to older roots only by a certificate that may not sign other CAs.
 ///
 /// # Errors
 /// Fails if another datacenter has not confirmed receiving the primary's active root, unless we
@@ -117,17 +125,18 @@ pub fn check_new_key(
     received: PrimaryReport<'_>,
 ) -> Result<(), LaggingDatacenters> {
     let stored_trust = context.view.trust();
-    // Find the primary's active root among the roots that we have replicated from the primary
-    // (`stored_trust`). If the primary reports a different root, we cannot inspect that root. We
-    // must then assume the worst, namely that it has no usable cross-signature from an earlier
-    // root.
+    // `received.report` gives only the id of the primary's active root. Look for the certificate in
+    // `stored_trust`, our copy of the primary's roots. If our copy has a different active root, we
+    // cannot inspect the certificate. We then assume that datacenters with only older roots could
+    // not verify anything that it signs.
     let primary_root = stored_trust
         .active()
         .filter(|root| received.report.active.as_ref() == Some(&root.id));
     let leads_to_earlier_roots = primary_root.is_some_and(|root| !is_from_promotion(context, root));
-    // Find the datacenters that may not have received the primary's active root yet. Leave out our
-    // own datacenter (`received.secondary`), because we will receive that root together with our
-    // new intermediate certificate.
+    // We are a secondary datacenter, and want a new intermediate certificate signed by the
+    // primary's active root. List the datacenters that may not have that root yet. Leave out our
+    // own, whose name is `received.secondary`, because the primary sends us the root along with the
+    // intermediate.
     let lagging = received.report.lagging_except(received.secondary);
     if leads_to_earlier_roots || lagging.is_empty() {
         return Ok(());
@@ -138,10 +147,11 @@ pub fn check_new_key(
 /// Returns the certificate chain with which a secondary datacenter may continue to sign, or `None`
 /// if it needs a new intermediate certificate from the primary.
 ///
-/// A datacenter that is promoted to primary creates a new root. Intermediates under that root
-/// cannot be verified with any earlier root. So the secondary keeps its old intermediate until the
-/// other datacenters have the new root. Pass true for `is_awaited` if some datacenter may not have
-/// received the primary's active root yet.
+/// Pass true for `is_awaited` if some datacenter may not have received the primary's active root
+/// yet. This matters after a secondary has been promoted to primary, and has created a new root.
+/// Older roots cannot vouch for intermediates under the new root, so a datacenter without the new
+/// root would reject them. The caller therefore keeps its old intermediate while `is_awaited` is
+/// true.
 pub fn reusable_chain(
     context: CaContext<'_>,
     primary_trust: &Trust,

@@ -38,8 +38,9 @@ pub struct RootReport {
     /// The ids of the roots that may still be required to verify the service certificates that the
     /// datacenter has signed.
     pub needed: BTreeSet<String>,
-    /// Maps each other datacenter to the id of the newest CA root that it has confirmed receiving,
-    /// according to the records of the datacenter that sent this `RootReport`.
+    /// Which CA root each of the other datacenters is known to have received, according to the
+    /// sender of this report. The key is a datacenter's name, and the value is the id of the newest
+    /// root that it is known to have.
     pub datacenters: Confirmations,
 }
 
@@ -153,10 +154,12 @@ pub fn writes_to_confirm(context: CaContext<'_>, reports: &Reports) -> Vec<Comma
     let mut commands = Vec::new();
     for (name, report) in reports {
         let is_recorded = context.ledger().datacenters.get(name) == Some(&own_report.active);
-        // Record that this datacenter has received our active root, unless its report shows that it
-        // still uses another one. `lags_behind` is also false for a datacenter that is not part of
-        // our mesh, so that one is recorded as well. It never verifies our certificates, and would
-        // otherwise block root rotations forever.
+        // Record that the remote datacenter `name` has received our active root, unless its report
+        // shows that it still uses an older root.
+        //
+        // A datacenter outside our mesh is also recorded as having the root, because `lags_behind`
+        // returns false for it. It never verifies our certificates, and waiting for it would block
+        // root rotations forever.
         if !is_recorded && !report.lags_behind(&own_report) {
             commands.push(put_datacenter(name, own_report.active.clone()));
         }

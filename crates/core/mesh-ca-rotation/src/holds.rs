@@ -22,9 +22,9 @@ use crate::{CaContext, chains, change_ledger};
 /// The leader counts down, in steps, how long each CA root must stay trusted. This is the longest
 /// step. Each step is written to Raft, so an election loses no more progress than this.
 const STEP_MS_MAX: u64 = 3_600_000;
-/// For each replaced CA root, the Raft state stores how much longer the root must stay trusted. The
-/// leader counts that time down, normally by a fraction at a time. Once the remaining time is at
-/// most this many milliseconds, the leader waits for all of it to pass, and then sets it to zero.
+/// The Raft state stores how much longer each replaced CA root must stay trusted. The leader lowers
+/// that time in steps, each of which subtracts up to a third of what remains. To reach zero, the
+/// last step subtracts all that remains. It is taken once at most this many milliseconds are left.
 const LAST_STEP_MS: u64 = 3000;
 
 // The next three constants depend on each other. For each CA root, the Raft state stores how much
@@ -102,16 +102,20 @@ impl Countdown {
             }
         }
 
-        // `holds_ms` says how much longer each CA root must stay trusted. Each timer measures how
-        // much time has passed since one of those values was stored. If a value has changed, its
-        // timer is obsolete, so drop the timer. `lowered_ms` will start a new one.
+        // `holds_ms` has a countdown for each CA root, which says how long the root must stay
+        // trusted. The leader lowers each countdown in steps, and `self.timers` measures the wait
+        // until the next step. A timer belongs to the value at which it was started, so drop the
+        // timer if the countdown has changed since. A new timer is started below if needed.
         self.timers
             .retain(|root_use, timer| holds_ms.get(root_use) == Some(&timer.hold_ms));
 
-        // `hold_ms` is how much longer a root must stay trusted, and `floor_ms` is the least that
-        // it should be. The minimum is two certificate lifetimes for a root that is still in use,
-        // and zero for a replaced root. Raise a value that is below the minimum at once. Count a
-        // value that is above the minimum down as time passes.
+        // Each CA root has a countdown, `hold_ms`, and must stay trusted until it reaches zero.
+        // Lower the countdown as time passes, but not below `floor_ms`. If it is below `floor_ms`
+        // already, raise it at once.
+        //
+        // For a replaced root, `floor_ms` is zero. For a root that is still in use, it is two
+        // certificate lifetimes, so that the root stays trusted well beyond the expiry of any
+        // certificate signed now.
         for (root_use, &hold_ms) in holds_ms {
             let root_use = root_use.clone();
             let floor_ms = if in_use.contains(&root_use) {
@@ -138,11 +142,13 @@ impl Countdown {
         changes.into_iter().map(change_ledger).collect()
     }
 
-    /// Counts down `hold_ms`, the stored time for which a CA root must stay trusted.
+    /// Returns the next lower value that the leader should write to Raft for `hold_ms`, the
+    /// remaining time for which a CA root must stay trusted. Returns `None` if it is too early to
+    /// lower it.
     ///
-    /// The first call with a given `hold_ms` starts a timer for a part of that time, at most
-    /// `STEP_MS_MAX`. Calls return `None` while the timer runs. Once it has expired, they return
-    /// `hold_ms` minus the duration of the timer.
+    /// The time is lowered in steps of at most `STEP_MS_MAX`, so that an election loses little
+    /// progress. The first call with a given `hold_ms` starts a timer for one step. Once the timer
+    /// has expired, the result is `hold_ms` minus the length of the step.
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
         let new_timer = StepTimer {
             hold_ms,

@@ -39,9 +39,9 @@ pub fn successor(context: CaContext<'_>) -> Option<Successor> {
         .iter()
         .any(|root| root.id == own_root.id);
     let has_no_intermediate = signer.is_none_or(|pem| *pem == own_root.root_cert);
-    // This datacenter is becoming the primary, and may have been the primary before. It can go on
-    // using its old root if the mesh still trusts that root, and if it has not started signing with
-    // an intermediate certificate in the meantime.
+    // This datacenter is becoming the primary, and may have been the primary before. It needs no
+    // new root if two conditions hold: the mesh still trusts the datacenter's old root, and the
+    // datacenter has not switched to signing with an intermediate certificate.
     if is_trusted && has_no_intermediate {
         return None;
     }

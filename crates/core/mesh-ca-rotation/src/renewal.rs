@@ -22,10 +22,12 @@ const CHECKS_PER_LIFE: u32 = 50;
 /// the root's age. After a restore or a long downtime, the running time is far less than the real
 /// age. Without this limit, the root could then expire before it is rotated.
 const OVERDUE_TIME_MAX: Duration = Duration::from_hours(7 * 24);
-/// When the wall clock says that a CA root is due for rotation, the clock may be wrong. So the
-/// leader waits until the cluster's measured running time confirms the root's age. This constant
-/// limits that wait to a fraction of the root's lifetime, so that the root is still replaced well
-/// before it expires.
+/// Divide the lifetime of a CA root by this number to get a limit on how long the leader may
+/// postpone the root's rotation.
+///
+/// The leader postpones a rotation if the wall clock says that it is due, but the cluster has not
+/// been running for that long, since the wall clock may be wrong. The limit ensures that the root
+/// is still replaced well before it expires.
 const OVERDUE_PARTS_OF_LIFE: u32 = 20;
 
 /// Returns how long the leader waits between two checks of the roots.

@@ -53,8 +53,9 @@ pub fn awaited_datacenters(context: CaContext<'_>, wan: &WanDatacenters) -> Vec<
 /// them. `reports` says which roots each other datacenter still uses, and must have just been
 /// received.
 ///
-/// This is safe to call during a rolling upgrade, before the cluster records how long each root is
-/// needed. A root for which that time is not recorded is never retired.
+/// The Raft state normally records how long each root must stay trusted. During a rolling upgrade
+/// from an older version of Tribune, those records do not exist yet. Calling this function is safe
+/// even then, because it keeps every root that has no record.
 pub fn decide(context: CaContext<'_>, wan: &WanDatacenters, reports: &Reports) -> Retirement {
     let mut unused = unused_here(context);
     let mut silent = Vec::new();
@@ -94,10 +95,10 @@ fn unused_here(context: CaContext<'_>) -> BTreeSet<String> {
         .filter(|root| !needed_by_agents.contains(root))
         .collect_set();
     if context.owns_mesh_roots() {
-        // `unused` holds the roots that no agent certificate depends on. In the primary datacenter,
-        // service certificates depend on the same roots, so remove the roots that our service
-        // certificates need. `is_needed` takes two summaries of the roots in use: one for the
-        // datacenter to check, and one for the primary. We are both, so pass our own summary twice.
+        // So far, `unused` lists the roots that no agent certificate needs. But the primary
+        // datacenter also uses its roots for service certificates, so take the roots that those
+        // need off the list. `is_needed` expects the report of the datacenter to check, and the
+        // report of the primary. Here both are our own.
         let own_report = RootReport::of(context);
         unused.retain(|root| !is_needed(root, &own_report, &own_report));
     }

@@ -25,8 +25,9 @@ pub struct Budget {
 /// When the memory budget for proxies is used up, a small extra reserve (the spare pool) still lets
 /// them reconnect. The size of that reserve is the budget divided by this number.
 const SPARE_DIVISOR: usize = 10;
-/// Limits how much one proxy or connection may take from the spare pool, a small reserve for when
-/// the memory budget is used up. The limit is the size of the budget divided by this number.
+/// An agent has a memory budget for its mesh proxies, and a small extra reserve for when the budget
+/// is used up. One proxy or connection may take at most `budget / SPARE_SHARE_DIVISOR` bytes from
+/// the reserve.
 const SPARE_SHARE_DIVISOR: usize = 256;
 const BYTES_PER_MIB: usize = 1024 * 1024;
 
@@ -59,9 +60,9 @@ pub struct Reservation {
     budget: Arc<Budget>,
     holder: Holder,
     bytes: usize,
-    /// The largest number of bytes that this reservation has held while memory was not scarce.
-    /// Memory counts as scarce once 70 to 90 percent of the agent's budget is in use, depending on
-    /// the kind of consumer. The reservation may then grow only up to twice `granted_bytes`.
+    /// The largest size that this share of the agent's memory budget has had while memory was
+    /// plentiful. When memory is scarce, the share may grow to at most twice this size. Memory is
+    /// scarce once 70 to 90 percent of the budget is in use, depending on `holder`.
     granted_bytes: usize,
     /// The bytes that did not fit into the memory budget, and were taken from the spare pool, a
     /// small emergency reserve on top of the budget. They are not included in `bytes`.
@@ -195,8 +196,9 @@ impl Reservation {
         // Add the new size to the shared counter before subtracting the old size. Otherwise,
         // another thread could briefly see this reservation's memory as free, and take it.
         //
-        // Do not update `granted_bytes`. It records only sizes that were reached while the budget
-        // had plenty of room.
+        // Leave `granted_bytes` unchanged. When memory is scarce, a reservation may grow to twice
+        // that value. This method ignores the budget, so a size taken here must not entitle the
+        // reservation to even more.
         let used_before = used_bytes.fetch_add(bytes, Relaxed);
         used_bytes.fetch_sub(old_bytes, Relaxed);
         self.bytes = bytes;

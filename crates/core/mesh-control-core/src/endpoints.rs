@@ -70,12 +70,11 @@ impl Endpoints {
 }
 
 impl ServiceBehindProxies {
-    /// `is_filtered` is true if ACLs have hidden some of the service's instances. Returns `None` if
-    /// ACLs have hidden all of them.
+    /// Collects the instances of a service, so that their health can be applied to the sidecars and
+    /// gateways in front of them. `is_filtered` is true if ACLs have hidden some of the instances.
     ///
-    /// An empty list would be misleading in that case. A sidecar whose instance is not in the list
-    /// is assumed to have lost its instance, so callers would use that sidecar only as a last
-    /// resort.
+    /// Returns `None` if ACLs have hidden all instances. With an empty list, every sidecar would
+    /// seem to have lost its instance, and callers would use the sidecars only as a last resort.
     pub fn new(
         instances: &[Instance],
         is_filtered: bool,
@@ -89,11 +88,12 @@ impl ServiceBehindProxies {
         if let Some(subset) = subset {
             in_subset.retain(|instance| subset.matches(instance, &budget));
         }
-        // The list of instances may be incomplete, because ACLs hide some or the filter was too
-        // expensive to evaluate. For sidecars, the list is still useful, because each sidecar
-        // depends only on the health of its own instance. A terminating gateway counts as failing
-        // if no instance behind it is healthy. An incomplete list cannot show that, so it is not
-        // used for gateways.
+        // The instances are used to judge the health of the proxies in front of them. Some may be
+        // missing, because ACLs hide them or the filter was too expensive to evaluate.
+        //
+        // A sidecar is judged by its own instance alone, so an incomplete list is still useful for
+        // sidecars. A terminating gateway counts as failing if none of the instances is healthy,
+        // and only a complete list can show that.
         let is_complete = !is_filtered && !budget.is_exceeded();
         Some(ServiceBehindProxies {
             for_sidecars: instances.to_vec(),

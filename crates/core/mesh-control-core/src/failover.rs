@@ -72,9 +72,10 @@ impl FailoverOrder {
     /// Records that the instances of the failover target `source` could not be read, because their
     /// datacenter's servers do not answer. Returns true if the failover order may have changed.
     ///
-    /// An unreachable target is normally moved towards the end of the failover order after a short
-    /// delay. There is no delay if this agent has never read the target's instances. In that case,
-    /// the proxy may still be using a very old list from before the agent restarted.
+    /// The target moves towards the end of the failover order, because the proxy's list of its
+    /// instances may be outdated. This normally happens after a short delay, during which the list
+    /// is still recent enough. If this agent has never read the instances, the target moves at
+    /// once. The proxy's list then dates from before the agent restarted, and could be of any age.
     pub fn note_failure(&mut self, source: &Source, now_s: u64) -> bool {
         if let Some(state) = self.sources.get_mut(source) {
             state.miss_confirmation(now_s);

@@ -97,9 +97,10 @@ impl Planner<'_> {
         services: &[String],
         permissions: &Permissions,
     ) -> Option<Planned> {
-        // Mesh services do not call an ingress gateway, so it has no intentions to update. Return
-        // an empty configuration. `is_partial` tells the gateway to keep the rest of its current
-        // configuration.
+        // This function computes an update that changes only a proxy's intentions. An ingress
+        // gateway has none, because mesh services do not call it, so its update is empty. Setting
+        // `is_partial` makes the gateway keep its current configuration instead of replacing it
+        // with the empty one.
         if proxy.kind == ProxyKind::IngressGateway {
             let plan = Plan {
                 is_partial: true,
@@ -226,9 +227,9 @@ impl Planner<'_> {
             .iter()
             .flat_map(|row| &row.links)
             .filter(|link| *link != WILDCARD);
-        // Besides the services that the gateway is linked to, also read the configuration entries
-        // for the gateway's own name. Its `service-defaults` entry may have a setting that
-        // restricts who can call it, such as a rate limit.
+        // List the services whose configuration entries must be read. Include the gateway's own
+        // name, because a `service-defaults` entry with that name may restrict calls to the
+        // gateway, for example with a rate limit.
         let services = linked.chain([&name]).chain(&wildcard).cloned().collect();
         Some(Scope {
             services,

@@ -75,9 +75,10 @@ struct Member {
     /// True if the proxy may have lacked the latest configuration when it disconnected. The agent
     /// then shows the proxy as outdated at once, without the usual grace period for reconnecting.
     was_outdated: bool,
-    /// For each ACL token that the proxy has used, the time at which the proxy last disconnected.
-    /// These times are not saved, so when the agent restarts, they are all set to the time of the
-    /// restart.
+    /// For each ACL token, when the proxy last ended a connection that used the token. The agent
+    /// remembers the token for at least `ABSENCE_S_MAX` after that time, so that the proxy can
+    /// reconnect with it. These times are not saved on disk, so a restart of the agent sets them
+    /// all to the time of the restart.
     token_disconnected_at_s: SortedMap<[u8; 32], u64>,
 }
 
@@ -219,9 +220,10 @@ impl Roster {
         let registration = registration
             .or_else(|| remembered.map(|record| record.registration.clone()))
             .ok_or_else(|| Refusal::Unknown(id.clone()))?;
-        // Check whether this proxy has obtained a certificate with the same ACL token before, for
-        // the same service. `record` lists only tokens for which that is true. If so, the proxy may
-        // reconnect even if the token has since lost `service:write`.
+        // A running proxy may reconnect with an ACL token that has lost `service:write`, provided
+        // that it once obtained a certificate for the same service with that token. The proxy's
+        // saved record lists the tokens with which it has obtained certificates, so look for the
+        // token there.
         let earlier_use = remembered
             .filter(|record| record.registration.service == registration.service)
             .and_then(|record| record.find(&token));
@@ -323,9 +325,9 @@ impl Roster {
         if connection.status == *status && record.registration == *proxy {
             return RosterChange::Nothing;
         }
-        // `self.index` finds this connection by the version of the proxy's configuration, and by
-        // the deadline for acknowledging that configuration. Both may change below, so remove the
-        // connection from the index, and insert it again afterwards.
+        // The connection's keys in `self.index` contain the version of the proxy's configuration,
+        // and the deadline by which the proxy must acknowledge it. The code below may change both.
+        // So remove the old keys first, and insert the new keys afterwards.
         self.index.remove(connection.index_keys(connection_id));
         if connection.confirms_plans && status.version != connection.status.version {
             connection.unconfirmed_since_s.get_or_insert(now_s);
@@ -499,13 +501,13 @@ impl Roster {
         faults
     }
 
-    /// Returns true if the agent is not waiting for any proxy to reconnect, and has not recently
-    /// refused a proxy because of its token.
+    /// Returns false while the agent is waiting for a proxy to reconnect, or has recently refused a
+    /// proxy because of its token. Returns true otherwise.
     ///
-    /// In those two situations, the results of `held_ports` and `faults` can change within seconds
-    /// merely because time passes. So when this returns true, the caller may poll those methods
-    /// less often. The caller must still watch [`Roster::next_overdue_s`] and
-    /// [`Roster::next_silence_s`] separately.
+    /// While the result is false, the ports reserved for proxies (`held_ports`) and the problems
+    /// reported about them (`faults`) can change within seconds, merely because time passes. While
+    /// it is true, the caller may poll those two methods less often. The caller must still watch
+    /// [`Roster::next_overdue_s`] and [`Roster::next_silence_s`] separately.
     pub fn is_settled(&self, now_s: u64) -> bool {
         self.refused_at_s.is_empty()
             && self

@@ -63,9 +63,10 @@ impl FailoverRank {
                 own_rank
             }
         });
-        // The destination gets the failover priority of its most preferred endpoint, which is the
-        // lowest `FailoverRank`. If no endpoint is usable, the result is `Normal`, because the
-        // proxy skips a destination without usable endpoints by itself.
+        // A destination's rank decides how far it is moved back in the failover order. Use the best
+        // (lowest) rank among its endpoints. Without any usable endpoint, return the default rank,
+        // which leaves the destination in its configured place. There is no need to move it, since
+        // the proxy skips a destination that has no usable endpoints.
         ranks.min().unwrap_or_default()
     }
 

@@ -272,8 +272,8 @@ impl ProxyUpdater {
         self.plan = None;
         self.sent_plan = None;
         self.plan_bytes = 0;
-        // Compute the proxy's configuration again. `self.shortage` has just recorded the lack of
-        // memory, so this time `step` leaves out the upstreams.
+        // The proxy's full configuration did not fit into the agent's memory budget, so compute a
+        // smaller one. `step` leaves out the upstreams while `self.shortage` is set.
         effects.append(&mut self.step(Input::Wake, now_s));
     }
 
@@ -285,10 +285,11 @@ impl ProxyUpdater {
             if let Effect::Send(Update::Plan(plan)) = effect {
                 plan.deny_for_lack_of_memory();
                 self.plan = Some(Plan::clone(plan));
-                // `sent_plan` remembers the last configuration sent, so that the same one is not
-                // sent twice. It holds the intentions that were just replaced by a rule that denies
-                // everyone, although the proxy never receives them. Clear it, or those intentions
-                // would not be sent once there is enough memory again.
+                // For lack of memory, the proxy gets a rule that denies all callers, instead of its
+                // real intentions. But the real intentions were already recorded in `sent_plan`
+                // when the update was queued. Clear that record. Otherwise, once memory is
+                // available again, the agent would believe that the proxy has the real intentions,
+                // and would not send them.
                 self.sent_plan = None;
                 self.plan_bytes = size::of_plan(plan);
                 _ = memory.overdraw(self.bytes());
@@ -346,9 +347,9 @@ impl ProxyUpdater {
     /// Updates the failover order with the result of a query for service instances. Returns true if
     /// the order may have changed.
     ///
-    /// If a remote datacenter does not answer or has no leader, the proxy tries the instances there
-    /// later than configured. This rule does not apply to the local datacenter. If it did, an
-    /// outage of the local servers would send all calls to other datacenters.
+    /// If a remote datacenter does not answer or has no leader, its instances move towards the end
+    /// of the failover order. The instances of the local datacenter are not moved for that reason.
+    /// If they were, an outage of the local servers would send all calls to other datacenters.
     fn note_for_failover(
         &mut self,
         id: SubscriptionId,
@@ -415,8 +416,9 @@ impl ProxyUpdater {
                 }
                 updates.push(Update::Instances(instances));
             }
-            // The proxy's configuration is computed from everything except certificates and service
-            // instances. Return true, so that the caller recomputes the configuration.
+            // Certificates and service instances were handled above. Any other data that arrives is
+            // an input to the proxy's configuration, so return true to make the caller recompute
+            // the configuration.
             _ => return true,
         }
         false
@@ -586,10 +588,12 @@ impl ProxyUpdater {
             forbidden,
         } = planner.of_callers(proxy, &self.status.services, &permissions)?;
         match &mut self.plan {
-            // `new_plan` holds only the intentions that the agent's token may read. Copy them into
-            // the proxy's old configuration if replacing that configuration would lose something.
-            // That is so if the old configuration is complete (it also has upstreams, for example),
-            // or if `new_plan` lacks the intentions of the `forbidden` services.
+            // We are updating only the proxy's intentions, and `new_plan` holds the new ones. Merge
+            // them into the existing configuration `plan`, instead of replacing it, in two cases:
+            //
+            // - `plan` has more than intentions, such as upstreams, which the proxy must keep.
+            // - The agent's token may not read the intentions of some services, listed in
+            //   `forbidden`. Those services must keep their old intentions.
             Some(plan) if !plan.is_partial || !forbidden.is_empty() => {
                 plan.take_intentions(&new_plan, &forbidden)
             }
@@ -597,9 +601,10 @@ impl ProxyUpdater {
             // is no previous configuration to take them from. Send nothing, because the proxy would
             // deny all callers of any service that is missing from the update.
             None if !forbidden.is_empty() => {}
-            // The agent could read the intentions of all the proxy's services. The proxy's old
-            // configuration is either missing or holds only intentions, so nothing is lost by
-            // replacing it with `new_plan`.
+            // We are updating only the proxy's intentions, and `new_plan` has those of all its
+            // services. Either no configuration is stored for the proxy, or the stored one is
+            // itself just a set of intentions. So `new_plan` can replace it without losing
+            // anything.
             _ => self.plan = Some(new_plan),
         }
         Some(forbidden)
@@ -632,10 +637,10 @@ impl ProxyUpdater {
     /// configuration refers to.
     fn want_certificates_and_instances(&mut self) {
         let Some(plan) = &self.plan else { return };
-        // A proxy's configuration is cut down to its intentions (`is_partial`) in two cases: the
-        // proxy's ACL token was revoked, or the agent is short of memory. A proxy whose token was
-        // revoked must get no more certificates. If the agent is only short of memory, the proxy
-        // still gets them.
+        // The agent normally sends a proxy its whole configuration. It sends only the intentions
+        // (`is_partial`) if the proxy's ACL token was revoked, or if the agent is short of memory.
+        // In the first case, the proxy must get no more certificates, so return without subscribing
+        // to them. In the second case, it still gets them.
         let is_left_from_revocation = plan.is_partial && self.shortage.is_none();
         if is_left_from_revocation {
             return;

@@ -291,23 +291,23 @@ impl Plan {
             .filter(|warning| !self.envoy.irrelevant_warnings.contains(warning))
     }
 
-    /// Downgrades this configuration for a proxy that understands only format versions up to
-    /// `format`, by removing the parts that the proxy would reject.
+    /// Prepares this configuration for an older proxy, which understands format versions only up to
+    /// `format`. Removes the parts that the proxy would reject.
     ///
-    /// The flag `is_partial` is deliberately not removed. It says that the configuration holds only
-    /// intentions, and without the flag an old proxy would mistake those for its complete
-    /// configuration. `Update::adapted_to` handles that case by sending the old proxy a warning
-    /// instead.
+    /// Do not send an older proxy a configuration that holds only intentions (`is_partial`) unless
+    /// its format has that flag. This method leaves the flag set, because without it the proxy
+    /// would mistake the intentions for its whole configuration. `Update::adapted_to` replaces such
+    /// a configuration with a warning.
     pub fn adapt_to(&mut self, format: u32) {
         if format < 3 {
             self.version = 0;
-            // When a proxy is deregistered, it should close its ports but keep serving its open
-            // connections. A proxy that does not support format 3 cannot do that, so leave its
-            // ports open.
+            // A deregistered proxy should drain: close its ports, but keep serving open
+            // connections. Proxies whose configuration format is older than version 3 cannot drain,
+            // so let them keep their ports open.
             //
-            // Removing a listener from the configuration would close its port too. But the listener
-            // holds the intentions, so the connections that stay open would not be checked against
-            // later changes to the intentions.
+            // Do not close the ports by removing the listeners from the configuration. The
+            // listeners hold the intentions, so later changes to intentions would not be applied to
+            // the open connections.
             self.set_draining(false);
             for listener in &mut self.listeners {
                 for site in &mut listener.sites {

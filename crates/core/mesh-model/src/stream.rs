@@ -62,8 +62,9 @@ pub enum Update {
 /// `Unregistered`, and configurations that update only the intentions (`Plan::is_partial`).
 const FORMAT_WITH_PARTIAL_PLANS: u32 = 3;
 
-/// The warning for a proxy that is too old to understand a configuration that holds only
-/// intentions. The agent sends this warning instead of such a configuration.
+/// When a proxy's token is invalid or its agent is short of memory, the agent sends the proxy only
+/// intentions, instead of a whole configuration. An old proxy does not understand such an update,
+/// and gets this warning in its place.
 const TOO_OLD_WARNING: &str = "it gets no new configuration or intentions, because its token is \
     invalid or its agent lacks memory: see its check, and upgrade the proxy";
 

@@ -88,11 +88,12 @@ pub enum Reporting {
     Silent,
 }
 
-/// Returns the real cause of failed TCP connections between two services, given the cause that
-/// their proxies have `reported`. The two can differ, because older versions of the proxy do not
-/// say why a connection failed.
+/// Corrects the `reported` cause of failed TCP connections between two services. Older versions of
+/// the proxy do not say why a connection failed, so the cause is inferred from the kind of error
+/// and from `verdict`, the decision of the intentions.
 ///
-/// Returns `None` if the connections were merely denied by an intention.
+/// Returns `None` if the connections were closed because an intention denies them, which does not
+/// count as a failure.
 pub fn cause_over_tcp(reported: FailureCause, verdict: Verdict) -> Option<FailureCause> {
     match reported {
         // TCP has no error responses. `ErrorResponses` is only the cause that is assumed when a

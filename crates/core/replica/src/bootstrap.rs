@@ -24,11 +24,10 @@ use crate::message::Hello;
 const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// If the servers of a newly started cluster find an existing cluster, they may discard the new
-/// cluster and join the existing one. They may do so only while the new cluster is younger than
-/// this.
+/// cluster and join the existing one. They may do so only in the first ten minutes.
 ///
-/// A cluster's age is measured from the start of its CA certificate's validity, which is backdated
-/// by one minute.
+/// The value is eleven minutes because a cluster's age is measured from the start date of its CA
+/// certificate, which is set to one minute before the cluster was created.
 const YOUNG_MAX: Duration = Duration::from_secs(11 * 60);
 
 /// True for a cluster that was started only a few minutes ago. `began_s` is the start of its CA
@@ -178,13 +177,16 @@ impl ClusterDiscovery<'_> {
         }
     }
 
-    /// Returns the id of the cluster that this server asks to join. That is the cluster that the
-    /// server belonged to before. If the server remembers none, `clusters::choose` picks one from
-    /// the gossip pool.
+    /// Returns the id of the only cluster that may add this server as a member, or `None` if any
+    /// cluster may.
     ///
-    /// `None` means that any cluster may add this server. It is returned if no cluster is known. It
-    /// is also returned if no agent in the pool belongs to a different cluster, and the chosen
-    /// cluster has no servers in the pool apart from those in dev mode.
+    /// The server wants the cluster that it belonged to before. If it remembers none,
+    /// `clusters::choose` picks one from the gossip pool. The result is `None` if neither gives a
+    /// cluster.
+    ///
+    /// The result is also `None` if the wanted cluster is the only one in the pool, and has no
+    /// servers there except in dev mode. A dev cluster keeps its data only in memory, so its id
+    /// does not survive a restart.
     fn wanted_id(&self) -> Option<Uuid> {
         let wanted = match self.remembered {
             Some(remembered) => remembered,
@@ -197,12 +199,13 @@ impl ClusterDiscovery<'_> {
             }
         };
 
-        // This server can put the cluster id `wanted` in its `Hello` messages, which keeps the
-        // leaders of all other clusters from adding it as a member. That is necessary in two cases:
+        // Decide whether this server insists on joining the cluster `wanted`. It does so by naming
+        // the cluster in its `Hello` messages, which keeps the leaders of other clusters from
+        // adding it. It insists in two cases:
         //
-        // - An agent in the gossip pool belongs to a cluster other than `wanted`.
-        // - The cluster `wanted` has a server that is not in dev mode. A second cluster may then
-        //   exist, even if none of its agents is visible yet.
+        // - An agent in the gossip pool belongs to a different cluster.
+        // - `wanted` has a server that stores its data on disk, and so is not just a dev cluster.
+        //   Insisting is then a precaution against other clusters that gossip has not shown us yet.
         let must_announce = present_others(self.pool, self.own).any(|other| {
             let Some(cluster) = other.cluster.cluster() else {
                 return false;
@@ -290,9 +293,10 @@ impl NewCluster<'_> {
                 .iter()
                 .any(|(server, _)| matches!(server.cluster, ClusterTag::Of(_)))
         });
-        // If this server's own cluster is among those kept, then another of its servers reports
-        // that the cluster has user data or is more than a few minutes old. Do not give up the
-        // cluster in that case, because user data could be lost.
+        // This server is deciding whether to discard its newly started cluster and join another
+        // one. `servers_by_cluster` lists the clusters that, according to one of their servers,
+        // have user data or are more than a few minutes old. If our own cluster is listed, stay in
+        // it, because discarding it could lose user data.
         if servers_by_cluster.contains_key(&self.id) {
             return None;
         }

@@ -80,9 +80,9 @@ impl AutomaticEntries {
     /// True if the cluster created this entry by itself, and no user has changed it since.
     pub(crate) fn contains(&self, row: &EntryRow) -> bool {
         if self.are_copies {
-            // A secondary datacenter gets its configuration entries by replication from the
-            // primary. So assume that `row` was replicated, and was not written here by a user. The
-            // exception is an entry of a kind that exists only in Tribune and not in Consul.
+            // A secondary datacenter receives its configuration entries from the primary. So assume
+            // that replication created `row`, rather than a user of this cluster, and return true.
+            // Entries of the kinds that only Tribune has (`kind::OWN`) always count as a user's.
             return !kind::OWN.contains(&row.kind.as_str());
         }
         self.bootstrap

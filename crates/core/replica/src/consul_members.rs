@@ -157,15 +157,19 @@ impl PoolCensus {
 }
 
 /// Decides whether a Tribune cluster accepts writes, answers reads, and handles requests from
-/// Consul's agents. This depends on the cluster's mode, and on the Consul servers in its gossip
-/// pool.
+/// Consul's agents. This depends on the Consul servers in its gossip pool, and on the cluster's
+/// mode:
 ///
-/// A cluster is *superseded* if clients may be using Consul's servers instead of it, as before a
-/// migration or after a rollback. Consul may then have newer data, so the cluster refuses reads
-/// that need current data.
+/// - `None`: no mode was ever set.
+/// - `Serving`: the cluster was told to work normally.
+/// - `Standby`: writes are paused.
+/// - `Withdrawn`: writes are paused, and the cluster hides from Consul's agents.
 ///
-/// While Consul's servers could elect a leader, the cluster is always superseded, accepts no
-/// writes, and answers no Consul agent. At all other times, this table applies:
+/// The cluster is *superseded* if clients may be using Consul's servers instead. Consul may then
+/// have newer data, so the cluster refuses reads that must not be stale.
+///
+/// While enough Consul servers are alive to elect a leader, the cluster is superseded in every
+/// mode, accepts no writes, and answers no Consul agent. Otherwise, this table applies:
 ///
 /// | Mode        | Accepts writes | Superseded | Answers Consul's agents         |
 /// |-------------|----------------|------------|---------------------------------|
@@ -197,9 +201,9 @@ impl ServingPolicy {
     /// True once this cluster has taken over from Consul in a migration. Consul servers that are
     /// started again on their former machines must then be kept out of the gossip pool.
     ///
-    /// A cluster waits for the takeover in the mode `Withdrawn`, and takes over by switching to
-    /// `Serving`. It cannot go from `Withdrawn` directly to `Standby` (which pauses writes), so a
-    /// cluster in `Standby` is not waiting for a takeover either.
+    /// The takeover switches the mode from `Withdrawn` to `Serving`. The mode `Standby`, which
+    /// pauses writes, counts as well, because a withdrawn cluster can reach it only by way of
+    /// `Serving`.
     pub fn has_replaced_consul(self) -> bool {
         matches!(self.mode, Some(Mode::Serving | Mode::Standby))
     }
@@ -280,9 +284,10 @@ impl Candidate {
         let has_older_tribune_agents = !census.earlier_agents.is_empty();
         let has_begun_migration = self.mode.is_some();
         if has_begun_migration {
-            // Present this server to Consul's agents only once it has caught up with the leader.
-            // Until then `self.mode` may be outdated, and an operator may meanwhile have told the
-            // cluster to hide from those agents (`Mode::Withdrawn`).
+            // Returning true sets the gossip tag `role=consul`, which makes Consul's agents send
+            // their requests to this server. Do that only once this server has caught up with the
+            // leader. Until then, it may have missed an operator's command to hide the cluster from
+            // those agents.
             let is_needed = self.serves_consul_agents || has_older_tribune_agents;
             return self.is_current && is_needed;
         }
@@ -293,16 +298,19 @@ impl Candidate {
         let has_no_consul_servers = census.consul_servers.is_empty();
         if has_older_tribune_agents {
             // Agents that run an older version of Tribune find servers only by the gossip tag
-            // `role=consul`. Old servers may need this server's vote to elect a leader at all, so
-            // set the tag without waiting for a leader. But if the gossip pool has Consul servers,
-            // set it only once this server has caught up with its leader.
+            // `role=consul`. Servers of that version may need this server's vote to elect a leader,
+            // so waiting for a leader before setting the tag could block the election forever.
+            //
+            // If the gossip pool has Consul servers, however, they might add a server with the tag
+            // to their own Raft cluster. In that case, set the tag only once this server has caught
+            // up with its own leader.
             return has_no_consul_servers || self.is_current;
         }
 
-        // The gossip tag `role=consul` is risky: if a Consul server joins the pool, it may add this
-        // server to its own Raft cluster. At this point, no old Tribune agent needs the tag, so
-        // there is no hurry to set it. Set it only if Consul's client agents need it to find this
-        // server, the pool has no Consul server, and this server has caught up with its leader.
+        // Decide whether to set the gossip tag `role=consul`, by which Consul's client agents find
+        // servers. The tag is risky, because a Consul server that sees it may add this server to
+        // its own Raft cluster. So set it only if the pool has Consul client agents to serve and no
+        // Consul server, and this server has caught up with its leader.
         let is_needed = self.serves_consul_agents && !census.consul_clients.is_empty();
         is_needed && has_no_consul_servers && self.is_current
     }

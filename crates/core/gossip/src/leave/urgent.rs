@@ -29,12 +29,12 @@ const FAILURE_REPORTS: u8 = 4;
 /// Consul agent could process the rejoin before the dead message.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The margin by which `vouch_for` advances the Lamport clock before it announces that a member has
-/// rejoined.
+/// How far `vouch_for` advances the Lamport clock before it announces that a member has rejoined.
 ///
-/// Other agents may still list that member as left, with a Lamport time. They ignore our
-/// announcement unless it has a later time. The time that they have stored increases with every
-/// push/pull exchange, so we need a wide margin to be sure of exceeding it.
+/// Other agents may still list the member as left. Each of those agents stores a Lamport time for
+/// the departure, and ignores announcements that are not newer. Agents also raise the stored time
+/// whenever they merge member lists in a push/pull exchange. The announcement must therefore be far
+/// ahead to be accepted everywhere.
 const VOUCH_AHEAD: u64 = 1024;
 
 /// Makes Consul's agents drop this node from their server lists, which they do only when a server

@@ -84,10 +84,12 @@ pub fn without_deleted(
         !(is_removable && was_deleted(&caller.name, &caller.peer))
     });
 
-    // `entry_of` builds the result from the `kept` intentions. If one of the two entries in
-    // `versions` has exactly those intentions, it returns that entry as it is, and it tries
-    // `source` first. So pass `side` as `source` only if an intention was removed. If none was, the
-    // result must be `entry` itself.
+    // Build the resulting `service-intentions` entry from the intentions in `kept`. `entry` is the
+    // original, and `side` is the version in the datacenter that deleted intentions.
+    //
+    // `entry_of` reuses an entry from `versions` if it has exactly the kept intentions, and prefers
+    // the one in the field `source`. If nothing was removed, we must return the original unchanged.
+    // So leave `source` empty in that case, or `side` could be returned instead.
     let has_changed = kept.len() < count_before;
     let versions = Versions {
         copy: Some(entry),
@@ -189,7 +191,8 @@ fn entry_of(
         .chain(copy)
         .any(|side| Entry::parse(side.json.expose()).is_err());
     if has_unknown_field {
-        // If the local datacenter has no entry yet, `copy` is `None`, and no entry is created.
+        // The entries cannot be merged without losing an unknown field, so return the local
+        // datacenter's entry (`copy`) unchanged. If there is no local entry, none is created.
         return copy.cloned();
     }
     let intentions = merged.into_values().collect::<Vec<_>>().into();

@@ -280,10 +280,9 @@ fn bytes_for_hosts(builder: &Builder<'_>, routes: &[Route], item: &IngressServic
         .map(|route| size::of_route(route, &builder.routing.targets));
     let bytes_per_copy = route_sizes.sum::<usize>() + header_bytes;
     let host_name_bytes = routes.len() * item.hosts.heap_bytes();
-    // The routes are copied once for each host name of the service. The first copy replaces the
-    // original routes, whose memory `Routing::site` has already counted against the limit. So the
-    // first copy needs extra memory only for the header rules that the gateway adds for this
-    // service.
+    // Add up the memory needed to give each of the service's host names its own copy of the routes.
+    // `Routing::site` has already reserved memory for one set of routes. So the first host name
+    // costs only the header rules that the gateway adds, and each further one costs a full copy.
     let further_hosts = item.hosts.len().saturating_sub(1);
     header_bytes + further_hosts * bytes_per_copy + host_name_bytes
 }

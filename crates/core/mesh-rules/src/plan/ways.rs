@@ -60,10 +60,10 @@ impl CallPath {
                 .map(|failover| failover.into_iter().cloned().collect())
                 .collect()
         } else {
-            // The proxy reaches `service` only through the routes of another service. Those routes
-            // also list instances of other services, in a failover order that was not configured
-            // for `service`. So drop that order, and keep each group of instances of `service` as a
-            // separate alternative.
+            // The proxy has no route for `service` itself, but the routes of another service send
+            // some calls to it. The failover order of those routes was configured for the other
+            // service, so ignore it. Pick out the targets that belong to `service`, and return each
+            // as a failover list with a single element.
             splits
                 .flatten()
                 .filter(is_wanted_service)

@@ -125,10 +125,10 @@ impl Compaction {
         // A snapshot is due if the log has grown too large since the last snapshot, however few
         // entries it has.
         let is_log_too_large = self.log_bytes >= self.log_bytes_max(config);
-        // A snapshot is also due if the log has at least `snapshot_entries` new entries, and a
-        // snapshot would make the next restart faster. That is the case if the log has grown by
-        // half the size of the last snapshot, or if it holds many changes that are slow to replay
-        // (those outside the KV store). `slow_changes_max` says how many.
+        // Decide whether a snapshot would make the next restart noticeably faster. It would if the
+        // log has grown by half the size of the last snapshot. It also would if the log holds at
+        // least `slow_changes_max` changes to data other than the KV store, since those are slow to
+        // replay. Either reason counts only once the log has `snapshot_entries` new entries.
         let slow_changes_max = config
             .snapshot_entries
             .max(self.last_snapshot_bytes / SLOW_CHANGE_BYTES);

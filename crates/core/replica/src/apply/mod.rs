@@ -74,9 +74,10 @@ impl Apply {
         StateHash {
             index: self.store.at().0,
             chain: self.store.chain(),
-            // `is_decided` tells a follower that the leader's hash is the correct one, so that a
-            // follower with a different hash must stop. Only the leader's `ChainCheck` sets the
-            // flag, when it sends a heartbeat.
+            // Servers compare hashes of their state to detect that they have diverged. `is_decided`
+            // declares a hash to be the correct one, so that a follower with a different hash must
+            // stop. This function only reports the local hash, and cannot make that claim. The
+            // leader sets the flag when it sends its hash in a heartbeat.
             is_decided: false,
         }
     }

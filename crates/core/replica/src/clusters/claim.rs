@@ -23,16 +23,17 @@ use crate::consul_members::{ConsulQuorum, ServingPolicy};
 /// variant, the earlier timestamp wins, which is why the timestamps are wrapped in `Reverse`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Claim {
-    /// The lowest priority. The cluster has not begun a migration from Consul, and has never
-    /// presented its servers to Consul's client agents.
+    /// The cluster does not compete with other Tribune clusters for serving Consul's client agents.
+    /// It has not begun a migration from Consul, and its servers have never advertised themselves
+    /// to those agents by gossip. Every other variant outranks this one.
     #[default]
     None,
     /// The cluster is waiting to take over from Consul in a migration. While it waits, it rejects
     /// writes and hides its servers from Consul's agents.
     Reserved,
-    /// The cluster is willing to handle requests from Consul's client agents. Either its servers
-    /// have announced by gossip that those agents can use them, or an operator has told it to
-    /// replace Consul's servers. The value is the wall time at which this first happened, in
+    /// The cluster is ready to serve Consul's client agents. It becomes ready when its servers
+    /// advertise themselves to those agents by gossip, or when an operator tells it to replace
+    /// Consul's servers. The value is the wall time at which it first became ready, in
     /// milliseconds.
     Ready(Reverse<u64>),
     /// Consul's client agents may already be using this cluster. Its servers have announced by
@@ -41,9 +42,10 @@ pub enum Claim {
     Held(Reverse<u64>),
 }
 
-/// The highest possible priority. If several Tribune clusters share a gossip pool, the one with the
-/// highest priority acts as the servers of Consul's client agents. `Held` is the highest variant,
-/// and within a variant the earliest timestamp wins, so nothing beats a timestamp of 0.
+/// A priority that no cluster can beat. If several Tribune clusters share a gossip pool, only the
+/// one with the highest priority serves Consul's client agents. `Held` means that those agents may
+/// already be using the cluster, and its value says since when. It outranks the other variants, and
+/// an earlier time outranks a later one.
 const STRONGEST_CLAIM: Claim = Claim::Held(Reverse(0));
 
 /// Describes how a Tribune server currently relates to the Consul agents in its gossip pool, for
@@ -69,22 +71,23 @@ impl Claim {
     pub fn next(self, serving: ServingState, wall_ms: u64) -> Claim {
         let consul_can_elect = serving.policy.consul_quorum == ConsulQuorum::Electable;
         let earned = match serving.policy.mode {
-            // This cluster hides from Consul's agents and refuses writes (`Withdrawn`), and
-            // Consul's own servers can elect a leader. The agents therefore use Consul's servers.
-            // Drop to the low priority `Reserved`, even if the cluster had a higher one. In all
-            // other cases, the priority never decreases.
+            // A `Claim` ranks the Tribune clusters that compete to serve Consul's agents. This
+            // cluster is hidden from those agents (`Withdrawn`), and Consul's own servers can elect
+            // a leader, so the agents use Consul's servers. The cluster therefore loses any higher
+            // rank that it had. This is the only case in which a claim is lowered.
             Some(Mode::Withdrawn) if consul_can_elect => return Claim::Reserved,
-            // In the mode `Withdrawn`, the cluster hides from Consul's agents while it waits to
-            // replace Consul's servers. A waiting cluster gets the priority `Reserved`, which ranks
-            // below that of any cluster that is ready to handle those agents' requests.
+            // This cluster hides from Consul's agents while it waits to replace Consul's servers.
+            // If several Tribune clusters compete to serve those agents, `Reserved` makes this one
+            // lose to any cluster that is ready to serve them.
             Some(Mode::Withdrawn) => Claim::Reserved,
             _ if serving.is_offered && serving.has_consul_clients => Claim::Held(Reverse(wall_ms)),
-            // No migration from Consul has begun, because that would have set `policy.mode`. This
-            // server does not present itself to Consul's agents either, so the cluster gets the
-            // lowest priority.
+            // No migration from Consul has begun, so the cluster has no mode. This server does not
+            // advertise itself to Consul's agents either. The cluster thus has no reason to compete
+            // with other Tribune clusters for serving those agents.
             None if !serving.is_offered => Claim::None,
-            // The cluster is ready to handle requests from Consul's agents. That includes a cluster
-            // in `Standby`, which refuses writes but stays visible to those agents.
+            // Consul's agents may use this cluster, so it competes with other Tribune clusters for
+            // serving them. This holds in the mode `Standby` too, in which the cluster refuses
+            // writes but still answers the agents' reads.
             None | Some(Mode::Serving | Mode::Standby) => Claim::Ready(Reverse(wall_ms)),
         };
         self.max(earned)

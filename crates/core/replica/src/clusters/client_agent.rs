@@ -37,8 +37,9 @@ pub struct OwnCluster {
     /// that has at least this many live servers. The number is stored because, after a restart,
     /// gossip does not tell the agent about servers that are down.
     ///
-    /// The number only decreases when a server leaves gracefully, or when the agent moves to a new
-    /// cluster. It is not reset if the agent later returns to its previous cluster.
+    /// A server that fails still counts, but one that leaves gracefully does not. Counting starts
+    /// from zero when the agent moves to a new cluster. If the agent later returns to its previous
+    /// cluster, it keeps the number that it has reached.
     pub size: usize,
     /// The addresses of the servers that the agent uses.
     pub servers: BTreeSet<SocketAddr>,
@@ -158,17 +159,20 @@ impl OwnCluster {
                 .iter()
                 .any(|server| server.has_uuid_of(cluster))
         };
-        // Store the cluster that the agent is leaving in `earlier`, so that the agent can return if
-        // that cluster's servers come back. If the agent has already moved from cluster A to B, and
-        // is moving on to C, `earlier` stays A. It becomes B only if the gossip pool still lists a
-        // server of B.
+        // `earlier` is the cluster to which the agent returns if that cluster's servers come back.
+        // Set it to the cluster that the agent is leaving, with one exception. If `earlier` is
+        // already set from a previous move, and gossip lists no server of the cluster that the
+        // agent is leaving, keep the old value.
         if self.earlier.is_none() || self.id.is_some_and(is_still_in_pool) {
             self.earlier = self.id;
         }
         self.id = Some(successor);
-        // Reset the number of servers, so that `update` counts those of the new cluster. `update`
-        // would also move the agent back to its previous cluster if one of that cluster's servers
-        // were alive. That cannot happen here, because every live server belongs to `successor`.
+        // The agent has just left its cluster for the cluster `successor`. Reset `size`, the number
+        // of servers in the agent's cluster, so that `update` counts the servers of `successor`
+        // from zero.
+        //
+        // `update` moves an agent back to its former cluster if a server of that cluster is alive.
+        // It will not undo this move, because every live server belongs to `successor`.
         self.size = 0;
         self.update(members, datacenter);
     }
@@ -230,10 +234,10 @@ impl OwnCluster {
             // This server does not gossip a cluster id. Use it, since nothing shows that it belongs
             // to a different cluster.
             (_, ClusterTag::Unknown) => true,
-            // The agent has not chosen a cluster yet, and one live server runs an older version of
-            // Tribune that gossips no cluster id. The agent may belong to that old server's
-            // cluster, and cannot tell whether any other server does. So for now, use no server
-            // that has a `cluster` gossip tag.
+            // The agent has not chosen a cluster yet, and a live server runs an older version of
+            // Tribune that announces no cluster id. The agent may belong to the old server's
+            // cluster, but cannot tell which other servers are in that cluster. So for now, avoid
+            // every server that has a `cluster` gossip tag.
             (None, _) if has_live_old_server => false,
             // The gossip pool may contain several clusters, and the agent has not decided yet which
             // one it belongs to. While the agent is still joining the pool, it may have seen only
@@ -338,12 +342,13 @@ impl Replacement {
     ) -> bool {
         own_cluster.update(members, datacenter);
         let servers = pool_servers(members, datacenter);
-        // The agent moves to a different cluster only if `retry_join` has reached one of that
-        // cluster's servers. `joined_names` records whom `retry_join` has reached.
+        // If the agent's cluster is gone, the agent may move to another one, but only if
+        // `retry_join` has contacted a server of the other cluster. `joined_names` lists the
+        // servers that `retry_join` has contacted.
         //
-        // Clear that record while the agent's own cluster has a live server. Reaching a server at
-        // such a time does not show that the cluster was replaced: a server without a cluster id
-        // may simply be about to join the agent's own cluster.
+        // Clear the list while the agent's own cluster has a live server. A contact made during
+        // that time is no evidence that the cluster was replaced. It may just have been with a new
+        // server that was about to join the agent's own cluster.
         if own_cluster
             .id
             .is_some_and(|id| has_live_server(&servers, id))

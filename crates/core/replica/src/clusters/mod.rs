@@ -172,12 +172,13 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
 /// an operator's help.
 fn will_join(members: &Members, cluster: ClusterId, other: ClusterId) -> bool {
     match live_server_tags(members, cluster).as_slice() {
-        // `cluster` has no live server. Its client agents are expected to give up on it, and to
-        // become members of the cluster `other`.
+        // `cluster` has no live server. We expect its client agents to move to the second cluster
+        // (`other`) by themselves, so no operator needs to step in.
         [] => true,
-        // `cluster` is a single server that has just started and has no user data. That server will
-        // discard its cluster and join `other`, provided that `other` has user data or is more than
-        // a few minutes old. Both clusters must also store their data on disk.
+        // The only live server of `cluster` has just started and has no user data. Such a server
+        // discards its data and joins the second cluster (`other`) by itself, if `other` has user
+        // data or is more than a few minutes old. This happens only if neither cluster runs in dev
+        // mode.
         [ClusterTag::New(only)] if !only.is_temporary => is_established_on_disk(members, other),
         _ => false,
     }

@@ -24,17 +24,17 @@ pub struct OtherServers {
     /// has won that role, this is its id, and this server does not advertise itself to those
     /// agents.
     pub winner: Option<Uuid>,
-    /// Only one Tribune cluster in a gossip pool may act as the servers of Consul's client agents.
-    /// If that is a different cluster than this one, these are the names of its servers. If gossip
-    /// lists none of those servers, the set holds that cluster's id instead.
+    /// The names of the servers of the Tribune cluster that serves Consul's client agents instead
+    /// of this cluster. The set is empty if this cluster does not have to give way to another. If
+    /// gossip lists no server of the other cluster, the set holds that cluster's id in place of
+    /// names.
     pub preferred: BTreeSet<String>,
     /// The id of another Tribune cluster that Consul's client agents were using before this server
-    /// restarted.
+    /// restarted. It becomes `None` once gossip lists a server of that cluster again.
     ///
-    /// After a restart, gossip does not list servers that are down, so that cluster may be missing
-    /// from the pool only briefly. This server therefore does not present itself to Consul's agents
-    /// while this field is set. The field becomes `None` once gossip lists a server of that cluster
-    /// again.
+    /// While the field is set, this server does not advertise itself to Consul's agents. The other
+    /// cluster may only be down briefly, and the agents would end up using two clusters at once
+    /// when it returns.
     pub awaited: Option<Uuid>,
     /// This cluster's priority when several Tribune clusters compete to serve Consul's agents. If
     /// the servers of this cluster announce different priorities, the highest one counts.
@@ -85,10 +85,10 @@ impl OtherServers {
             found.lists_consul_server |= Program::of(member).is_consul_server();
             let cluster_and_claim = cluster_and_claim_of(member);
             let is_awaited = cluster_and_claim.is_some_and(|(id, _)| found.awaited == Some(id));
-            // After a restart, this server waits for news of the cluster that Consul's agents were
-            // using before (`awaited`). Stop waiting as soon as gossip lists any server of that
-            // cluster. Even a server that has left counts, because gossip then shows what became of
-            // the cluster.
+            // `awaited` is another Tribune cluster, which Consul's agents were using when this
+            // server last ran. That cluster may still exist, so this server does not serve those
+            // agents until it knows the cluster's state. If `member` is a server of that cluster,
+            // the state is known and the wait ends. This holds even if `member` has left.
             if is_awaited {
                 found.awaited = None;
             }
@@ -104,10 +104,11 @@ impl OtherServers {
             }
         }
 
-        // The clusters in `contenders` are compared by priority, and the highest one gets to act as
-        // the servers of Consul's client agents. Look up this cluster's priority. The result is
-        // `None` while no server gossips both this cluster's id and a priority. In that case, the
-        // comparison below does not make this cluster give way to another.
+        // A gossip pool may contain several Tribune clusters (`contenders`), but only one may serve
+        // Consul's client agents. Each cluster announces a priority by gossip, and the highest
+        // wins. Look up the priority of our own cluster. It is `None` if none of our servers
+        // announces both a cluster id and a priority yet. No rival is then declared the winner on
+        // the basis of its priority.
         let own_ranked_claim = own_cluster
             .and_then(|id| contenders.get(&id))
             .map(|contender| contender.claim);
@@ -122,9 +123,13 @@ impl OtherServers {
             found.winner = Some(id);
             found.preferred = strongest.servers;
         } else if let Some(id) = found.awaited {
-            // Before this server restarted, Consul's client agents were using the cluster `id`.
-            // Assume that they still do. `preferred` normally holds the names of that cluster's
-            // servers, but gossip lists none of them, so store the cluster's id there instead.
+            // Consul's client agents were using the cluster `id` before this server restarted.
+            // Assume that they still do, and record that cluster as the one that serves them
+            // (`winner`).
+            //
+            // `preferred` should name the winner's servers, but gossip lists none. Store the
+            // cluster's id instead. That gives diagnostics something to show, and an empty set
+            // would mean that no other cluster has won.
             found.winner = Some(id);
             found.preferred = [id.to_string()].into();
         }
@@ -132,13 +137,13 @@ impl OtherServers {
     }
 
     /// True if this cluster is new, has seen another cluster's servers in the gossip pool, and its
-    /// leader has not decided yet whether to go into standby (a mode that rejects writes). Until
-    /// the leader has decided, no server may handle requests from Consul's agents, because they
-    /// could read an empty catalog and KV store.
+    /// leader has not decided yet whether to go into standby (a mode that rejects writes).
+    /// Meanwhile, this cluster must not answer Consul's agents, because they could read an empty
+    /// catalog and KV store.
     ///
-    /// This is always false if Consul's agents already use this cluster. A server that is added to
-    /// the cluster later may also report that it has seen other servers, and that must not cut
-    /// those agents off.
+    /// The result is always false if Consul's agents already use this cluster. Otherwise, those
+    /// agents would lose their servers as soon as a newly added server reported seeing another
+    /// cluster.
     pub fn is_undecided(&self, mode: Option<Mode>) -> bool {
         // The leader of a new cluster decides whether the cluster accepts writes or goes into
         // standby, and stores the result as `mode`. So `mode` is `None` until it has decided.
@@ -158,13 +163,13 @@ fn cluster_and_claim_of(member: &Member) -> Option<(Uuid, Claim)> {
     Some((cluster_id_of(member)?, tag.claim))
 }
 
-/// Only one Tribune cluster in a gossip pool may act as the servers of Consul's client agents.
-/// Returns true if this cluster must not do so, because a rival cluster takes precedence.
-/// `own_claim` is this cluster's priority, and `strongest_claim` is the rival's.
+/// Returns true if this cluster must leave the serving of Consul's client agents to a rival Tribune
+/// cluster. Each cluster has a priority for that role: `own_claim` is ours, and `strongest_claim`
+/// is the rival's.
 ///
-/// The caller has already compared all clusters, including tie-breakers, and found that the rival
-/// comes first. So the result is true even if the priorities are equal. The exception is a tie at
-/// `Claim::Reserved` or below, where neither cluster wants to handle those agents' requests yet.
+/// The caller has already found that the rival ranks first, using tie-breakers if the priorities
+/// are equal. So a tie normally returns true as well. It returns false if both priorities are
+/// `Claim::None` or `Claim::Reserved`, because then neither cluster is trying to serve the agents.
 fn must_yield(own_claim: Claim, strongest_claim: Claim) -> bool {
     let wants_to_serve = matches!(own_claim, Claim::Ready(_) | Claim::Held(_));
     strongest_claim > own_claim || wants_to_serve

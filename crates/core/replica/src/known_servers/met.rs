@@ -36,11 +36,11 @@ struct MetServer {
     /// date.
     hello: Hello,
     received_at: Duration,
-    /// This server drops the messages of a remote server whose last `Hello` message shows that it
-    /// is not in this cluster. That `Hello` may be outdated, so from time to time the remote server
-    /// is asked for a new one.
+    /// When this server began to drop the remote server's messages, because the remote server's
+    /// last `Hello` showed that it is not in this cluster.
     ///
-    /// This is the time at which the wait for the next such request began.
+    /// That `Hello` may be outdated, so after `ASK_AFTER` this server asks for a new one. It then
+    /// resets this field to `None`, and the next dropped message starts the timer again.
     ignored_since: Option<Duration>,
 }
 

@@ -178,19 +178,20 @@ impl Membership {
             .filter(|cluster| !cluster.is_nil())
     }
 
-    /// Returns the cluster id that this server should put in its `Hello` messages while its
-    /// replicated state has no cluster id yet.
+    /// Returns the cluster id that this server should announce in its `Hello` messages, while it
+    /// has not received the id through Raft yet.
     ///
-    /// While the leader is alive, this is the id that the leader has stated. If that is unknown,
-    /// this server keeps the id that it used before.
+    /// While the leader is alive, the result is the id in the leader's last `Hello`. If the leader
+    /// has announced none, this server keeps announcing the same id as before.
     ///
-    /// If the leader has been silent for a while, the result comes only from the stored `Hello`
-    /// messages of the leader and the voters. This server's own earlier id may be a wrong guess,
-    /// and keeping it would make this server ignore the next leader. Learners are not consulted,
-    /// because they may have joined another cluster.
+    /// If the leader has gone silent, the id is taken from the last `Hello` of the leader or of a
+    /// voter, preferring recent messages. This server's own id is not used then, because it may be
+    /// a wrong guess that would make this server ignore the next leader. Learners are not
+    /// consulted, because they may have joined another cluster.
     pub fn cluster_to_name(&self, leader: u64, members: &Members, now: Duration) -> Option<Uuid> {
-        // Start with the leader's cluster id, or else with the one that this server has used so
-        // far. If neither is known, return `None` without looking at the ids of the voters.
+        // Presume that this server belongs to the cluster that the leader has announced. If the
+        // leader has announced none, presume the cluster that this server has announced so far. If
+        // there is neither, return `None`, whichever cluster the voters have announced.
         let presumed_cluster = self.announced_cluster(leader).or(self.own_cluster())?;
         if self.is_alive(leader, now) {
             return Some(presumed_cluster);
@@ -280,8 +281,8 @@ impl Membership {
         } else {
             system.cluster_id
         };
-        // `is_member` is true as soon as this server has a list of Raft members, even if its
-        // cluster is still forming.
+        // This server tells other servers that it belongs to a cluster as soon as it has a list of
+        // Raft members. It does not wait for the cluster to have a leader or an id.
         let is_member = !members.is_empty();
 
         let has_same_candidates = own_hello.candidates.len() == candidates.len()
@@ -325,10 +326,12 @@ impl Membership {
         });
         self.refused.expire(now);
 
-        // The leader repeatedly sends this server an `InUse` refusal while another running server
-        // has the same name, address or node id. Once those refusals stop, consider the conflict
-        // resolved. There may never have been a second server: after a restart, the leader can
-        // mistake this server's previous process for one.
+        // While the leader believes that another running server has this server's name, address or
+        // node id, it keeps sending this server `InUse` refusals. If none has arrived for a while,
+        // the conflict is over, so forget the refusal.
+        //
+        // A conflict can also be a false alarm. Just after this server restarts, the leader may
+        // believe that the process from before the restart is still running.
         let is_in_use = matches!(self.refused_by, Some(Refusal::InUse { .. }));
         if is_in_use && now >= self.refused_at + GONE_AFTER * 2 {
             self.refused_by = None;

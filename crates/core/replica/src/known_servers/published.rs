@@ -102,9 +102,9 @@ impl DriverState {
             learners: sorted_names(view, &members.learners),
         };
         let is_single_server = members.only().is_some();
-        // Report the names of the cluster's members only if they differ from the last report. The
-        // check with `have_names` above does not settle that, because it also returns false if a
-        // member is not listed in the replicated state yet.
+        // Return the member names to the caller only if they have changed since the previous call.
+        // The early return above catches most unchanged lists. But it misses those with a member
+        // that has no name in the replicated state yet, so compare the lists again here.
         let must_report = self.names != names && !is_single_server;
         self.names.clone_from(&names);
         must_report.then_some(names)

@@ -46,8 +46,10 @@ impl AclTasks {
             self.has_built_ins = true;
             let mut settings = settings.clone();
             if ignores_initial_token(view, &settings) {
-                // Clear the configured initial management token, so that `AclCommand::missing`
-                // below does not create it. `Caller::Anonymous` is the value for "no token".
+                // This is a secondary datacenter that shares its ACLs with other datacenters. Do
+                // not create the initial management token, which may be left over in an old
+                // configuration file. If this datacenter later became the primary, the token would
+                // grant full access everywhere. `Caller::Anonymous` stands for "no token".
                 settings.initial_management = Caller::Anonymous;
             }
             commands = AclCommand::missing(tables, &settings, &admission.uuid().to_string());
@@ -55,9 +57,10 @@ impl AclTasks {
 
         if clock.now() >= self.expiry_due && tables.expired(clock.wall_ms).next().is_some() {
             self.expiry_due = clock.now() + EXPIRY_INTERVAL;
-            // The wall clock says that a token has expired, but that clock may be wrong. So a token
-            // is removed only if the cluster has also been running for at least the token's TTL
-            // since the token was created.
+            // The wall clock says that a token has expired. But if that clock has jumped ahead,
+            // deleting the token would destroy one that is still valid. So also check the cluster's
+            // running time, which is measured separately. A token is deleted only if the cluster
+            // has run for the token's whole TTL since creating it.
             if age::has_removable_tokens(view, clock.wall_ms) {
                 commands.push(AclCommand::RemoveExpired);
             }

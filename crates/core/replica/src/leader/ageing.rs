@@ -11,9 +11,10 @@ use tribune_state::{Command, View};
 
 /// A leader writes a no-op entry after it has been idle for this long.
 ///
-/// The age of data is measured by the cluster's running time, which is added up from the timestamps
-/// of log entries. After an election or a restart, the time since the previous leader's last entry
-/// is not counted. The no-op entries keep that loss to at most an hour.
+/// The cluster adds up its running time from its log entries, and uses it to tell the age of things
+/// such as ACL tokens without trusting the wall clock. When a leader fails or restarts, the time
+/// since its last entry is never counted. Regular no-op entries ensure that at most an hour goes
+/// uncounted.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 /// How long an idle leader waits before it writes a no-op entry that is needed soon, for example to
 /// clear an expired lock delay. Any entry will do, so the wait gives an ordinary write the chance

@@ -110,8 +110,9 @@ fn frees_space(command: &Command) -> bool {
                 HistoryCommand::Purge(_) | HistoryCommand::Limit(..)
             )
         }
-        // A staged rollout delivers new key values to the nodes in steps. Stopping it discards
-        // those new values, so it counts as removing data.
+        // When the disk is nearly full, the leader accepts only commands that remove data.
+        // `PushCommand::Stop` is one of them. It cancels a change of KV keys that is being
+        // delivered to the nodes in stages, and discards the new values.
         Command::Push(command) => matches!(command, PushCommand::Stop { .. }),
         Command::Prepared(command) => matches!(command, PreparedCommand::Delete(_)),
         Command::Entries(command) => command.put.is_empty(),

@@ -217,12 +217,12 @@ impl PoolNodes {
         &self.members
     }
 
-    /// True if the gossip pool shows signs of a second cluster besides the one with the id
-    /// `cluster`. Either the pool lists a Consul server, or a server of `cluster` reports having
-    /// seen servers that belong elsewhere.
+    /// True if there are signs that the gossip pool contains a second cluster, besides the one with
+    /// the id `cluster`. One sign is a Consul server in the pool. The other is a server of
+    /// `cluster` that reports having seen the servers of a different cluster.
     ///
-    /// The second cluster may already hold this datacenter's data. So if `cluster` has only just
-    /// started, it should refuse writes.
+    /// If `cluster` has only just started, it should then refuse writes, because it is empty and
+    /// the datacenter's real data may be in the second cluster.
     pub fn has_met_servers(&self, cluster: uuid::Uuid) -> bool {
         self.standby_causes
             .iter()
@@ -364,9 +364,10 @@ impl PoolNodes {
         if self.early_compare_at.is_some_and(|at| at <= now) {
             self.early_compare_at = None;
             self.queue.extend(nodes_to_fail_early(view));
-            // The nodes queued above will be marked as failed if they are missing from the gossip
-            // pool. The periodic check of all nodes would then deregister them. Postpone that
-            // check, so that their agents have `COMPARE_INTERVAL` to rejoin.
+            // A catalog node that is missing from the gossip pool is marked as failed the first
+            // time that it is checked, and deregistered the second time. We have just queued nodes
+            // for an early first check. Postpone the periodic check of all nodes, which would be
+            // the second, so that their agents have `COMPARE_INTERVAL` to rejoin.
             self.compare_at = now + COMPARE_INTERVAL;
         }
         if now >= self.compare_at {
@@ -482,10 +483,10 @@ fn register_member(member: &PoolMember, datacenter: &str, replaces_node: bool) -
         node: member.name.clone(),
         address: member.address.to_string(),
         datacenter: datacenter.to_owned(),
-        // A node's `meta` is `None` until an agent has registered the node itself. Until then,
-        // anyone who knows the shared `auto_encrypt.token` can obtain an ACL token for the node.
-        // That must not be possible for a node that replaces an existing one, so in that case set
-        // `meta` to an empty map.
+        // `meta: None` marks a node that the leader has created from gossip, and whose own agent
+        // has not registered it yet. Anyone who knows the shared `auto_encrypt.token` may obtain an
+        // ACL token for a node with that mark. If this node takes the place of one that is already
+        // in the catalog, that must not be possible, so store an empty map instead of `None`.
         meta: replaces_node.then(Default::default),
         ..NodeRow::default()
     };

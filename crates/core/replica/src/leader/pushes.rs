@@ -84,8 +84,9 @@ struct StoredReport {
 #[derive(Clone, Copy, Debug)]
 struct StepTimes {
     began_at: Duration,
-    /// A staged rollout delivers new key values to more nodes in each step. This is when the leader
-    /// first saw that all nodes of the current step had applied the values.
+    /// When the leader first saw that every node in the current step of a rollout had reported
+    /// success. A rollout is a change of KV keys that reaches more nodes in each step, and the
+    /// nodes write the new values to their files.
     all_applied_at: Option<Duration>,
     /// When the leader last proposed a command to advance or abort the rollout (a change of keys
     /// that reaches the nodes in steps). The command is repeated if it does not take effect soon.
@@ -145,10 +146,12 @@ impl Pushes {
         state_has_prefixes && !must_prove_alive
     }
 
-    /// Takes a node's status report about the KV keys that it syncs to files, and returns the part
-    /// that the leader has memory to store. If the stored reports use more than half of their
-    /// memory limit, the list of clients that watch keys is left out. Above three quarters, only
-    /// the synced key prefixes remain.
+    /// Returns as much of a node's report as the leader has memory to store. A report has the
+    /// status of each key prefix that the node syncs to files (`syncs`), and lists the clients that
+    /// watch keys through the node (`listeners`).
+    ///
+    /// If the stored reports use more than half of their memory limit, `listeners` is left out.
+    /// Above three quarters, `syncs` is also reduced to the bare key prefixes.
     ///
     /// Keeping only the prefixes has two drawbacks. The leader cannot see whether the node has
     /// applied new key values. And each full report that arrives differs from the stored one, so
@@ -332,10 +335,12 @@ impl Pushes {
         let followers = rollout.followers(view.catalog(), view.pushes());
         let timeout = Duration::from_millis(rollout.plan.timeout_ms);
         let hold = Duration::from_millis(rollout.plan.hold_ms);
-        // The nodes have `timeout` to apply the new key values, normally counted from the start of
-        // this step of the rollout. Once all have applied them, the leader watches the nodes for
-        // the time `hold`. If a node reports after that point that it lacks the values again, its
-        // `timeout` is counted from the end of that watch.
+        // Work out when the nodes' time limit for applying the new key values begins. Normally it
+        // begins with the current step, when the values are released to the next group of nodes.
+        //
+        // Once all nodes have applied the values, the leader observes the nodes for the duration
+        // `hold`. A node may then report that it lacks the values after all. Its time limit begins
+        // when the observation period ends.
         let timeout_start = match times.all_applied_at {
             Some(all_applied_at) => all_applied_at + hold,
             None => times.began_at,
