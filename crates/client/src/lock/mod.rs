@@ -7,8 +7,7 @@
 //! Invariant: a [`LockGuard`] reports the lock as lost before another program can acquire it, and
 //! as soon as a response shows that its session no longer holds the key.
 //!
-//! Source: Consul 2.1 documentation, "Sessions and distributed locks"; Consul 2.1 documentation,
-//! "Sessions".
+//! Source: Consul 2.1 documentation, "Sessions and distributed locks" and "Sessions".
 
 mod contest;
 mod session;
@@ -183,10 +182,10 @@ impl Lock {
         let any_index = 1;
         let blocking_query = Kv(&self.transport).get(&self.key).after(any_index).call;
         if !exact::is_clean(&blocking_query.path) {
-            // A key like `a//b` cannot be put into a URL, so the client normally rewrites requests
-            // for it as calls to `/v1/txn`. That endpoint does not support blocking queries. So
-            // rewriting our blocking query always fails, and we do it only to return the resulting
-            // error.
+            // The lock's key cannot be put into a URL, as is the case with `a//b`. The client reads
+            // such a key through `/v1/txn`, which does not support blocking queries. So the call
+            // below, which converts our blocking query into a transaction, is certain to fail. Its
+            // error tells the caller why the key cannot be used for a lock.
             exact::transaction(&blocking_query)?;
         }
         Ok(())

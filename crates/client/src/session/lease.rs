@@ -132,16 +132,17 @@ pub(crate) const LOCK_DELAY_DEFAULT: Duration = Duration::from_secs(15);
 const LOCK_DELAY_MIN: Duration = Duration::from_millis(250);
 /// The servers limit every lock-delay to this value.
 const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
-/// How long a program may rely on a session that has no lock-delay, after each successful renewal.
+/// If a session has no lock-delay, a program may assume that it still holds the session's locks for
+/// this long after each successful renewal.
 ///
-/// Without a lock-delay, others can take the session's locks the moment that it is invalidated, so
-/// some risk always remains. But this value protects against one cause of invalidation, a failure
-/// of the session's node. The other agents need two seconds to detect such a failure. By then, the
-/// program has already stopped relying on the session.
+/// Without a lock-delay, another program can take the locks as soon as the session is invalidated,
+/// so some risk always remains. This value protects against one cause of invalidation, a failure of
+/// the session's node. Gossip needs two seconds to detect a failed node. By then, the program
+/// already regards its locks as lost.
 ///
-/// The value is used as it is for the sessions that this client creates for locks. If the program
-/// has created the session itself, `Lease::of_unknown` uses the session's TTL instead, provided
-/// that the TTL is longer.
+/// Only the sessions that this client creates for locks are sure to get this protection. If the
+/// program has created the session itself, `Lease::of_unknown` uses the session's TTL or this
+/// value, whichever is longer.
 const SPAN_WITHOUT_DELAY: Duration = Duration::from_millis(1500);
 /// How soon a failed renewal is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);

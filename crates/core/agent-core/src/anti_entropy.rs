@@ -7,8 +7,7 @@
 //!
 //! Invariants: at most one write is under way; the catalog is not read during a write; the `consul`
 //! service of a server and the check `serfHealth` are never removed; the rows of another agent with
-//! the same name never change.
-//! Source: Consul 2.1 documentation, "Anti-entropy".
+//! the same name never change. Source: Consul 2.1 documentation, "Anti-entropy".
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -371,9 +370,9 @@ fn on_failed(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
 fn on_denied(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
     let sync = &mut state.sync;
     if let [(_, item)] = sent.as_slice() {
-        // The denied write may have been the deregistration of a service or check. In that case,
-        // `of_removed` holds the ACL token that we saved for deregistering it. That token does not
-        // work, so forget it.
+        // When a service or check is removed from the agent, `of_removed` saves an ACL token with
+        // which to deregister it from the catalog. If ACLs have just denied that deregistration,
+        // forget the saved token. A retry with the same token would only be denied again.
         state.tokens.of_removed.remove(item);
         // The agent retries denied writes every few seconds. If this was one of those retries, the
         // denial has already been logged and recorded, so do not do that again.
@@ -400,10 +399,11 @@ fn on_denied(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
 /// Returns true if the catalog write for `items` should also update this agent's node. A write that
 /// uses a service's token leaves the node alone, because such a token usually lacks `node:write`.
 fn writes_node(tokens: &catalog_tokens::SyncTokens, items: &[(QueuePosition, Item)]) -> bool {
-    // Normally, any write that uses the node's token also updates the node. But once ACLs have
-    // denied a write (`retries` is above 0), the cause may be that this token lacks `node:write`.
-    // From then on, update the node only if `items` explicitly contains `Item::Node`. Writes of
-    // services and checks can then succeed without that permission.
+    // A catalog write of services or checks normally updates the node too, if the write is sent
+    // with the ACL token that the agent uses for its node. But if ACLs have denied an earlier write
+    // (`retries` is above 0), that token may lack `node:write`. In that case, update the node only
+    // if `items` contains `Item::Node`, so that services and checks can be written without that
+    // permission.
     let uses_node_token = tokens.of_write == tokens.of_node() && tokens.retries == 0;
     uses_node_token || items.iter().any(|(_, item)| *item == Item::Node)
 }
@@ -503,9 +503,10 @@ fn queue_node_first(state: &mut State) {
     if !has_own_token {
         return;
     }
-    // Put the node into the queue just before the first item. Ordinary items get queue positions
-    // from 1 up, and only this function ever uses position 0. So if the first position is 0, the
-    // node is already at the front, and there is nothing to do.
+    // The next service or check to be written to the catalog has its own ACL token, which may not
+    // be allowed to create the node. So put the node at the front of the queue of pending catalog
+    // writes. Only this function uses queue position 0. If that position is taken, the node is
+    // already at the front.
     let Some(position) = first_position.checked_sub(1) else {
         return;
     };

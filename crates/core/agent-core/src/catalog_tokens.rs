@@ -207,9 +207,9 @@ pub(crate) fn note_denied(state: &mut State, item: &Item) {
         state.tokens.denied.insert(item.clone());
         schedule_repeat(state);
     }
-    // Schedule an early full sync, which compares all services and checks with the catalog, and so
-    // retries the write that ACLs have denied. `item` is no longer in the queue of pending writes.
-    // If we did not add it to `denied` above, a full sync is its only chance of a retry.
+    // ACLs have denied the catalog write of `item`. Schedule an early full sync, which compares all
+    // services and checks with the catalog, and so retries the write. Items in the `denied` set are
+    // also retried every few seconds, but any other item depends on the full sync for its retry.
     let doublings = state.tokens.retries.min(DOUBLINGS_MAX);
     let wait = RETRY_FIRST * 2_u32.saturating_pow(doublings);
     let is_brought_forward = full_sync_within(state, wait);

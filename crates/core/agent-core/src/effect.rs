@@ -93,8 +93,9 @@ pub enum Note {
     /// A check was replaced by another one with the same id.
     CheckReplaced {
         check: CheckId,
-        /// The id of the service that the replaced check belonged to. It is empty if the replaced
-        /// check belonged to the node.
+        /// A newly registered check has replaced an old check with the same id. This is the id of
+        /// the service that the old check belonged to. It is empty if the old check belonged to the
+        /// node.
         from: ServiceId,
         /// A newly registered check has replaced an existing check with the same id. This is the id
         /// of the service that the new check belongs to. It equals `from` if one service definition

@@ -103,8 +103,9 @@ pub struct FollowedNode {
 /// the first response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SeenIndexes {
-    /// The index of the last response to the blocking query that reads the watched node and its
-    /// services from the catalog.
+    /// An alias check can mirror the health of another node. This is the `X-Consul-Index` from the
+    /// last time that the agent read that node and its services from the catalog. The next blocking
+    /// query waits for a higher index.
     pub node: Index,
     /// The index that was returned with the node's health checks, for the next blocking query.
     pub checks: Index,

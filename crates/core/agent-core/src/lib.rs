@@ -197,9 +197,9 @@ impl AgentCore {
     /// True if the catalog write under way only retries items that were denied before, so that
     /// another denial need not be reported.
     pub fn is_repeating_denied(&self) -> bool {
-        // When ACLs deny the catalog write of a service, a check or the node, the agent retries
-        // that write later. `repeated` lists the services, checks and node that are being retried
-        // in this way.
+        // When ACLs deny a catalog write, the agent retries it later. `tokens.repeated` holds the
+        // items that are being retried. An item is a service, a check, or the agent's own node
+        // entry.
         self.state
             .sync
             .items_under_way()
@@ -276,10 +276,12 @@ impl AgentCore {
             Input::Proposed(result) => self.on_proposed(result),
             Input::Catalog(snapshot) => {
                 anti_entropy::on_catalog(&mut self.state, &snapshot);
-                // If the catalog shows that another agent has this node's name, the call above
-                // pauses our writes to the catalog. Clients must then not be kept waiting for those
-                // writes. If there is no pause, and this agent has just replaced a Consul agent,
-                // copy the statuses of its checks from the catalog.
+                // `anti_entropy::on_catalog` pauses our catalog writes if it finds that another
+                // agent has our node name. The reply to an API request normally waits for the
+                // request's catalog write, so stop that waiting during a pause.
+                //
+                // If writes are not paused, and this agent has just replaced a Consul agent, our
+                // health checks take over the statuses that the Consul agent left in the catalog.
                 let are_writes_paused = self.state.sync.is_held;
                 if are_writes_paused {
                     self.stop_waiting_for_catalog();

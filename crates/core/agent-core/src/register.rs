@@ -249,10 +249,12 @@ pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origi
     if let Some(old) = old {
         service.inherit_tags(old);
     }
-    // Decide whether the service must be saved to disk. Even a service from a configuration file is
-    // saved, for the sake of `enable_tag_override`. After a restart, the agent needs the tags that
-    // it had copied from the catalog. It also compares the saved definition with the configuration
-    // file, to find out whether the operator has edited the tags.
+    // Save the service to disk, unless it is already saved there.
+    //
+    // Even a service from a configuration file is saved. With `enable_tag_override`, others can
+    // change the service's tags in the catalog, and the agent adopts those tags. They are not in
+    // the configuration file, so a restart would lose them. The saved definition also lets the
+    // agent detect whether the operator has edited the tags in the configuration file.
     let is_already_saved = match origin {
         Origin::Request => false,
         Origin::File => old.is_some_and(|old| old.persisted == service.persisted),

@@ -125,9 +125,11 @@ impl<'a> ServerContext<'a> {
     pub fn ignored_setting(self) -> Option<String> {
         let ownership = self.view.copies().ownership()?;
         let name = self.name();
-        // Warn only if `primary_datacenter` was changed to this datacenter's name after the latest
-        // `operator promote`. `term` counts the promotions so far, and `configured_in` is what that
-        // count was when `primary_datacenter` last changed. So the two are equal in that case.
+        // `primary_datacenter` is ignored if an operator set it to this datacenter's name, but the
+        // edit did not make this datacenter the primary. Only an edit made after the latest
+        // `operator promote` counts. `term` is the number of promotions so far, and `configured_in`
+        // is the number at the time of the edit. If they are equal, no promotion has happened since
+        // the edit.
         let is_ignored = ownership.configured == name
             && ownership.configured_in == self.claim()?.term
             && !ownership.is_taking_over
@@ -203,13 +205,12 @@ impl<'a> ServerContext<'a> {
             })
     }
 
-    /// Builds the payload of a Raft command that stores two things. One is `ownership`, the record
-    /// of which datacenter is the primary. The other is the list of data that this datacenter must
-    /// replicate from other datacenters.
+    /// Builds the payload of a Raft command that stores which datacenter is the primary
+    /// (`ownership`), and which data this datacenter must replicate from other datacenters.
     ///
-    /// Pass `None` if the Raft state has no record of the primary yet. There is then no primary to
-    /// replicate ACLs and configuration entries from, so the list holds only the prefixes in
-    /// `kv_replication`.
+    /// The data to replicate always includes the KV prefixes in `kv_replication`. ACLs and
+    /// configuration entries can be included only if `ownership` names another datacenter as the
+    /// primary. Pass `None` for `ownership` if the Raft state has no record of the primary yet.
     pub(crate) fn update(self, ownership: Option<Ownership>) -> OwnershipUpdate {
         let stream = |source: &String, lacks_tokens| StreamSettings {
             source: source.clone(),

@@ -120,13 +120,14 @@ fn pending_revocations<'a>(
         .filter(move |(_, conflict)| awaits_primary(copies, conflict))
 }
 
-/// Returns true if the new primary datacenter looks like an unrelated cluster, but possibly only
-/// because of a rolling upgrade. This can be true only in a former primary.
+/// Returns true if this datacenter is a former primary, and the new primary may have been promoted
+/// before this datacenter was upgraded from an older version of Tribune.
 ///
-/// Two datacenters normally recognize each other by their records of the writes that they have
-/// replicated. Older versions of Tribune keep no such records. So if the new primary was promoted
-/// before this datacenter was upgraded, the two have no recorded writes in common. We then compare
-/// their anonymous tokens, which would differ if the clusters were really unrelated.
+/// Datacenters recognize each other by comparing their histories of replicated writes. Older
+/// versions keep no history, so after such a promotion we mistake the new primary for an unrelated
+/// cluster. To tell the two cases apart, this function checks that both datacenters have the same
+/// anonymous ACL token. An unrelated cluster would have created its own, with a different creation
+/// time.
 pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     let copies = view.copies();
     let is_foreign = copies
@@ -139,9 +140,10 @@ pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     // When another datacenter becomes the primary, it takes over the ACL objects and configuration
     // entries. KV replication does not depend on which datacenter is the primary.
     let moves_with_primary = !matches!(scope, CopyScope::Keys(_));
-    // The datacenter that we replicate from looks unrelated if it has no recorded writes in common
-    // with us (`is_foreign`), and we have never replicated from a datacenter that records its
-    // writes (`has_learned` is false).
+    // Each datacenter keeps a history of the writes that it has made or replicated. The datacenter
+    // that we replicate from appears to be an unrelated cluster if two things hold. Its history has
+    // no write in common with ours (`is_foreign`), and we have never stored another datacenter's
+    // history for this data (`has_learned` is false).
     let looks_unrelated = is_foreign && !copies.has_learned(scope);
     let has_same_anonymous_token = || {
         let anonymous_token = RowId::acl(AclKind::Token, ANONYMOUS_ID);
@@ -174,9 +176,10 @@ pub(crate) fn abbreviated_list(names: impl Iterator<Item = impl Display>) -> Str
 /// The result also has a total count, because the list is limited in length and omits rows that the
 /// caller may not read.
 ///
-/// The list ends with tokens that were revoked here and that the primary has not deleted yet. These
-/// need no action from the operator. They count towards the total only if they are listed. So a
-/// client can subtract the listed revoked tokens from the total to learn how many rows need action.
+/// If this datacenter has revoked a global token, the token differs until the primary deletes it
+/// too. Such tokens need no action from the operator. They come last in the list, and the total
+/// includes only those that are listed. To learn how many rows need action, a client subtracts the
+/// number of listed revoked tokens from the total.
 pub fn list(
     view: &View,
     permissions: &Permissions,
@@ -214,10 +217,11 @@ pub fn list(
 
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in pending_revocations(view, scope) {
-            // `add` increases the total count even if the row does not fit into the list, or the
-            // caller may not read it. Avoid that for these revoked tokens, which need no action
-            // from the operator. A client subtracts the listed ones from the total, so an unlisted
-            // one would look like a row that needs action.
+            // The token `id` was revoked in this datacenter, and the primary has yet to delete it.
+            // That needs no action from the operator, so clients subtract such tokens in
+            // `differences.rows` from the total count of differing rows. But `add` increases the
+            // total even if it cannot put the token into `differences.rows`. So call `add` only if
+            // the token can be listed, or clients would count it as needing action.
             if is_wanted(id) && can_list(&differences, permissions, id) {
                 let sides = Sides {
                     id,

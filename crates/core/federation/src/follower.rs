@@ -26,11 +26,12 @@ use crate::status::{allows, allows_in};
 use crate::{EarlierRows, FederationStatus, ServerContext, logins, rolling_upgrade};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// How long a Raft follower waits for its leader to store changes from another datacenter. After
-/// that, the follower fetches the changes itself and submits them as Raft writes.
+/// Normally, the Raft leader replicates changes from another datacenter, and the Raft followers
+/// only monitor its progress. If a follower sees that changes are pending, and the leader stores
+/// none for this long, the follower fetches the changes itself and submits them as Raft writes.
 ///
-/// A follower cannot do that before replication has been set up, or while a datacenter runs an
-/// older version of Tribune. In those cases, it reports `CopyError::LeaderIdle` after this time.
+/// A follower cannot step in if the Raft state has no record of this replication yet, or if either
+/// datacenter runs an older version of Tribune. It then reports `CopyError::LeaderIdle` instead.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Why replication from another datacenter (the source) is failing.
@@ -207,9 +208,9 @@ pub struct Follower {
 #[derive(Clone, Copy, Debug)]
 struct LeaderWait {
     since: Duration,
-    /// The index at which this datacenter's replicated rows had last changed when this server began
-    /// to wait. If the rows change again, our Raft leader is evidently still storing the other
-    /// datacenter's changes.
+    /// This server is waiting for its Raft leader to store changes from another datacenter. This is
+    /// the index of the last change to our replicated rows at the start of the wait. If the rows
+    /// change again, the leader is making progress, and the timeout starts over.
     revision: Index,
 }
 
@@ -293,9 +294,10 @@ impl Follower {
         }
         self.last_inputs = Some(self.step_inputs(context));
 
-        // While the primary still has tokens that were revoked here, the leader cycles through
-        // three actions: ask the primary to delete the tokens, query the primary for changes, and
-        // pause. `input` is the result of the previous action, so it tells us which action is due.
+        // When this datacenter revokes a global ACL token, the primary datacenter must delete the
+        // token too. Until it has, our leader cycles through three actions: ask the primary to
+        // delete the token, query the primary for changes, and pause. `input` is the result of the
+        // previous action, so it tells us which action is due.
         let turn = RevocationTurn::after(&input);
         let step = match input {
             FollowInput::Woken | FollowInput::RevocationsSent => self.ask(context),
@@ -447,11 +449,14 @@ impl Follower {
         self.status.behind_since.get_or_insert(context.now);
         let position = answer.head.position;
         if answer.is_only_position {
-            // This server is a Raft follower, so it leaves fetching the changes to the leader. It
-            // reports that replication is up to date once the leader has replicated the other
-            // datacenter's log up to `target_position`. Do not advance that position with every
-            // response. If the other datacenter is written to constantly, the leader would never
-            // catch up with it.
+            // The other datacenter has new changes, but this server is a Raft follower and leaves
+            // fetching them to the leader. Save the other datacenter's current log position in
+            // `target_position`. This server reports replication as up to date once the leader has
+            // reached that position.
+            //
+            // If a target is already set, keep it, unless an election or restore in the other
+            // datacenter has changed the `epoch`. If every response moved the target, the leader
+            // might never reach it under constant writes.
             let has_comparable_target = self
                 .target_position
                 .is_some_and(|target| target.epoch == position.epoch);
@@ -468,12 +473,12 @@ impl Follower {
         Ok(FollowStep::Store(commands))
     }
 
-    /// Returns the next action after this server has stored replicated changes. Normally, that is
-    /// to query the other datacenter again.
+    /// Returns the next action after this server has stored changes replicated from another
+    /// datacenter. Normally, the next action is to query that datacenter again.
     ///
-    /// While a datacenter runs an older version of Tribune, we fetch all rows instead of just the
-    /// changes, and may need several writes to store them. In that mode, this compares the fetched
-    /// rows with the local rows again, to find what is left to store.
+    /// If either datacenter runs an older version of Tribune, we fetch all rows instead of just the
+    /// changes, and may need several writes to store them. In that case, this function compares the
+    /// fetched rows with the local rows again, to find what is left to store.
     fn after_store(
         &mut self,
         context: ServerContext<'_>,
@@ -488,12 +493,12 @@ impl Follower {
         self.ask(context)
     }
 
-    /// Returns `FollowStep::AskEarlier`, which fetches all rows from the other datacenter with
-    /// queries that older versions of Tribune understand.
+    /// Falls back on the replication protocol of older versions of Tribune. Returns
+    /// `FollowStep::AskEarlier`, which fetches all rows from the datacenter that we replicate from.
     ///
-    /// In this fallback mode, the rows are stored with write commands that older versions know. The
-    /// current replication protocol makes the local rows read-only for those commands. So this
-    /// returns an error if that has already happened.
+    /// The old protocol stores rows with the Raft commands of those older versions. Once the
+    /// current protocol has taken over the local rows, the state machine rejects those commands for
+    /// them. Falling back is then impossible, and this function returns an error.
     fn ask_earlier(&mut self, context: ServerContext<'_>) -> Result<FollowStep, CopyError> {
         let is_read_only = context.view.copies().guarded(&self.scope).is_some();
         if is_read_only {
@@ -537,10 +542,12 @@ impl Follower {
         }
     }
 
-    /// Starts the timer with which this server detects that its Raft leader is failing to store
-    /// changes from the other datacenter. If the timer is already running, it is restarted only if
-    /// the local replicated rows have changed since it began, which shows that the leader is making
-    /// progress.
+    /// Call this when this server is waiting for its Raft leader to store changes replicated from
+    /// another datacenter. It starts a timer, and the leader is considered stuck once that timer
+    /// reaches `LEADER_WAIT_MAX`.
+    ///
+    /// If the timer is already running, it is restarted only if the replicated rows have changed
+    /// since it began, which shows that the leader is making progress.
     fn note_wait(&mut self, context: ServerContext<'_>) {
         let revision = self.step_inputs(context).revision;
         if self
@@ -590,17 +597,19 @@ impl Follower {
         source_status: &FederationStatus,
         id: &RowId,
     ) -> bool {
-        // If the primary lists the token as recently deleted, the token was certainly revoked.
-        // Check this before consulting the primary's write history. After a restore, that history
-        // may lack the token's creation, so a revoked token would look as if the primary had merely
-        // lost it.
+        // The primary datacenter rejects our token `id`. If the primary lists the token as recently
+        // deleted, it was certainly revoked. Check this before consulting the primary's write
+        // history, which may lack the token's creation after a restore. We would then wrongly
+        // conclude that the primary had lost the token by accident, and would keep a revoked token
+        // valid here.
         if source_status.has_revoked(id) {
             return true;
         }
-        // Older versions of Tribune kept no history of the writes that they replicated. If our
-        // tokens were replicated by one of those versions, we cannot tell whether the primary has
-        // revoked this token or lost it in a restore. Assume that it was revoked, which is the
-        // safer mistake.
+        // The primary datacenter rejects our token `id`, because it has either revoked the token or
+        // lost it in a restore. Telling these apart needs a history of replicated writes, which
+        // older versions of Tribune did not keep. If such a version replicated our tokens, report
+        // the token as revoked, so that it is deleted here too. That is safer than keeping a
+        // revoked token valid.
         let was_copied_without_lineage =
             !context.view.copies().has_learned(&self.scope) && !context.was_primary();
         if was_copied_without_lineage {

@@ -49,9 +49,10 @@ pub enum RemainingTokens {
 /// here runs an older version of Tribune.
 pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<RemainingTokens> {
     let copies = context.view.copies();
-    // Only a secondary datacenter has to wait for the primary to delete the auth method's global
-    // tokens. `guarded` returns `None` unless our ACL objects are read-only replicas of the
-    // primary's, and in that case there is nothing to report.
+    // After a secondary datacenter deletes an auth method, the method's global tokens keep working
+    // until the primary deletes them too. `guarded` returns `None` if this datacenter does not
+    // replicate its ACL objects from a primary. We are then not waiting for any primary, so return
+    // `None`.
     let acl_replication = copies.guarded(&CopyScope::Access)?;
     let primary = acl_replication.settings.source.clone();
     let count = pending_revocations(copies)
@@ -61,8 +62,8 @@ pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<Rema
         return Some(RemainingTokens::AwaitingPrimary { count, primary });
     }
     // Once all servers support the data format `LEVEL_EXPIRY`, deleting an auth method also revokes
-    // the global tokens that it issued. While an older server remains, those tokens stay valid, so
-    // count them below.
+    // the global tokens that it issued. While an older server remains, those tokens stay valid, and
+    // we must tell the caller how many there are.
     let are_all_servers_upgraded = context.view.system().level >= LEVEL_EXPIRY;
     if are_all_servers_upgraded {
         return None;

@@ -50,8 +50,9 @@ impl Parts {
 
     /// Splits `changes` into Raft commands, and appends those to `self.commands`.
     ///
-    /// `end` is put into the last command. It tells the state machine what to do then: keep
-    /// buffering the changes, apply them, or apply them and also record how far replication has
+    /// The state machine can collect the changes of several commands in a buffer, and apply them
+    /// all at once. `end` says what it must do when it reaches the last of the new commands: leave
+    /// the changes in the buffer, apply them, or apply them and also record how far replication has
     /// got.
     pub fn add(&mut self, changes: Vec<RowChange>, end: PartEnd) {
         let mut batches = batches(changes).into_iter().peekable();

@@ -193,17 +193,17 @@ impl CopyPlan {
                 continue;
             }
 
-            // The local policy or role `id` must be renamed. `self.rows` may already hold a
-            // `RowChange::Confirm` for it, which would update only its version. If so, remove that
-            // change and use its version for the rename, so that one change stores both the new
-            // name and the new version.
+            // A replicated row needs the name of our policy or role `id`, so ours must be renamed.
+            // `self.rows` may already hold a `RowChange::Confirm` for our row, which would update
+            // only the row's version. If so, remove the `Confirm`, and store its version together
+            // with the new name in a single change.
             let confirms_row = |change: &mut RowChange| match change {
                 RowChange::Confirm(confirmed_id, _) => *confirmed_id == id,
                 _ => false,
             };
-            // The rename is stored as a `RowChange::Merge`, although nothing is merged. That
-            // variant is for any row that this datacenter has computed itself, rather than
-            // received.
+            // Our policy or role is renamed to free its name for a replicated row. The renamed row
+            // is stored with `RowChange::Merge`, although nothing is merged. That variant is for
+            // any row that this datacenter has computed itself, rather than received.
             let last_confirmation = self.rows.extract_if(.., confirms_row).last();
             let version = match last_confirmation {
                 Some(RowChange::Confirm(_, version)) => version,
@@ -274,10 +274,10 @@ fn deleted_intentions<'a>(
     let copies = context.view.copies();
     let source_rows = rows_by_id(answer);
     let pending = answer.deleted_intentions.iter().filter(|(id, write)| {
-        // Skip the deletions of intentions that we have already replicated, with one exception. If
-        // our `service-intentions` entry conflicted with the other datacenter's, we may have kept
-        // our entry, and so ignored a deletion. Process the deletions of a conflicting entry again
-        // whenever the other datacenter changes that entry.
+        // The other datacenter reports that it has deleted the intention `id`. Normally, skip the
+        // deletion if we have received it before. But if our `service-intentions` entry conflicted
+        // with the other datacenter's, we may have kept our entry, and so ignored the deletion. So
+        // process the deletion again whenever the other datacenter changes the conflicting entry.
         let entry = RowId::Entry(id.entry.clone());
         let source_version = source_rows.get(&entry).map(|row| row.version);
         let has_conflict_changed = copies.conflict(&entry).is_some_and(|conflict| {
@@ -325,9 +325,10 @@ fn source_relation(
     // wrote them itself. It must not be mistaken for a new datacenter that is replicating for the
     // first time. This does not apply to KV prefixes, which do not belong to the primary.
     let was_primary = !matches!(scope, CopyScope::Keys(_)) && context.was_primary();
-    // Find out whether we are replicating these rows for the first time. `is_first` is true if the
-    // Raft state has no record of an earlier replication. Older versions of Tribune did not write
-    // that record, so `was_copied` looks for other traces that those versions leave behind.
+    // Find out whether this datacenter is replicating the data in `scope` for the first time.
+    // `is_first` is true if the Raft state has no record of an earlier replication, and we did not
+    // own the data as a former primary. Older versions of Tribune did not write that record, so
+    // `was_copied` looks for other traces that those versions leave behind.
     let is_first = !copies.has_learned(scope) && !was_primary;
     let was_copied = !rolling_upgrade::origins(context.view, scope, source).is_empty();
     let has_never_copied = is_first && !was_copied;
@@ -337,9 +338,9 @@ fn source_relation(
     } else if head.is_restored() {
         SourceRelation::RestoredFromElsewhere(head.position.era())
     } else if is_first && rolling_upgrade::is_origin(context.view, scope, source, &head.origins) {
-        // Our rows were replicated from the same cluster that has sent `answer`. We have no write
-        // history in common with it only because we ran an older version of Tribune then, which
-        // kept no history.
+        // Datacenters normally recognize each other by comparing their histories of replicated
+        // writes, and that comparison has failed. Yet our rows did come from the cluster that sent
+        // `answer`. They were replicated by an older version of Tribune, which kept no history.
         SourceRelation::Unrecorded
     } else if answer.is_complete && has_all_rows(context, scope, answer) {
         SourceRelation::Related
@@ -464,10 +465,12 @@ impl Planner<'_> {
             && has_expired(context, &source_row.row)
             && !self.comparison.is_new(id, source_row);
 
-        // Some rows are not replicated at all, and the first branch skips those. For any other row,
-        // `decide` compares our row with the source datacenter's. The later branches only work out
-        // what to pass to `decide` as the source datacenter's row, for example if its token has
-        // expired or was sent without its secret.
+        // The first branch skips rows that must not be replicated. Every other branch calls
+        // `decide`, which compares our row with the source datacenter's row.
+        //
+        // Tokens need special care. An expired token that we have already removed is treated as
+        // absent from the source. If the source sent a token without its secret, we fill in the
+        // secret from our own copy of the token, or fail if we are meant to replicate all tokens.
         if is_unused_token || is_local_token || is_locked(&source_row.row) {
             self.clear_conflict(id);
         } else if has_expired_here {
@@ -714,20 +717,23 @@ impl Planner<'_> {
             ..
         } = &self.comparison;
         let needs_new_branch = match source_row {
-            // Our row and the other datacenter's row have the same `branch` number, which says that
-            // they have the same edit history. Our row needs a new number only if we are rejecting
-            // a write that we have not received before.
+            // When a datacenter keeps its own row instead of applying a replicated write, it gives
+            // the row a new random `branch` number. This tells other datacenters that the two rows
+            // have diverged. Here, both rows still have the same number. If `source_row` is a write
+            // that we have not received before, the rows diverge at this point, so ours needs a new
+            // number.
             Some(source_row) if source_row.version.branch == branch => {
                 self.comparison.is_new(&kept.row.id(), source_row)
             }
-            // A row gets a new random `branch` number to tell other datacenters that we have
-            // received a write to the row, but have not applied it. In this arm, the other
-            // datacenter's row is missing or has a different number, so we cannot tell whether we
-            // are skipping a write.
+            // Our version vector lists every write that we have received, even one that we did not
+            // apply. When we skip a write to a row, we give our row a new random `branch` number.
+            // Another datacenter then sees that the numbers differ, and does not assume that our
+            // row includes its write.
             //
-            // To be safe, assign a number if our row has none yet. Also assign one if this response
-            // adds any writes to our version vector, because one of them could be a third
-            // datacenter's change to this row.
+            // In this arm, the other datacenter's row is missing or has a different number, so we
+            // cannot tell whether we are skipping a write. To be safe, pick a new number if ours is
+            // still 0. Also pick one if the other datacenter knows of writes that we do not,
+            // because one of them could be a third datacenter's change to this row.
             _ => {
                 let learns_writes = *relation != SourceRelation::Foreign
                     && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();
@@ -736,8 +742,8 @@ impl Planner<'_> {
             }
         };
         let branch = if needs_new_branch {
-            // Avoid 0, which is the `branch` value of a row for which no datacenter has ever
-            // rejected a replicated write.
+            // A random `branch` number marks our row as having diverged from the same row in other
+            // datacenters. Avoid 0, which means that the row has never diverged.
             self.context.random.max(1)
         } else {
             branch

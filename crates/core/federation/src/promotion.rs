@@ -1,5 +1,4 @@
-//! The decisions behind `operator promote`: the obstacles to a promotion, and the writes that move
-//! the primary.
+//! The decisions behind `operator promote`: its obstacles, and the writes that move the primary.
 //!
 //! If the old primary answers, it gives up its rows first, and the new primary takes over once it
 //! has the last change. There is thus never more than one owner, and no write is lost. If the old
@@ -73,8 +72,9 @@ pub fn check(
             .obstacles
             .push(format!("{name} cannot copy from {previous}: {error}"));
         // After the promotion, the old primary has to replicate from us. If it has no replication
-        // token configured, it falls back on ours. Our token is not working, so tell the operator
-        // that the old primary needs its own.
+        // token configured, it uses ours, whose id we include when we announce the promotion. But
+        // `error` shows that our own replication is failing because of that token. So tell the
+        // operator that the old primary needs its own.
         if error.is_about_token() && context.settings.has_acl {
             report.obstacles.push(format!(
                 "{previous} cannot copy with the token of {name}, so it needs its own \
@@ -144,9 +144,10 @@ fn unfinished_first_copy(context: ServerContext<'_>, is_planned: bool) -> Option
         return None;
     }
 
-    // Find out whether the data was replicated after all, but by an older version of Tribune, which
-    // kept no write history. In that case, `origins` is not empty: it identifies the cluster from
-    // which the data came.
+    // For some ACL data or configuration entries, we have no record of a completed replication from
+    // the primary. Either replication has not finished, or it was done by an older version of
+    // Tribune, which kept no such record. In the second case, `origins` is not empty: it identifies
+    // the cluster from which the data came.
     let was_copied_without_lineage = context
         .owned_scopes()
         .filter(|scope| !copies.has_learned(scope))
@@ -245,9 +246,11 @@ pub fn compare(
     let changes = CopyPlan::new(context, scope, peer, answer)?.rows;
     for change in &changes {
         let (id, state, source) = match change {
-            // `peer` has a version of this row that we lack. Count it as missing here only if the
-            // write came from the primary datacenter. If `peer` is a secondary and made the write
-            // itself, we could never have replicated it, so it does not show that we lag behind.
+            // We are checking whether this datacenter lags too far behind to be promoted, and the
+            // datacenter `peer` has a version of this row that we lack. Report the row as missing
+            // only if the write came from the primary. If `peer` is a secondary and made the write
+            // itself, the primary could not have sent it to us, so lacking it does not mean that we
+            // lag behind.
             RowChange::Put(row, version)
                 if !answer.head.is_own(version.changed) || peer == context.primary() =>
             {
@@ -308,9 +311,9 @@ pub fn catch_up(
         return Ok(Vec::new());
     }
     // Do not let the rows from `peer` overwrite edits that were made in this datacenter. A
-    // secondary would save the overwritten edits for the operator. But we are about to become the
-    // primary, which cannot do that, so the edits would be lost. The operator still learns of the
-    // differences, because `peer` reports them once it replicates from us.
+    // secondary would save the overwritten edits in conflict records for the operator. But we are
+    // about to become the primary, and a primary keeps no conflict records, so the edits would be
+    // lost. Once `peer` replicates from us, it reports the differing rows to the operator.
     plan.spare_own_rows(context);
     // `learned` is merged into our version vector, to record that we have all the writes of `peer`.
     // If we have skipped one of those writes to keep a local edit, record nothing. Otherwise, when
@@ -337,14 +340,15 @@ pub fn catch_up(
 /// `target`. That datacenter reported `target` when it answered `query`. `cursor` is the position
 /// that our replication has reached.
 fn has_reached(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> bool {
-    // Comparing the indexes of `cursor` and `target` is meaningful only if the other datacenter has
-    // not lost part of its log in between. That is certain if both have the same `epoch`, which
-    // changes with each election or restore.
+    // `cursor` is how far we have replicated another datacenter's log, and `target` is the position
+    // that we want to reach. Their indexes can be compared only if that datacenter has not lost
+    // part of its log in between. This is certain if both have the same `epoch`, which changes with
+    // each election or restore.
     //
-    // If the epochs differ, the cause may be just an election. So also compare the indexes if both
-    // have the same `era`, which changes only with a restore or a recovery. In that case, `cursor`
-    // must also have advanced since we sent `query`. An older `cursor` could point at writes that
-    // were lost when the other datacenter's data was rolled back.
+    // Different epochs may be due to just an election. So also compare the indexes if both have the
+    // same `era`, which changes only with a restore or a recovery. In that case, `cursor` must also
+    // have moved since we asked for `target` (`query.after` is its value at that time). A cursor
+    // that has not moved could point at writes that were lost in a rollback.
     let has_moved_within_era = Some(cursor) != query.after && cursor.era() == target.era();
     let is_comparable = cursor.epoch == target.epoch || has_moved_within_era;
     is_comparable && cursor.index >= target.index
@@ -386,10 +390,11 @@ pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
         ..context.ownership()
     };
     ownership.was_primary |= context.is_primary();
-    // This is the first promotion that we hear of, but our `primary_datacenter` setting already
-    // names the promoted datacenter. So the operator must have edited the setting after the
-    // promotion. `configured_in` holds the number of promotions that had happened when the setting
-    // was last edited, so update it to include this one.
+    // `claim` announces that a datacenter was promoted to primary, and is the first such
+    // announcement that we receive. If our `primary_datacenter` setting already names that
+    // datacenter, we assume that the operator edited the setting to match the promotion.
+    // `configured_in` is the number of promotions that had happened when the setting was last
+    // edited, so update it to include this one.
     if context.claim().is_none() && claim.primary == ownership.configured {
         ownership.configured_in = claim.term;
     }

@@ -101,9 +101,10 @@ impl OwnershipReconciler {
 
         let is_new_takeover = is_taking_over && self.takeover_wait_since.is_none();
         let needs_survey = is_taking_over || self.has_reason_to_survey(context, announced);
-        // While this datacenter is about to become the primary, clients' writes to the primary are
-        // held up (see `is_moving`). To keep that delay short, poll the other datacenters without
-        // backing off.
+        // While this datacenter is taking over as the primary, our servers delay client writes that
+        // only a primary can handle (see `is_moving`). The takeover advances each time that we poll
+        // the other datacenters for their status. So poll without backing off, to keep the delay
+        // short.
         let can_take_over = is_taking_over && self.obstacle.is_none();
         let resets_backoff = !needs_survey || is_pool_new || can_take_over;
         if resets_backoff {
@@ -132,10 +133,10 @@ impl OwnershipReconciler {
         self.found_claim = claim.cloned();
 
         if let Some(claim) = claim {
-            // Another datacenter has been promoted to primary. Do not record that until our
-            // `primary_datacenter` setting, which may still name the old primary, is stored in the
-            // Raft state. If the setting were stored after the promotion, it would look as if an
-            // operator had just edited it to switch back to the old primary.
+            // Another datacenter has been promoted to primary. Before recording the promotion, wait
+            // until the Raft state has an `Ownership` record, which stores our `primary_datacenter`
+            // setting. The setting may still name the old primary. If it were first stored after
+            // the promotion, it would look as if an operator had just edited it to switch back.
             //
             // `context.ownership()` cannot be used for this test, because it returns a default if
             // nothing is stored.
@@ -160,10 +161,10 @@ impl OwnershipReconciler {
     pub fn caught_up(&mut self, context: ServerContext<'_>, is_complete: bool) -> ReconcileStep {
         let is_done = is_complete || !self.is_takeover_younger_than(context, CATCH_UP_TIME_MAX);
         if context.ownership().is_taking_over && is_done && unsettled_rows(context).is_none() {
-            // Do not create a new announcement (`Claim`) that this datacenter is the primary. If
-            // `operator promote` started the change, its announcement is already stored, and `None`
-            // keeps it. If an edit of `primary_datacenter` started the change, there is no
-            // announcement.
+            // This datacenter becomes the primary here, and needs no new `Claim` to announce that
+            // to the others. If an operator ran `operator promote`, the claim is already stored,
+            // and passing `None` keeps it. If the operator edited `primary_datacenter` instead, no
+            // claim is made.
             let new_claim = None;
             ReconcileStep::Write(promotion::take_over(context, new_claim))
         } else {
@@ -229,10 +230,10 @@ impl OwnershipReconciler {
         // moment ago.
         let is_promoted = is_promoted(context);
         let is_primary_silent = answered(peers).all(|(name, _)| name != context.primary());
-        // Choose how long to wait for the old primary to answer. If `operator promote` was not
-        // used, we are becoming the primary because this server was restarted with a new
-        // `primary_datacenter`. A short wait is then enough, just to let this server find the other
-        // datacenters again.
+        // Choose how long to wait for the old primary to answer our status request before we take
+        // over without it. If `operator promote` was not used, we are taking over because this
+        // server was restarted with a new `primary_datacenter`. We then wait only for
+        // `REJOIN_TIME`, which gives the restarted server time to find the other datacenters again.
         let wait_max = if is_promoted {
             CATCH_UP_TIME_MAX
         } else {
@@ -400,18 +401,20 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
 /// Returns the updated record of which datacenter is the primary, after the `primary_datacenter`
 /// setting has changed to `configured`.
 ///
-/// Normally, `configured` becomes the primary. The exception is an edit of the setting that a later
-/// `operator promote` has overtaken. For example, an operator promotes A and sets
-/// `primary_datacenter` to A, but promotes B before the servers load that setting. B then stays the
-/// primary.
+/// Normally, `configured` becomes the primary. But the setting may already be outdated when the
+/// servers load it. For example, an operator promotes A and sets `primary_datacenter` to A, but
+/// promotes B before the servers load that setting. B then stays the primary.
 pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &str) -> Ownership {
     let mut ownership = context.ownership();
     let is_outdated_setting = context.claim().is_some_and(|claim| {
-        // `primary_datacenter` has been edited, and may name a datacenter that was the primary
-        // before. Count how often `operator promote` has run since the previous edit, which is
-        // `claim.term` minus `configured_in`. If it ran once, the operator evidently wants to undo
-        // that promotion. If it ran several times, the edit may have been made to match one of the
-        // earlier promotions, so treat the edit as outdated.
+        // The servers have loaded a new `primary_datacenter`, which may name a former primary.
+        // `claim.term` minus `configured_in` is how often `operator promote` has run since the
+        // setting last changed. If it ran once, the operator evidently wants to undo that
+        // promotion.
+        //
+        // If it ran several times, the operator may have edited the configuration file after an
+        // earlier promotion, and the servers may have loaded the file only after a later one. In
+        // that case, regard the setting as outdated, and keep the current primary.
         let has_several_promotions = claim.term > ownership.configured_in.saturating_add(1);
         has_several_promotions && claim.former.contains(configured)
     });
@@ -427,13 +430,13 @@ pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &st
     ownership
 }
 
-/// Returns the command that starts ACL replication in a former primary datacenter, even though no
-/// replication token is configured there. Starting replication makes the datacenter stop managing
-/// global tokens on its own. Otherwise, it would keep changing tokens that belong to the new
-/// primary.
+/// Returns the command that starts ACL replication in a former primary datacenter that has no
+/// replication token configured. Without this command, the datacenter would go on managing global
+/// tokens on its own, although they belong to the new primary.
 ///
-/// We know that this datacenter was the primary if the current primary has replicated ACL writes
-/// from it.
+/// To find out whether this datacenter is a former primary, we look at the status that the current
+/// primary has reported in `peers`. The status lists the writes that the primary has replicated. If
+/// those include ACL writes made in this datacenter, we were the primary before.
 fn resume_acl_replication(context: ServerContext<'_>, peers: &[Peer]) -> Option<Command> {
     let (_, primary) = answered(peers).find(|(name, _)| *name == context.primary())?;
     let ownership = context.view.copies().ownership()?;
@@ -443,9 +446,10 @@ fn resume_acl_replication(context: ServerContext<'_>, peers: &[Peer]) -> Option<
 
     let written_here = context.view.copies().written(&CopyScope::Access);
     let seen_by_primary = primary.lineage.within(&CopyScope::Access);
-    // Check whether this datacenter was ever the primary. If it was, the current primary will have
-    // replicated some of our ACL writes. If the current primary has none of them, we are just a
-    // secondary that manages its own tokens, and nothing needs to change.
+    // This datacenter manages its ACL tokens on its own. If it is a former primary, it must start
+    // replicating them from the current primary instead. We recognize a former primary by the fact
+    // that the current primary has replicated some of our ACL writes. If it has none of them, we
+    // are an ordinary secondary, so do not start ACL replication.
     if !seen_by_primary.is_related_to(&written_here) {
         return None;
     }

@@ -55,10 +55,11 @@ pub(crate) fn is_origin(view: &View, scope: &CopyScope, source: &str, reported: 
 
 /// Returns values that identify the cluster from which we have replicated our rows, such as its
 /// cluster id or the ids of its CA roots. `scope` says which rows are meant: ACLs, configuration
-/// entries or a KV prefix.
+/// entries or a KV prefix. The list is empty if no value is known.
 ///
-/// Older versions of Tribune keep no write history, so their replication protocol relies on these
-/// values to recognize the other cluster. The list is empty if no value is known.
+/// Before replication overwrites our rows, it checks that the other datacenter is still the cluster
+/// that they came from. It normally does so by comparing the two datacenters' histories of writes.
+/// Older versions of Tribune keep no history, so these values are compared instead.
 pub(crate) fn origins(view: &View, scope: &CopyScope, source: &str) -> Vec<String> {
     match scope {
         CopyScope::Access | CopyScope::Policies => match view.acl().origin() {
@@ -103,9 +104,10 @@ pub fn plan(
 ) -> Result<Vec<Command>, CopyError> {
     let changes = differing_rows(context, scope, answer)?;
     let is_same_cluster = is_origin(context.view, scope, source, &answer.origins);
-    // If the other datacenter was restored from a snapshot, its cluster id may have changed, so a
-    // mismatch does not prove that it is a different cluster. If we have replicated from that
-    // datacenter before, assume that it is still the same cluster.
+    // `is_same_cluster` is false if the datacenter `source` reports a different cluster id than the
+    // one from which our rows were replicated. But a snapshot restore can change a cluster's id. So
+    // if `source` was restored, and we have replicated from it before, assume that only its id has
+    // changed.
     let may_have_new_id = answer.is_restored && !origins(context.view, scope, source).is_empty();
     if !is_same_cluster && !may_have_new_id {
         let lost_rows = changes
@@ -179,9 +181,11 @@ fn differing_rows(
         }
         let (_, new) = old_and_new.entry(id).or_default();
         *new = if is_secret_hidden {
-            // The primary sent this token without its secret, so fill in the secret from our token
-            // with the same accessor id. The result is `None` if the primary has reused the id for
-            // a different token. Our token is then deleted.
+            // Our replication token may not read secrets, so the primary sent this token without
+            // one. Fill in the secret from our token with the same accessor id. If the two tokens
+            // have different creation times, the primary has reused the id, and `with_secret`
+            // returns `None`. Setting `new` to `None` means that the row must not exist, so our
+            // token is deleted.
             with_secret(context, row)
         } else {
             Some(row.clone())
@@ -249,8 +253,8 @@ enum CopyOrder {
     /// cluster that we replicate from by this token's creation time. Writing the token first lets
     /// us recognize that cluster even if replication is interrupted halfway.
     AnonymousToken(AclKind),
-    /// After the anonymous token, all other ACL rows are written in the order of their kinds. A
-    /// policy is thus stored before the roles and tokens that refer to it.
+    /// Any replicated ACL row other than the anonymous token. These rows are sorted by `AclKind`,
+    /// so that a policy is stored before the roles and tokens that refer to it.
     OtherRow(AclKind),
     Deletion,
 }

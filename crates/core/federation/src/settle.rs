@@ -103,10 +103,11 @@ pub fn choose(
     let mut unmatched_names: SortedSet<&String> = names.iter().collect();
     let has_wildcard = unmatched_names.remove(&ALL_ROWS.to_owned());
     let is_for_all = has_wildcard || names.is_empty();
-    // The operator can select all conflicting rows either with `*` or by giving no names. By typing
-    // `*`, the operator confirms having reviewed how the rows differ between the datacenters.
-    // Without names there is no such confirmation, so extra checks below guard against overwriting
-    // the other datacenter's rows by mistake.
+    // The operator is resolving replication conflicts. `Side::Copy` means that our rows win, and
+    // overwrite those of the datacenter that we replicate from. The operator can select all rows
+    // either with `*` or by giving no names. We treat an explicit `*` as a deliberate choice.
+    // Giving no names may be an oversight, so extra checks below then guard against overwriting the
+    // other datacenter's rows by mistake.
     let keeps_unnamed_rows = settlement.keep == Side::Copy && names.is_empty();
     // If the operator has selected all rows, the loop below silently skips tokens that must stay
     // revoked. This variable holds the error for a skipped token. The error is returned only if no
@@ -203,9 +204,11 @@ fn unchosen_links(
         let Some(conflict) = context.view.copies().conflict(&linked_id) else {
             continue;
         };
-        // Skip a linked policy or role that will be the same in both datacenters. That is so if the
-        // operator has selected it too (`chosen`), or if replication has already overwritten our
-        // version with the primary's (`Replaced`).
+        // The operator wants to write the ACL rows in `chosen` to the primary datacenter. We are
+        // collecting the policies and roles that those rows refer to, and that would still differ
+        // between the two datacenters afterwards. `linked_id` will not differ if it is in `chosen`
+        // too, or if replication has already overwritten our version with the primary's
+        // (`Replaced`).
         if conflict.kind == ConflictKind::Replaced || chosen.contains(&linked_id) {
             continue;
         }
@@ -240,21 +243,23 @@ pub fn check_peer(
         .map(|cursor| cursor.epoch);
 
     for epoch in head.lineage.epochs_beyond(&seen_here) {
-        // The third datacenter `peer` has writes that we lack. `epoch` identifies the cluster and
-        // the leader's term in which they were made. If we are currently replicating writes of that
-        // same epoch, we are merely lagging and will receive them soon, so they are no reason to
-        // fail.
+        // Before our rows overwrite those of the datacenter that we replicate from, we check that
+        // they are not outdated. Another datacenter, `peer`, has writes that we lack, and `epoch`
+        // identifies the cluster and the leader's term in which they were made. If we are currently
+        // replicating that same epoch, we will receive the writes soon, so they need not block the
+        // operation.
         if Some(epoch) == current_epoch {
             continue;
         }
         // The operator wants to write our rows (`chosen`) to the datacenter that we replicate from.
-        // But the third datacenter `peer` has writes that we lack, which may be newer versions of
-        // those rows. Fail unless both of these hold:
+        // But a third datacenter, `peer`, has writes that we lack, which may be newer versions of
+        // those rows. The writes were made during `era`, a period between two snapshot restores of
+        // one cluster. Refuse in either of these cases:
         //
-        // - `peer` made those writes itself, so they were not replicated from the datacenter that
-        //   is being repaired.
-        // - None of the chosen rows was last written by `peer` in the same `Era` (the time between
-        //   two snapshot restores of a cluster).
+        // - `peer` did not make the writes itself. It may have replicated them from the same
+        //   datacenter as we do, and so be more up to date than we are.
+        // - One of our chosen rows was also last written during `era`, so `peer` may have changed
+        //   it again.
         let era = Era::of(epoch);
         let is_written_by_peer = head.has_era(era);
         if !is_written_by_peer || has_row_from_era(context, scope, chosen, era) {
@@ -277,13 +282,14 @@ fn has_row_from_era(
         .any(|row| row.version.changed.era() == era)
 }
 
-/// Checks that it is safe to resolve conflicts by writing our rows (`chosen`) to `source`, the
-/// datacenter that we replicate from.
+/// An operator can resolve replication conflicts by writing our versions of the objects in `chosen`
+/// to `source`, the datacenter that we replicate from. This function checks that doing so would not
+/// undo a newer change.
 ///
 /// # Errors
-/// Fails if `source` once replicated the very version of a row that we want to write, for example
-/// while it was still a secondary. Somebody must have changed or deleted the row in `source` since
-/// then, and writing our version would undo that.
+/// Fails if `source` has already had our version of an object. For example, it may have replicated
+/// that version while it was still a secondary. Since the object differs there, somebody must have
+/// changed or deleted it in `source` afterwards.
 pub fn check_source(
     context: ServerContext<'_>,
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
@@ -294,10 +300,13 @@ pub fn check_source(
         else {
             continue;
         };
-        // Below, we return an error if the other datacenter once had our version of the row,
-        // because its current row must then be newer. Make an exception if both rows still have the
-        // same version. A snapshot restore can add permissions to a token without changing its
-        // version, so the rows can differ although neither is newer.
+        // The operator wants to overwrite the other datacenter's row with ours. We refuse if that
+        // datacenter once had our version of the row, because it must have changed the row since,
+        // and we would undo the change.
+        //
+        // Make an exception if both rows still have the same version. A snapshot restore can add
+        // permissions to a token without changing its version, so the rows can differ although
+        // neither is newer.
         let has_same_version = conflict.kind != ConflictKind::Replaced
             && conflict
                 .other
@@ -496,9 +505,10 @@ pub fn check_entries(
 /// rows in `chosen`. `keep` says which datacenter's version wins.
 ///
 /// If our version wins, the caller must first write it to the other datacenter, using the commands
-/// from `for_source`. The returned commands then remove only the conflicts of kind `Replaced`. The
-/// other conflicts are cleared later, when replication finds that both datacenters have the same
-/// rows.
+/// from `for_source`. Most conflict records then need no command, because replication clears them
+/// when it finds that both datacenters have the same rows. The exception is a record of kind
+/// `Replaced`, which saves a local row that replication has overwritten. The returned commands
+/// delete those records.
 pub fn for_copy(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -507,9 +517,9 @@ pub fn for_copy(
 ) -> Vec<Command> {
     let mut changes = Vec::new();
     for (id, conflict) in chosen_conflicts(context, scope, chosen) {
-        // Skip a token that this datacenter has revoked since the operator's rows were selected.
-        // The primary still has that token, so taking the primary's version would make the token
-        // valid again.
+        // The operator has asked to resolve the replication conflict of the row `id`. Skip the row
+        // if it is a token that this datacenter has revoked in the meantime. The primary still has
+        // that token, so taking the primary's version would make the token valid again.
         if awaits_primary(context.view.copies(), conflict) {
             continue;
         }

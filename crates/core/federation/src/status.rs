@@ -146,13 +146,13 @@ pub(crate) fn related_peers<'a>(
     answered(peers).filter(move |(_, status)| status.is_related_to(context))
 }
 
-/// Returns the newest announcement of a new primary datacenter that `peers` have reported and that
-/// we should accept. An announcement is ignored if we already know it, or if it replaces some other
-/// primary than ours (see `supersedes`).
+/// When a datacenter is promoted to primary, it announces this in a `Claim`, which other
+/// datacenters pass on. Returns the newest claim from `peers` that we should accept. A claim is
+/// ignored if we already know it, or if the promotion has nothing to do with our current primary
+/// (see `supersedes`).
 ///
-/// An announcement could be forged. It is trusted if our current primary has reported it.
-/// Otherwise, it must contain a hash which shows that its author knows the secret of a privileged
-/// ACL token.
+/// A claim could be forged. It is trusted if our current primary has reported it. Otherwise, it
+/// must contain a hash which shows that its author knows the secret of a privileged ACL token.
 pub fn newer_claim<'a>(context: ServerContext<'_>, peers: &'a [Peer]) -> Option<&'a Claim> {
     let claims = answered(peers).filter_map(|(name, status)| {
         let claim = status.claim.as_ref()?;
@@ -240,9 +240,10 @@ pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
     former.insert(context.primary().to_owned());
     former.remove(context.name());
 
-    // The announcement names our replication token, so that a datacenter with no replication token
-    // configured can use ours to replicate from us. If we have none configured either,
-    // `context.token()` returns the token that the previous announcement named.
+    // We are building the `Claim` that announces this datacenter as the new primary. It includes
+    // the id of our replication token, so that a datacenter with no replication token configured
+    // can use ours to replicate from us. If we have none configured either, `context.token()`
+    // returns the token from the claim of the previous promotion.
     let replication_token = context.view.acl().token(&context.token().expose().into());
     let mut claim = Claim {
         term: last_term.saturating_add(1),
@@ -255,14 +256,14 @@ pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
     claim
 }
 
-/// Adds hashes of ACL token secrets to `claim`, our announcement that we are the new primary.
-/// Another datacenter trusts the announcement if one of the hashes matches its own replication
-/// token, or a token with `acl:write`.
+/// Adds hashes of ACL token secrets to `claim`, our announcement that we are the new primary. A
+/// datacenter that receives the claim trusts it if it finds the hash of the token that it uses for
+/// replication, or of any token with `acl:write`.
 ///
-/// We do not know which tokens the other datacenters use for replication. So we hash every global
-/// token that has `acl:read`, which is the least that a replication token needs. At most
-/// `PROOFS_MAX` hashes fit, so our own token comes first, followed by tokens that were explicitly
-/// granted the permissions for replication.
+/// We do not know which tokens the other datacenters use for replication, only that each needs at
+/// least `acl:read`. So we hash every global token that has `acl:read`. At most `PROOFS_MAX` hashes
+/// fit, so our own token comes first, followed by tokens that were explicitly granted the
+/// permissions for replication.
 fn add_proofs(context: ServerContext<'_>, claim: &mut Claim) {
     let tokens = context.view.acl().list(AclKind::Token).map(|row| &**row);
     let mut candidates: Vec<_> = tokens

@@ -89,9 +89,10 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
         return Lookup::Wait;
     }
 
-    // Replication has processed the primary's last write to this token, and yet the token is not
-    // stored here. If this datacenter replicates all tokens, the replication code must have had a
-    // reason to skip or delete this one, so do not store it.
+    // A client has presented a token that we do not have, so we fetched it from the primary
+    // datacenter. Replication has already processed the primary's last write to that token. If this
+    // datacenter replicates all tokens, replication must have skipped or deleted this one on
+    // purpose, so do not store the fetched token.
     let replicates_all_tokens = !stream.settings.lacks_tokens;
     if replicates_all_tokens || is_id_in_use(context, &id) {
         return Lookup::Done;

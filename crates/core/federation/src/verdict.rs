@@ -25,9 +25,10 @@ use tribune_state::copies::{
 /// whether its writes may overwrite our rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SourceRelation {
-    /// We trust the writes of the datacenter that we replicate from. This is the normal state, in
-    /// which the two datacenters have past writes in common. It is also used for the very first
-    /// replication, and when the other datacenter already has all our rows.
+    /// The normal case: the datacenter that we replicate from shares a history of writes with us.
+    /// So its new writes are assumed to be newer than our rows, and may overwrite them. This
+    /// variant is also used for the very first replication, and when that datacenter already has
+    /// all our rows.
     Related,
     /// The datacenter that we replicate from is the same cluster from which our rows came. However,
     /// the rows were replicated by an older version of Tribune, which kept no write history. So we
@@ -160,10 +161,10 @@ impl Comparison<'_> {
     /// with `source_row`, for example in an edit. `source_row` is then the successor of our row, so
     /// we can safely overwrite ours.
     fn supersedes_copy(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> bool {
-        // Equal versions normally mean that the other datacenter has had the same row as ours. That
-        // does not hold for a token, because a snapshot restore can add permissions to a token
-        // without changing its version. So we cannot conclude that the other datacenter's token is
-        // the successor of ours.
+        // We may safely overwrite our row if the other datacenter has had the same content before.
+        // Equal versions normally prove that, but not for ACL tokens. Two tokens with the same
+        // version can have different permissions if one of them was restored from a snapshot. So
+        // return false for a token whose version equals ours.
         let is_token = matches!(pair.id, RowId::Acl(AclKind::Token, _));
         let has_same_version = pair
             .copy
@@ -197,16 +198,21 @@ impl Comparison<'_> {
         } else if self.is_new(pair.id, theirs) {
             Verdict::Follow
         } else {
-            // The other datacenter has received our version of the row, but holds a version that we
-            // already know. So it has deliberately gone with that earlier version. Accept its
-            // version, and save ours in a conflict record for the operator.
+            // The other datacenter has received our version of the row. Yet the version that it
+            // holds is not a new edit, but one that we have received before. So it had both
+            // versions, and decided against ours. Accept its version, and save ours in a conflict
+            // record for the operator.
             Verdict::Overrule
         };
-        // Normally, intentions that this datacenter has deleted are also removed from the other
-        // datacenter's entry before we store it. The exception is a write that arrives as an
-        // incremental change, and was made without knowledge of our version. Such a write reaches
-        // this function only if a conflict was already reported for the row. We assume that the
-        // operator made the write to resolve that conflict, so we let it bring back intentions.
+        // `theirs` may be a `service-intentions` configuration entry, which holds a list of
+        // intentions. Before storing it, we normally remove the intentions that were deleted in
+        // this datacenter, so that they do not come back.
+        //
+        // The exception is an entry that was written without knowledge of our version, and that
+        // arrives in an incremental update rather than in a full comparison of all data. We get
+        // here with such an entry only if we have already reported a conflict for it to the
+        // operator. We assume that the operator wrote the entry to resolve the conflict, so we let
+        // it bring back intentions.
         let applies_local_deletions = is_later || !self.is_incremental;
         self.adjust_for_deletions_on_both_sides(pair, theirs, verdict, applies_local_deletions)
     }
@@ -242,10 +248,10 @@ impl Comparison<'_> {
                     &intention_id(source_entry, caller, peer),
                 )
         };
-        // Remove the intentions that the other datacenter has deleted, and then those that we have
-        // deleted. A datacenter may have deleted an intention and later created it again. So each
-        // call also gets that datacenter's current entry, and keeps any intention that is still in
-        // it.
+        // Remove from `chosen_entry` the `allow` intentions that the other datacenter has deleted,
+        // and then those that we have deleted. A datacenter may have deleted an intention and later
+        // created it again. So an intention is not removed if the datacenter that deleted it has it
+        // in its current entry (`source_entry` for the other datacenter, `copy_entry` for us).
         let remaining = chosen_entry
             .and_then(|entry| self.without_source_deletions(entry, Some(source_entry)))
             .and_then(|entry| merge::without_deleted(&entry, copy_entry, &was_deleted_here));
@@ -276,10 +282,14 @@ impl Comparison<'_> {
             return Verdict::Follow;
         }
 
-        // A `service-intentions` entry is merged intention by intention. If a conflict was already
-        // reported for the entry, and we trust the other datacenter, take all the changes that it
-        // has made since then. We assume that the operator made them to resolve the conflict.
-        // Otherwise, take only the intentions that are stricter than ours.
+        // Both datacenters may have changed this `service-intentions` entry, so merge it intention
+        // by intention. Normally, we take only those of the other datacenter's intentions that
+        // allow less traffic than ours.
+        //
+        // If we have already reported a conflict for the entry to the operator, we assume that
+        // later edits in the other datacenter are meant to resolve it, and take them all. This
+        // requires `is_trusted`, which is false if, for example, the other datacenter is an
+        // unrelated cluster.
         if let Some(source_entry) = intentions_entry(Some(source_row)) {
             let versions = Versions {
                 copy: intentions_entry(pair.copy),
@@ -294,8 +304,8 @@ impl Comparison<'_> {
             return Verdict::Merge(merged);
         }
 
-        // Any row other than a `service-intentions` entry cannot be merged, so we either keep our
-        // row or take the other datacenter's. Keep ours if we cannot assume that the other
+        // The other datacenter's row conflicts with our state, and this kind of row cannot be
+        // merged, so one side must win. Our side wins if we cannot assume that the other
         // datacenter's write is newer, for example because that datacenter is an unrelated cluster.
         if !is_trusted {
             return Verdict::Keep;
@@ -325,15 +335,18 @@ impl Comparison<'_> {
         }
 
         // The other datacenter reports that it has deleted a row that we still have. Check whether
-        // our version vector already includes that deletion. It can, because we may have taken over
-        // the vector of a third datacenter that received the deletion but kept the row. So even a
-        // deletion that is not new must be considered below.
+        // our version vector, the record of the writes that we have seen, already includes the
+        // deletion.
+        //
+        // Even if it does, we may still have to delete the row. A third datacenter may have
+        // received the deletion and kept the row anyway. If we then replicated from that
+        // datacenter, we got both its row and its version vector.
         let is_new_deletion = !self.seen_by_copy.knows(pair.id, deletion);
         if is_acl_row(pair.id) {
             // The ids of ACL rows are unique, so the other datacenter has deleted the same object
-            // that we have. Always delete it here too. If our version vector already included the
-            // deletion, the row was kept or written despite that deletion. In that case, also save
-            // our row in a conflict record for the operator (`Overrule`).
+            // that we have. Always delete it here too. If we knew of the deletion before and still
+            // have the row, some datacenter chose to keep or rewrite the row. In that case, also
+            // save our row in a conflict record (`Overrule`), so that the operator can review it.
             return if is_new_deletion {
                 Verdict::Follow
             } else {
@@ -360,10 +373,10 @@ impl Comparison<'_> {
             // The other datacenter once had our version of the row, and does not have the row any
             // more. So delete the row here too.
             //
-            // We may have an unresolved conflict for this row. In that case, the other datacenter
-            // had the same conflict while it was a secondary, and resolved it by dropping the row.
-            // Our operator has not made that decision, so also save our row for review
-            // (`Overrule`).
+            // If we have an unresolved conflict for the row, also save our row for the operator to
+            // review (`Overrule`). This happens when two secondaries had the same conflicting row,
+            // and one of them dropped the row and was then promoted to primary. Nobody has decided
+            // to drop the row in this datacenter, so it must not vanish silently.
             return if pair.open_conflict.is_some() {
                 Verdict::Overrule
             } else {
@@ -423,9 +436,10 @@ impl Comparison<'_> {
     /// Returns true if an ACL row or a configuration entry is missing in this datacenter, and may
     /// have been deleted here rather than not yet replicated.
     fn may_have_deleted(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> bool {
-        // Always return false for a KV entry, so that a missing entry is simply replicated. If the
-        // entry had been deleted here, bringing it back is harmless, because a KV entry grants no
-        // permissions.
+        // When this function returns true, the caller avoids recreating a row that this datacenter
+        // may have deleted on purpose. KV entries do not need that protection, because they grant
+        // no permissions. So return false for them: a key that only the other datacenter has is
+        // simply replicated.
         if pair.copy.is_some() || matches!(pair.id, RowId::Key(_)) {
             return false;
         }
@@ -444,9 +458,11 @@ impl Comparison<'_> {
         source_row: &VersionedRow,
         intention: &IntentionId,
     ) -> bool {
-        // Normally, the other datacenter's version vector shows whether it has applied our
-        // deletion. But if `is_other_branch` is true, it may have received our writes to this entry
-        // and rejected them. In that case, assume that it has applied none of our deletions.
+        // Normally, the other datacenter's version vector shows whether it has applied our deletion
+        // of the intention. But a datacenter can receive a write and reject it, to keep a
+        // conflicting edit of its own. The vector then includes the write all the same.
+        // `is_other_branch` returns true if that may have happened to this entry. In that case,
+        // assume that none of our deletions were applied.
         if is_other_branch(pair.copy, source_row) {
             self.copies.has_deleted(intention)
         } else {
@@ -455,11 +471,12 @@ impl Comparison<'_> {
         }
     }
 
-    /// Adjusts `verdict`, the decision about a `service-intentions` entry that exists here but not
-    /// in the datacenter that we replicate from.
+    /// We have a `service-intentions` entry that the datacenter that we replicate from lacks.
+    /// `verdict` says whether we keep all of our entry, keep part of it, or delete it.
     ///
-    /// If the decision is to keep all or part of our entry, this removes the `allow` intentions
-    /// that the other datacenter has explicitly deleted. Any other decision is returned unchanged.
+    /// The other datacenter may have had the entry before, and it reports which individual
+    /// intentions it has deleted. This function removes those of them that are `allow` intentions
+    /// from whatever we keep, and returns the adjusted verdict.
     fn adjust_for_source_deletions(&self, pair: &RowPair<'_>, verdict: Verdict) -> Verdict {
         let kept_entry = match &verdict {
             Verdict::Follow | Verdict::Overrule => None,
@@ -542,13 +559,13 @@ fn has_same_details(row: &AclRow, other: &AclRow) -> bool {
     with_other_details.has_content_of(row)
 }
 
-/// Returns true if the other datacenter may have received our writes to this row but rejected them.
-/// Its version vector then includes those writes, although its row, `source_row`, does not reflect
-/// them.
+/// Returns true if the other datacenter may have received our writes to this row, but kept its own
+/// conflicting row, `source_row`. Its version vector cannot show this, because the vector lists all
+/// received writes, whether they were applied or not.
 ///
-/// A datacenter that rejects a replicated write puts a random number into the `branch` field of its
-/// own row. Later versions of the row inherit that number, which is otherwise 0. So we check
-/// whether `source_row` has a nonzero number that our row, `copy`, does not have.
+/// So a datacenter that rejects a write marks its own row, by putting a random number into the
+/// row's `branch` field. The field is 0 in an unmarked row, and later versions of a row inherit it.
+/// This function checks whether `source_row` has a mark that our row, `copy`, does not have.
 fn is_other_branch(copy: Option<&VersionedRow>, source_row: &VersionedRow) -> bool {
     let source_branch = source_row.version.branch;
     let has_branched = source_branch != 0;

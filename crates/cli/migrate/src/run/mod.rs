@@ -241,7 +241,7 @@ async fn require_finished_move(report: &ModeReport) -> Result<(), Failure> {
     }
     // Tribune accepts writes, but it has never restored a snapshot, so no migration has taken
     // place. New Tribune servers refuse writes if they find Consul's servers in their gossip pool.
-    // These did not, so they must have been started outside Consul's pool.
+    // Since the Tribune servers accept writes, they must have been started outside Consul's pool.
     if report.restored_backup_index.is_none() {
         return Err(Failure::text(NOT_IN_POOL));
     }
@@ -318,9 +318,9 @@ async fn start_consul_servers(
     let is_started =
         |name: &String, liveness| liveness == Liveness::Running || switched_off.contains(name);
     loop {
-        // We do not wait for the servers that the operator has named with `-stopped`. `is_started`
-        // already returns true for them, so there is no need to also pass their names to
-        // `ask_for_rest`.
+        // We are waiting for Consul's servers to start, except for those that the operator has
+        // named with `-stopped`. `is_started` already treats those as started, so `ask_for_rest`
+        // gets an empty list of servers to skip (`NONE_SWITCHED_OFF`).
         let not_running = starts
             .ask_for_rest(console, servers, NONE_SWITCHED_OFF, is_started)
             .await?;

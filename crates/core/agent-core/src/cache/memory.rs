@@ -165,9 +165,9 @@ impl<Task> DnsMemory<Task> {
                 .permissions
                 .keeps_answer(permissions == followed.permissions);
         if !keeps_old_answer {
-            // If no DNS client has asked for this query in `IDLE_MAX`, stop keeping its answer up
-            // to date. We deliberately skip this check while we keep an old answer because no
-            // server is reachable. If we dropped the answer then, we could not fetch it again.
+            // If no DNS client has asked for this query within `IDLE_MAX`, drop its cached answer
+            // and stop refreshing it. The enclosing `if` skips this cleanup while we serve an old
+            // answer during a server outage, because a dropped answer could not be fetched again.
             if followed.used_at + IDLE_MAX < now {
                 self.queries.remove(key);
                 return None;

@@ -7,8 +7,7 @@
 //! [`ClientRead`] chooses between a view, a server, a keeper and the last answer to the same query.
 //! [`DnsMemory`] does so for DNS, which cannot wait. Both only return steps: the calling code does
 //! the I/O, and builds the answers.
-//! Invariant: no view, and no list from a keeper, answers once it is older than `max_stale`,
-//! which is `age_max` in the code.
+//! Invariant: no view, and no list from a keeper, answers once it is older than `age_max`.
 
 mod answers;
 mod context;
@@ -190,11 +189,11 @@ impl ClientCache {
         let found = self
             .views
             .find(context.now, context.wall_ms, topic, token)?;
-        // Reject the local copy if it is older than `max_stale` and `acl.down_policy` allow.
+        // Do not serve the cached data if it is older than `max_stale` and `acl.down_policy` allow.
         //
-        // `age` is `None` while a server streams changes to the copy, and the copy is then accepted
-        // here. That server could have gone silent, so `ClientRead` makes the same check with the
-        // time since the server's last message.
+        // `age` is `None` while a server is streaming updates to the data, and the data is then
+        // accepted here. That server could have gone silent, so `ClientRead` separately applies
+        // both settings to the time since the server's last message.
         if found.age.is_some_and(|age| !self.may_answer(age)) {
             return None;
         }

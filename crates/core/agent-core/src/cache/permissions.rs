@@ -180,9 +180,13 @@ impl PermissionCache {
         let is_cached = self.entries.find(caller, |_| Some(())).is_some();
         if !is_cached {
             let permissions = self.resolver.with_own_default(caller, Some(rules));
-            // Times are measured from the agent's start, so permissions that are fresh until time
-            // zero are outdated right away. They remain available as a fallback. `find` stops
-            // returning them once a message from a server arrives more than a day after the start.
+            // These permissions were saved before the agent restarted. Set their cache expiry time
+            // to zero, which is the moment of the agent's start. The agent then asks a server for
+            // current permissions, and uses the saved ones only as a fallback.
+            //
+            // The token may have been deleted meanwhile, so the fallback is limited. `find` ignores
+            // permissions that had been outdated for over a day when the agent last heard from a
+            // server.
             let already_outdated = Duration::ZERO;
             self.store(caller, &permissions, already_outdated);
         }

@@ -373,10 +373,11 @@ impl<'a> ClientRead<'a> {
         if let (Some(list), Some(permissions)) = (list, permissions) {
             let age = Duration::from_millis(context.wall_ms.saturating_sub(list.seal.at_ms));
             let listed_at = context.now.saturating_sub(age);
-            // `list` holds a service's instances, as stored by another client agent. It must pass
-            // two tests of its age. `may_answer` applies the settings `max_stale` and
-            // `acl.down_policy`. `has_expired` rejects the list if it was made more than a day
-            // before this agent last heard from a server.
+            // No server has answered the read, but another client agent has sent us `list`, its
+            // cached list of the service's instances. Use the list only if it is recent enough.
+            // `may_answer` checks its age against `max_stale` and `acl.down_policy`. `has_expired`
+            // rejects a list that was already more than a day old when this agent last heard from a
+            // server.
             let is_usable = cache.may_answer(age) && !context.has_expired(listed_at);
             let is_newer = last_age.is_none_or(|last_age| age < last_age);
             if is_usable && is_newer {

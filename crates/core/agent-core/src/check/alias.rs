@@ -24,10 +24,10 @@ const ROUNDS: usize = 2;
 /// Recomputes the status of alias checks. An alias check copies the health of a service, its
 /// target, so it has to be recomputed whenever that service changes.
 ///
-/// There is one exception, for compatibility with Consul. There, a new alias check first appears in
-/// the catalog exactly as it was registered, even if its target does not exist. Recomputing the
-/// check would replace its output with a message about the missing target. So if a check is
-/// critical and its target does not exist, we wait until the check has been written to the catalog.
+/// If an alias check is critical and its target does not exist, recomputing it is postponed until
+/// the check has been written to the catalog. This is for compatibility with Consul, where a new
+/// alias check first appears in the catalog exactly as it was registered. Recomputing the check
+/// earlier would replace its output with a message about the missing target.
 ///
 /// Source: Consul's behaviour, as recorded in transcripts/random/agent1, random/agent8.
 pub(crate) fn follow(state: &mut State) {
@@ -58,9 +58,10 @@ pub(crate) fn follow(state: &mut State) {
             run::follow(state, &id, status, output);
         }
     }
-    // Keep only the postponed services in `aliases.due`, and discard any that the last iteration
-    // has added. Alias checks can depend on each other in a cycle, and could otherwise keep
-    // triggering each other forever.
+    // `aliases.due` lists the services whose alias checks the next call must recompute. Set it to
+    // `postponed`, the services whose alias checks the loop above has skipped. This deliberately
+    // discards any services that the loop's final round added to `aliases.due`. Otherwise, alias
+    // checks that depend on each other in a cycle could trigger each other forever.
     state.checks.aliases.due = postponed;
 }
 

@@ -55,9 +55,10 @@ pub(crate) enum Inheritance {
     Complete,
     /// The agent waits for its first read of the catalog, which has the checks' last statuses.
     AwaitsCatalog(SortedSet<CheckId>),
-    /// The agent has read the catalog, but found no status there for the checks in this set. It
-    /// writes nothing to the catalog until each of them has run once. Otherwise it would report
-    /// them as critical merely because they have not run yet.
+    /// The agent has read the catalog, but found no status there for some of its checks. The set
+    /// holds the ids of those checks. The agent delays all its catalog writes until each of those
+    /// checks has run once. Otherwise it would report them as critical merely because they have not
+    /// run yet.
     AwaitsResults(SortedSet<CheckId>),
 }
 

@@ -82,8 +82,9 @@ struct Request<W> {
     /// How often the request was sent. An attempt is not counted if its server replied that it did
     /// not carry out the request.
     sends: u32,
-    /// How many times a connection has closed while this request was waiting for an answer on it,
-    /// and on no other connection. The request fails when this count reaches `LOSSES_MAX`.
+    /// How many times this request has been left without a connection. A request can be sent to
+    /// several servers at once, so a closed connection counts only if it was the last one on which
+    /// an answer could have arrived. The request fails when this count reaches `LOSSES_MAX`.
     losses: u32,
     /// The time at which the request fails with a timeout.
     ///

@@ -49,12 +49,12 @@ impl HeldKeys {
     /// If a key in `self` is missing from `new`, and the cause may be data loss in the cluster
     /// rather than a deliberate deletion.
     pub fn replaced_by(&self, mut new: HeldKeys) -> Result<HeldKeys, LostKey> {
-        // A key can vanish because someone deleted it, or because the cluster lost its data and was
-        // set up anew. We normally tell the two apart by checking whether the cluster's id has
-        // changed.
+        // A KV key can vanish because someone deleted it, or because the cluster lost its data and
+        // was set up anew. To tell the two apart, the node saves the cluster's id along with the
+        // names of the keys that it has read, and later checks whether the id has changed.
         //
-        // Older versions of Tribune did not save that id with the key names. If `self` was saved by
-        // such a version, assume data loss only if all keys have vanished.
+        // Older versions of Tribune saved only the names. If the saved record (`self`) has no
+        // cluster id for that reason, assume data loss only if all keys have vanished.
         let has_only_names = self.index == 0 && self.origin.is_none() && new.origin.is_some();
         if has_only_names
             && new.names.is_empty()
@@ -73,13 +73,13 @@ impl HeldKeys {
             let is_same_cluster = new_origin.cluster == old_origin.cluster;
             let was_restored_meanwhile = new_origin.start_index != old_origin.start_index;
             let is_up_to_date = new.index >= self.index;
-            // Decide whether the key `missing` was deleted on purpose, or whether the cluster has
-            // lost it.
+            // The KV key `missing` existed when this node last read the keys for its files, but is
+            // gone. Decide whether it was deleted on purpose, or whether the cluster has lost it.
             //
-            // If the cluster was rebuilt or restored since our last read, we check whether any of
-            // the keys that still exist came from a backup. If one did, the backup covered these
-            // keys, so we assume that `missing` had been deleted before the backup was taken. If
-            // none did, we assume that the data was lost.
+            // If the cluster was rebuilt or restored in between, check whether any key that we have
+            // just read came from a backup. If so, the backup included the keys for our files, and
+            // we assume that `missing` was deleted before the backup was taken. If not, we assume
+            // that the data was lost.
             let is_deleted = if !is_same_cluster {
                 new.has_restored_key
             } else if was_restored_meanwhile {

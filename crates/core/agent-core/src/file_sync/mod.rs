@@ -130,7 +130,8 @@ impl Updater {
     }
 
     /// Records that the files could not be updated. `version` identifies the KV values that could
-    /// not be applied, and tells whoever wrote those values that they have failed on this node.
+    /// not be applied. It goes into the node's status, so that the author of the values can see
+    /// that this node failed to apply them.
     ///
     /// Pass `None` instead if the error may be temporary, since nothing may be wrong with the
     /// values. See [`SyncStatus::failed`].

@@ -88,8 +88,9 @@ pub(crate) struct Journal {
     /// How many of the changes that were queued for the agent's journal file have been written to
     /// disk. The field `put` counts all the queued changes, whether written or not.
     pub saved: u64,
-    /// The number of queued changes that will be on disk once the current write to the journal file
-    /// succeeds. It is `None` if no write is in progress.
+    /// The field `put` is a running total of the changes queued for the journal file. This is the
+    /// value that `put` had when the current write to the file began, and it becomes the value of
+    /// `saved` once that write succeeds. It is `None` if no write is in progress.
     put_being_saved: Option<u64>,
     /// The length of the file, including a write that is in progress.
     file_bytes: usize,

@@ -512,11 +512,13 @@ impl Views {
         let scope = batch.end.scope?;
         let token = self.tokens.get_mut(&id)?;
         let old_scope = token.scope();
-        // `batch` is an update from a server. It is outdated if its index is lower than that of the
-        // last update for this token. There are two exceptions. If the `epoch` differs, an
-        // election, a restore or a recovery has happened in between, so the indexes cannot be
-        // compared. If `rewinds` is true, the servers may have lost writes, and have gone back to a
-        // lower index on purpose.
+        // Servers send the agent updates about each ACL token's permissions, and `batch` is one of
+        // those updates. It is outdated if its index is lower than that of the previous update for
+        // the same token.
+        //
+        // There are two exceptions. If the `epoch` differs, an election, a restore or a recovery
+        // has happened in between, so the indexes cannot be compared. If `rewinds` is true, the
+        // servers may have lost writes, and have gone back to a lower index on purpose.
         let is_outdated_batch = token.position.is_some_and(|current| {
             let is_same_epoch = batch.end.epoch == current.epoch;
             is_same_epoch && batch.end.index < current.index && !batch.rewinds(current)

@@ -24,8 +24,8 @@ pub struct SavedViews {
 #[derive(Debug, Serialize, DeserializePositional)]
 struct SavedToken {
     id: TokenId,
-    /// How far the agent had read the servers' stream of changes when a server last reported this
-    /// ACL token's permissions. The value also holds a hash of those permissions.
+    /// Servers send the agent a stream of updates about this ACL token's permissions. This is the
+    /// stream position of the latest update. It includes a hash of the token's permissions.
     position: Option<Position>,
     expires_ms: Option<u64>,
     /// The age of the token's cached permissions when this record was written to disk.
@@ -103,9 +103,9 @@ pub(super) fn save(cache: &Views, now: Duration, wall_ms: u64, live_age: Duratio
 /// When the agent saves its cache to disk, it also saves which ACL tokens may read each entry.
 /// Returns true if `token` may be saved as a reader of the entry for `topic`.
 ///
-/// This is false for KV entries. It is also false if the entry changed while the agent was not
-/// being told about changes to the token's permissions, because the token may have been revoked by
-/// then.
+/// This is false for KV entries. It is also false if the agent lost its subscription to the token's
+/// permissions, and the entry changed afterwards. The token may have been revoked without the agent
+/// noticing, so it must not see the newer data.
 fn may_save_access(cache: &Views, token: &Token, topic: &FeedTopic) -> bool {
     if topic.has_keys() {
         return false;
@@ -158,9 +158,10 @@ fn restored_token(saved: SavedToken, downtime: Duration) -> Token {
 /// Adds an entry that was loaded from disk to `cache`. Skips the entry if it is older than
 /// `age_max`, or if no ACL token in `cache.tokens` may read it.
 fn restore_view(cache: &mut Views, saved: SavedView, downtime: Duration, age_max: Duration) {
-    // Each cache entry is keyed by its `scope`, which is the cluster and the ACL permissions with
-    // which its data was read. The file has no separate field for that key. Take it from
-    // `position`, where the server's last update to the entry has recorded the same value.
+    // The key of a cache entry includes its `scope`, which identifies the cluster and the ACL
+    // permissions with which the data was read. `SavedView` has no field for the scope. But a
+    // server includes the scope in each stream position that it sends, so take it from the entry's
+    // saved `position`.
     let scope = saved.content.position.scope.unwrap_or_default();
     let stream = restored_stream(saved.age, downtime);
     let has_reader = cache

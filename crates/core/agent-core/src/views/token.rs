@@ -25,9 +25,11 @@ pub(super) struct Token {
     /// The token's secret. It is not saved, so it is `None` after a restart until a client sends
     /// it.
     pub caller: Option<Caller>,
-    /// How far the agent had read the servers' stream of changes when a server last reported this
-    /// ACL token's permissions. The value also holds a hash of the token's ACL rules, which
-    /// determines the cache entries that the token may read.
+    /// The stream position of the latest update that a server has sent about this ACL token's
+    /// permissions. It includes a hash of the token's ACL rules.
+    ///
+    /// The agent caches query data separately for each set of ACL rules. The hash is part of the
+    /// cache key, so this token sees only data that was fetched with the same rules.
     pub position: Option<Position>,
     pub expires_ms: Option<u64>,
     /// The state of the agent's subscription to changes of this token's permissions.

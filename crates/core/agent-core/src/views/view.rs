@@ -24,9 +24,10 @@ pub struct Content {
     pub index: TopicIndex,
     /// How far into the stream of changes `rows` have been updated. A new stream resumes here.
     pub position: Position,
-    /// The Raft log entry up to which the cached `rows` include all changes. This is a Raft index.
-    /// The indexes in the other fields `index` and `position` are the ones that API clients see,
-    /// which can differ from Raft indexes by an offset.
+    /// The index of the Raft log entry up to which the cached `rows` include all changes.
+    ///
+    /// Do not compare it with the indexes in `self.index` and `self.position`. Those are the
+    /// numbers that API clients see, which are a Raft index plus the cluster's `index_base`.
     pub at: LogIndex,
     /// The position in the Raft log at which this struct's `rows` or `index` field last changed.
     pub changed_at: LogIndex,
@@ -39,8 +40,8 @@ impl Content {
         let body = self.rows.answer(query)?;
         Some(Answer {
             index,
-            // An answer from the agent's cache has the same index for blocking and non-blocking
-            // queries.
+            // `Answer` has a separate field for the index to report to a non-blocking query. The
+            // agent's cache stores only one index with its data, so both fields get that value.
             index_without_wait: index,
             at: self.at,
             body,
@@ -55,8 +56,9 @@ impl Content {
 pub struct SealedRows {
     /// The server's statement about `rows`: their hash, their index and the time.
     pub seal: Seal,
-    /// The signature of the server that issued `seal`. Since `seal` contains a hash of the
-    /// instances in `rows`, another agent can use this signature to verify them.
+    /// A server's signature over the field `seal`, which contains a hash of the service instances
+    /// in `rows`. During a server outage, this agent passes the instances on to other agents. The
+    /// signature lets those agents verify that the instances came from a server.
     pub signature: Bytes,
     pub rows: TopicRows,
 }
@@ -93,9 +95,9 @@ impl SealedRows {
 pub struct Confirmation {
     /// The time since the agent started.
     pub at: Duration,
-    /// How far the confirming server itself may have lagged behind the Raft leader at the time
-    /// `at`. The agent's cache matched that server's data, so the cache may have been stale by the
-    /// same amount.
+    /// At the time `at`, a server confirmed that the agent's cached data matched its own. That
+    /// server may itself have lagged behind the Raft leader by this much, so the cached data may
+    /// already have been stale by the same amount.
     pub age: Duration,
 }
 
@@ -189,16 +191,20 @@ impl TopicView {
     /// If the result is true, the caller must update `self.version` and `self.changed_at`.
     pub fn apply(&mut self, batch: &Batch, at: LogIndex, sender: BatchSender) -> bool {
         if let Some(position) = self.position() {
-            // `batch.rewinds` is true if the servers may have lost writes, for example in a
-            // restore. The cache must then go back to an older index. Go back only if the batch
-            // came on the long-lived stream of updates. A response to a one-off request may simply
-            // have arrived late. Applying that response would undo newer changes, which the server
-            // never sends again.
+            // `batch` is an update from a server, and is normally ignored unless its index is
+            // higher than that of our cached data. But if the servers may have lost writes, for
+            // example in a restore, `batch.rewinds` is true, and the cache must accept the older
+            // index.
+            //
+            // Allow this only for an update from the long-lived stream. A response to a one-off
+            // request may simply have arrived late. Accepting it would undo newer changes, which
+            // the server never sends again.
             let is_rewind = sender == BatchSender::Stream && batch.rewinds(position);
             if is_rewind {
                 // The servers may have lost writes, and `batch` holds a snapshot that replaces the
-                // cached data. Also discard the signed list of instances that we keep for other
-                // agents, because it may include the lost writes.
+                // cached data. `self.sealed` is a second copy of a service's instances, signed by a
+                // server, which this agent gives to other agents during an outage. Discard that
+                // copy too, because it may include the lost writes.
                 self.sealed = None;
             } else if batch.end.index <= position.index {
                 return false;
@@ -240,10 +246,11 @@ impl TopicView {
     /// with the cached instances. Does nothing if the cached instances are not at `seal.index`, or
     /// if ACLs have hidden some of them.
     pub fn seal(&mut self, seal: Seal, signature: Bytes) {
-        // `signature` covers the complete list of the service's instances at `seal.index`. So store
-        // it only if our cached list is at that index, and ACLs have hidden no instance from us. We
-        // cannot rely on the server to check this, because a server that lags behind may not know
-        // that our list is filtered.
+        // A server has signed `seal`, which holds a hash of all the service's instances at
+        // `seal.index`. Other agents use the hash to verify the instances that we give them during
+        // an outage. So store it only if our cached instances match: they must be at that index,
+        // and ACLs must have hidden none of them. We check this ourselves, because a lagging server
+        // may not know that ACLs have filtered our list.
         let unfiltered_index = TopicIndex {
             index: seal.index,
             is_filtered: false,
