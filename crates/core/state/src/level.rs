@@ -41,9 +41,9 @@ pub const LEVEL_RELAY: Level = Level(7);
 /// The version of the log format that adds three features:
 ///
 /// - A history of the changes to KV keys.
-/// - Pushes, which write many keys at one index.
-/// - Reports in which a node tells the leader which KV values it has copied to its local files or
-///   programs.
+/// - Atomic bulk writes of KV keys, called pushes.
+/// - Progress reports from nodes that sync KV values to local files or programs. A report tells the
+///   leader which values the node has synced.
 pub const LEVEL_HISTORY: Level = Level(8);
 
 /// The version of the log format that adds three rules:

@@ -60,8 +60,8 @@ pub(crate) struct Process {
     /// number up to and including this one is treated as a duplicate, and is not applied.
     ///
     /// Normally, the agent itself reports this number, once it has replied to its clients for all
-    /// those writes. The number is also raised when the list `dropped` grows too long, so that the
-    /// lowest numbers in that list can be removed from it.
+    /// those writes. The servers also raise it to keep the field `dropped` short. That field lists
+    /// the applied writes whose results were evicted, and need not list numbers up to this one.
     answered: u64,
     /// The log position of the last write from this process.
     last_write: LogIndex,

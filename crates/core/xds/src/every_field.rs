@@ -261,10 +261,11 @@ fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Opti
     for (position, mut mesh) in surroundings(fixture, pointer).into_iter().enumerate() {
         let is_plain_mesh = position == 0;
         let before = if is_plain_mesh { None } else { outcome(&mesh) };
-        // To see whether the field under test has an effect, compare with the proxy configuration
-        // that results without setting it. That is `before`, if it is available. Otherwise use
-        // `plain`, the result for the unmodified test data. This happens if `mesh` is that
-        // unmodified data, or if `mesh` is invalid without the field.
+        // Choose the baseline: the proxy configuration that results when the field under test is
+        // not set. `before` is that configuration for the current variant of the test mesh. It is
+        // `None` for the unmodified mesh, whose configuration the caller has already computed as
+        // `plain`. It is also `None` if the variant is invalid without the field. Use `plain` in
+        // both cases.
         let old = before.as_ref().unwrap_or(plain);
         for value in values {
             set(&mut mesh, pointer, value);

@@ -76,9 +76,9 @@ impl Inputs {
                 self.trust_domain.get_or_insert(trust_domain);
                 return vec![REVOKED_WARNING.to_owned()];
             }
-            // The agent reports that the proxy is not registered in its list of services. There is
-            // nothing to clean up. The agent sends this update only while it has no configuration
-            // for the proxy, and without a configuration, nothing is sent to Envoy.
+            // The proxy's service is not registered with the local agent. The agent sends
+            // `Unregistered` only while it has no configuration for the proxy. Without a
+            // configuration, nothing is sent to Envoy, so there is nothing to clean up.
             Update::Unregistered => {}
             Update::Instances(instances) => {
                 let pool = self.ensure_pool(&instances.source);
@@ -160,9 +160,10 @@ impl Inputs {
         let mut has_expired = false;
         for pool in &mut self.pools {
             if pool.deadline().is_some_and(|deadline| deadline <= now) {
-                // The time during which the client could keep its old endpoints for this upstream
-                // is over, so switch to an empty list of instances. No healthy instance is lost by
-                // that, because a deadline is set only while the upstream has none.
+                // When an upstream has no healthy instance, the xDS client may keep its old
+                // endpoints for a grace period. That period has run out for this upstream, so
+                // switch to an empty list. This cannot drop a healthy instance, because
+                // `pool.deadline()` is set only while there is none.
                 let no_instances = Vec::new();
                 pool.selection = pool.selection.update(no_instances, now);
                 pool.doubtful_until = None;
@@ -222,12 +223,15 @@ impl Pool {
         )
     }
 
-    /// Returns the time until which the xDS client may keep old endpoints for this upstream,
-    /// although the catalog shows no healthy instance.
+    /// When the catalog shows no healthy instance of an upstream, the xDS client may keep using the
+    /// endpoints that it already has for a grace period. Returns the end of that period.
     ///
-    /// There are two such deadlines, and at most one is set. `doubtful_until` applies if no usable
-    /// instance has been seen since the client connected. `away_until` applies if instances were
-    /// seen, and stay in use while their agents are unreachable.
+    /// There are two kinds of grace period, and at most one is running:
+    ///
+    /// - `doubtful_until`: no usable instance has been seen since the client connected. The agents
+    ///   of the instances may just be restarting.
+    /// - `away_until`: there were usable instances, but their agents have become unreachable. The
+    ///   instances themselves may still work.
     fn deadline(&self) -> Option<Duration> {
         self.doubtful_until.or(self.selection.away_until())
     }

@@ -103,12 +103,13 @@ pub struct SourceChanges {
     /// A row is listed even if it did not exist there when a client asked to delete it. The
     /// datacenter that receives this reply may still have that row, and must delete it.
     pub deleted: Vec<(RowId, EpochIndex)>,
-    /// The intentions that were deleted recently. This list is filled only in a reply that contains
-    /// all rows (`is_complete`).
+    /// The intentions that clients recently asked the answering datacenter to delete. This list is
+    /// filled only if `is_complete` is true.
     ///
-    /// A client may delete an intention that the answering datacenter does not have. That changes
-    /// no configuration entry, so only this list can report it. The next reply after such a
-    /// deletion therefore always contains all rows.
+    /// An intention may exist only in the datacenter that receives this reply. Deleting that
+    /// intention in the answering datacenter changes no configuration entry, so only this list can
+    /// report the deletion. To get the list delivered, the answering datacenter sends all rows in
+    /// its next reply.
     pub deleted_intentions: Vec<(IntentionId, EpochIndex)>,
     /// The keys and prefixes whose old values were recently purged, each with the purging write.
     pub purges: Vec<(KeyOrPrefix, EpochIndex)>,

@@ -69,10 +69,11 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
         }
         _ => true,
     };
-    // The blocking query returns as soon as `index` is above `asked_index`, whatever the reply
-    // contains. If the asking datacenter already has newer data than this server (`is_behind`),
-    // report `asked_index`. The query then keeps waiting, and the reply built below is sent only if
-    // the wait times out.
+    // Another datacenter is running a blocking query to replicate rows from this server. The query
+    // returns as soon as `index` is above `asked_index`. If that datacenter already has newer data
+    // than this server (`is_behind`), this server has nothing useful to send yet. So report
+    // `asked_index`, which keeps the query waiting until this server catches up or the wait times
+    // out.
     let index = if has_news && !is_behind {
         head.position.index.max(next_index)
     } else {
@@ -124,16 +125,17 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
     let tables = view.copies();
     let family = scope.family();
     let line = tables.lines.of(family);
-    // The reply tells the asking datacenter up to which index this one has made writes. Use the
-    // index of the last write to the requested kind of rows, and not that of the last log entry.
+    // The datacenter that replicates from this one is told the index of our latest write. Use the
+    // last write to the requested kind of rows, and not the last log entry.
     //
-    // Other datacenters identify a write by its index and by a random id of its Raft leader. The
-    // last log entry may be a new leader's empty entry. That entry has the previous leader's id at
-    // first, and gets the new leader's id only when the next command, `BeginEpoch`, is applied.
+    // Datacenters identify a write by its index and by a random id that each new Raft leader picks.
+    // The last log entry may be a new leader's empty entry, whose id changes when the following
+    // `BeginEpoch` command is applied. Reporting that entry could give one index two different ids.
     let last_write = match family {
-        // `line.log` does not record writes to KV keys, so also take the index of the latest write
-        // from the KV table. Erasing the old values of keys (`erased_at`) counts as a write too. It
-        // changes no key, but other datacenters must replicate it.
+        // Find the index of the latest write to KV keys. `line.log.last` does not track those
+        // writes, so the KV table must be consulted too. Erasing old values from the KV history
+        // (`erased_at`) also counts as a write, because other datacenters must replicate the
+        // erasure.
         RowFamily::Keys => line
             .log
             .last
@@ -146,11 +148,10 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
         // Those are looked up in a buffer that holds only the most recent changes. So report the
         // newest log index, because an older one might soon fall out of that buffer.
         RowFamily::Keys => view.index(),
-        // For ACL objects and configuration entries, the asking datacenter's blocking query returns
-        // whenever this index increases. So do not use the newest log index, which every unrelated
-        // write would increase. Use the index of the last event that matters for these rows.
-        // `line.log.floor` is included because it increases when this datacenter itself replicates
-        // changes to them from another one.
+        // A datacenter that replicates ACL objects or configuration entries waits in a blocking
+        // query until this index increases. The newest log index would wake that query on every
+        // unrelated write. So use the index of the latest local write to these rows, replicated
+        // change to them (`line.log.floor`), restore, recovery or election.
         RowFamily::Access | RowFamily::Entries => {
             let epoch_start = line.epochs.present_start();
             last_write
@@ -198,11 +199,11 @@ fn origins(view: &View, family: RowFamily) -> Vec<String> {
 }
 
 /// True if a datacenter that replicates from this one should get a reply even though no row has
-/// changed. The reply then only updates its position, which is the point in this datacenter's log
+/// changed. The reply then only updates that datacenter's position, which is the point in our log
 /// from which it continues. `since` is its current position.
 ///
-/// This is needed after an election, for example. A position contains a random id of this cluster's
-/// Raft leader, and so becomes outdated when the leader changes.
+/// For example, a position consists of an index and an id for the current leadership term. After an
+/// election the id is outdated, so a new position must be sent.
 fn has_position_moved(
     view: &View,
     query: &CopyQuery,
@@ -214,14 +215,15 @@ fn has_position_moved(
     }
     match query.scope.family() {
         RowFamily::Keys => {
-            // Changed keys are looked up in a buffer of limited size. If the asking datacenter's
-            // log position (`since`) becomes older than everything in that buffer, it has to fetch
-            // all keys again. To prevent that, send it a newer position whenever half of the buffer
-            // has been replaced. `turned` is the index at which that last happened.
+            // This server finds the keys to replicate in a limited buffer of recent changes. If the
+            // replicating datacenter's position (`since`) is older than everything in the buffer,
+            // that datacenter must fetch all keys again. To prevent this, send it a newer position
+            // each time half of the buffer has been overwritten. `turned` is the index at which the
+            // buffer last reached such a halfway point.
             let subscribers_woken_at = view.journal().turned;
-            // Also reply if the replication setup has changed. `reconciled_at` is the index at
-            // which this datacenter last changed which datacenter it regards as the primary, or
-            // which data it replicates from others.
+            // A datacenter that is waiting for changed keys must also be woken when our replication
+            // setup changes. `reconciled_at` is the index at which this datacenter last changed
+            // which datacenter it regards as the primary, or which data it replicates from others.
             let replication_changed_at = view.copies().reconciled_at;
             subscribers_woken_at.max(replication_changed_at) > since.index
         }

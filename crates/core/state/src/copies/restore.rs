@@ -39,10 +39,10 @@ pub(crate) fn restore(
 
     let line = tables.lines.of_mut(family);
     line.epochs = backup.lines.of(family).epochs.clone();
-    // Other datacenters identify a write by its index and by the random id of the range of the log
-    // that contains it. `epochs` lists those ranges, but some backups have no such list. In that
-    // case, add one range that starts at index 0, so that it contains every write in the backup. It
-    // gets an id that no other datacenter has seen.
+    // The log is divided into epochs, which are ranges of indexes that each have a random id. Other
+    // datacenters identify a write by its epoch and its index. Some backups list no epochs. In that
+    // case, put all writes of the backup into one epoch that starts at index 0, with an id that no
+    // other datacenter has seen.
     if line.epochs.0.is_empty() {
         // This range of the log holds the writes in the backup, and needs a random id. That id must
         // differ from `restore_id`, which is used below for the range after the backup. Inverting
@@ -55,9 +55,10 @@ pub(crate) fn restore(
     // Clear the list of recently changed rows, because it describes the state before the restore.
     // Other datacenters then fetch all rows again.
     line.log = ChangeLog::default();
-    // `line.log` promises to list every row that has changed after the index `floor`. It was just
-    // emptied, so set `floor` to the index of the restore. The restore also counts as this
-    // datacenter's most recent write (`last`).
+    // `line.log` is the list of recently changed rows, and other datacenters rely on it being
+    // complete after the index `floor`. The restore has just emptied the list, so set `floor` to
+    // the index of the restore. The restore also counts as this datacenter's most recent write
+    // (`last`).
     line.log.floor = index;
     line.log.last = index;
 
@@ -92,17 +93,18 @@ pub(crate) fn restore(
         logins::keep_issuers(writer, &versions_before);
     }
 
-    // Another datacenter may not yet have replicated the deletion of a token or an intention. The
-    // restore has cleared the list of recent changes, so that datacenter would never learn of the
-    // deletion. Recent deletions are therefore announced again.
+    // Other datacenters learn of deleted tokens and intentions from our list of recent changes,
+    // which the restore has cleared. A datacenter that has not yet replicated a deletion would
+    // never learn of it. So recent deletions are added to the list again.
     //
-    // That requires the log format `LEVEL_DELETIONS`. It is not done if this datacenter itself
-    // replicates the restored kind of data from another datacenter.
+    // This is skipped if the cluster's log format is older than `LEVEL_DELETIONS`, or if this
+    // datacenter itself replicates the restored kind of data from another one.
     let repeats_deletions = writer.tables.system.level >= LEVEL_DELETIONS
         && !writer.tables.copies.streams.contains_key(&family.scope());
-    // Deletions are announced again only for ACL tokens and for intentions, which are stored in
-    // configuration entries. They are not announced again for KV keys. So it does not matter that
-    // the test of `streams` above would miss the replication of a single KV prefix.
+    // After a restore, record the recent deletions of ACL tokens and intentions once more, so that
+    // other datacenters still replicate them. Intentions are stored in configuration entries.
+    // Deletions of KV keys are not recorded again, so `repeats_deletions` need not be accurate for
+    // keys.
     match family {
         RowFamily::Access if repeats_deletions => repeat_revocations(writer),
         RowFamily::Entries => intentions::restore(writer, repeats_deletions),
@@ -143,10 +145,11 @@ pub(crate) fn recover(tables: &mut CopyTables, epoch: u64, last: Index, next: In
     for family in RowFamily::ALL {
         let line = tables.lines.of_mut(family);
         line.epochs.begin(epoch, Index(last.0 + 1));
-        // Make the datacenters that replicate from this one fetch all rows again. They do so if
-        // they have not yet replicated up to the index `floor`. The list of recently changed rows
-        // in `line.log` need not be cleared, because the recovery has not changed any row on this
-        // server.
+        // The cluster has been recovered from this server's data, and may have lost writes that
+        // other datacenters already replicated. Those datacenters must fetch all rows again.
+        // Raising `floor` forces that, because a datacenter whose position is below `floor` is
+        // always sent all rows. The list of recent changes in `line.log` can stay, because no row
+        // on this server has changed.
         line.log.floor = next;
         line.log.last = next;
     }

@@ -89,9 +89,11 @@ impl CopyScope {
         if !overlaps {
             return None;
         }
-        // The two sets overlap, so one contains the other. Return the contained set, which always
-        // sorts last. For example, the prefix `a/b/` sorts after `a/`. Likewise, `Policies`
-        // (policies and roles) sorts after `Access` (policies, roles and tokens).
+        // `self` and `other` each select a set of rows. When two of these sets overlap, one always
+        // contains the other, so their intersection is the narrower one. In the `Ord` order of
+        // `CopyScope`, the narrower one is the greater. For example, the prefix `a/b/` is greater
+        // than `a/`, and `Policies` (policies and roles) is greater than `Access` (which adds
+        // tokens).
         Some(self.max(other).clone())
     }
 }
@@ -197,11 +199,12 @@ pub struct IntentionId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Deletion {
     pub index: Index,
-    /// True if the deletion counts as this datacenter's own write, made at `index`. That is the
-    /// case if the intention was deleted here.
+    /// Selects how to check whether another datacenter knows that the intention was deleted. If
+    /// true, that datacenter must have seen our own log entry at `index`. If false, it must have
+    /// seen every write to configuration entries that we have replicated.
     ///
-    /// It is also the case if the deletion was replicated from a cluster that has no history in
-    /// common with this one. This datacenter's version vectors do not record the writes of such a
-    /// cluster, so the local log entry is the only way to refer to the deletion.
+    /// This is true if the intention was deleted here. It is also true if the deletion was
+    /// replicated from a cluster that shares no history with ours, because we do not track the
+    /// writes of unrelated clusters.
     pub is_own: bool,
 }

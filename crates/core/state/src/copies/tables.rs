@@ -30,10 +30,12 @@ const END_OF_LOG: Index = Index(u64::MAX);
 
 #[derive(Clone, Debug, Default)]
 pub struct CopyTables {
-    /// What other datacenters need to know in order to replicate this datacenter's own writes. For
-    /// each kind of data, it lists the rows that changed recently, so that only those have to be
-    /// sent. It also lists where in the log each election, restore or recovery happened, so that
-    /// other datacenters can notice lost writes.
+    /// The bookkeeping that lets other datacenters replicate the writes made in this one. For each
+    /// kind of data, it holds two lists:
+    ///
+    /// - The rows that changed recently, so that only those rows have to be sent.
+    /// - The log indexes of elections, restores and recoveries. Writes can be lost at those points,
+    ///   and other datacenters use the list to detect a loss.
     pub(super) lines: Lines,
     /// Summarizes which writes this datacenter has seen through replication from other datacenters.
     pub(super) learned: Lineage,
@@ -177,8 +179,8 @@ pub enum ConflictKind {
     /// never saw. The local row is kept.
     Differs,
     /// This datacenter and the one from which it replicates have both changed the same row, and the
-    /// replicated version has overwritten the local one. The replicated change may revoke a
-    /// permission, so ignoring it would be unsafe.
+    /// replicated version has overwritten the local one. Keeping the local version, as `Differs`
+    /// does, would be unsafe here, because the replicated change may revoke a permission.
     Replaced,
 }
 
@@ -281,9 +283,10 @@ impl CopyTables {
             .ownership()
             .is_some_and(|ownership| ownership.claim.is_some());
         let is_guarded_by_promotion = was_any_promoted && scope.family() != RowFamily::Keys;
-        // `has_learned` is true once the datacenter from which these rows are replicated has sent
-        // its version vectors. Older versions of Tribune never send any. So rows that are
-        // replicated from such a version stay writable, unless a datacenter has been promoted.
+        // Returning `Some` makes the replicated rows read-only in this datacenter. Do that only if
+        // the datacenter that owns the rows runs a recent version of Tribune, or if an operator has
+        // promoted some datacenter to primary. `has_learned` detects a recent version, because
+        // older versions never send version vectors.
         if is_guarded_by_promotion || self.has_learned(scope) {
             Some(stream)
         } else {
@@ -318,10 +321,10 @@ impl CopyTables {
     /// Returns the ids of the stretches of this datacenter's log from `index` on, newest first.
     /// Each election, restore or recovery begins a new stretch, called an epoch.
     pub(crate) fn epochs_since(&self, index: Index) -> impl Iterator<Item = u64> {
-        // The ranges of the log are recorded separately for each kind of data. Use those for KV
-        // keys, because they start anew at every election, recovery and full restore. They miss
-        // only a restore of ACL objects alone. That does not matter to the caller, which streams
-        // changes to agents, because that stream contains no ACL objects.
+        // Each kind of replicated data has its own list of epochs (stretches of the log). Use the
+        // list for KV keys, which gets a new epoch at every election, recovery and full restore. A
+        // restore of only the ACL objects adds no epoch to this list. That is harmless, because the
+        // caller streams changes to agents, and never streams ACL objects.
         self.lines.of(RowFamily::Keys).epochs.since(index)
     }
 
@@ -368,10 +371,11 @@ impl CopyTables {
                 let write = self.own_write(RowFamily::Entries, deletion.index);
                 !source.knows(&RowId::Entry(id.entry.clone()), write)
             } else {
-                // This datacenter has replicated the deletion from another one, and has not stored
-                // which write made it. It could be any of the replicated writes. So assume that
-                // `source` does not know of the deletion, unless `source` includes all of those
-                // writes.
+                // The intention was deleted in another datacenter, and we replicated the deletion
+                // without storing which write caused it. Any write that we have replicated
+                // (`self.learned`) could be the cause. So we can be sure that the datacenter
+                // described by `source` knows of the deletion only if it has seen every one of
+                // those writes.
                 !source.covers(&self.learned.within(&CopyScope::Entries))
             }
         })

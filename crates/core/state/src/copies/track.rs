@@ -81,9 +81,9 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
 /// Starts to record this datacenter's writes for replication to other datacenters, once all servers
 /// support that.
 ///
-/// Other datacenters identify a write by its index and by the id of the range of the log that
-/// contains it. This creates the first range, which contains all writes so far. Its id is derived
-/// from the cluster id.
+/// For replication, the log is divided into consecutive ranges called epochs, and a write is
+/// identified by its epoch's id and its index. This function creates the first epoch, which covers
+/// all writes so far. Its id is derived from the cluster id.
 fn begin_tracking(writer: &mut Writer<'_>) {
     let system = &writer.tables.system;
     if system.level < LEVEL_COPIES || system.cluster_id.is_nil() {
@@ -162,9 +162,10 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     }
     let is_revocation = tables.was_revoked(&id);
     let log = &mut tables.lines.of_mut(family).log;
-    // Find out whether this is the first row of this kind that the current Raft entry changes. For
-    // each changed row, the code below sets `log.floor` or `log.last` to the entry's `index`. So if
-    // neither has that value yet, this row is the first.
+    // One Raft entry can change many rows, but the datacenters that replicate from us need to be
+    // woken only once, for the first row. Each changed row sets either `log.floor` or `log.last` to
+    // the entry's `index` below. So if neither field has that value yet, this row is the first one
+    // recorded in `log`.
     let is_first_of_entry = log.last.max(log.floor) != index;
     if is_copied && !is_revocation {
         // A row that we replicate from another datacenter was changed locally. Do not list it as
@@ -172,9 +173,10 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
         // replicates from us fetches all rows again.
         log.floor = index;
     } else {
-        // Add the row to the list of recent changes, which other datacenters fetch. Do this for a
-        // deleted token even if the token was replicated from another datacenter, because this list
-        // is how other datacenters learn of deletions.
+        // Add the row to the list of recent changes, which other datacenters fetch. Normally, only
+        // rows that this datacenter owns are listed. A deleted token is the exception: it is listed
+        // even if another datacenter owns it, because other datacenters learn of deletions from
+        // this list.
         log.add(id, index);
     }
     is_first_of_entry

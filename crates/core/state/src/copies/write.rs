@@ -105,12 +105,12 @@ pub enum PartEnd {
     /// another datacenter that is too large for one entry. They are buffered until a later entry of
     /// the same update ends with `PartEnd::Apply` or `PartEnd::Finish`.
     Hold,
-    /// The changes in this log entry take effect, together with any buffered ones, but more entries
-    /// with changes will follow.
+    /// The replicated changes in this log entry take effect, together with any changes that earlier
+    /// entries have buffered with `PartEnd::Hold`. More entries will follow.
     ///
-    /// Only the last entry, which ends with `PartEnd::Finish`, records up to which point the other
-    /// datacenter's log has been replicated. If that entry never arrives, this datacenter has no
-    /// point to continue from. It must then fetch all rows and compare them with its own.
+    /// Only the last entry, which ends with `PartEnd::Finish`, records how far replication has got.
+    /// If that entry never arrives, this datacenter does not know where to continue. It must then
+    /// fetch all rows from the datacenter that it replicates, and compare them with its own.
     Apply,
     /// The changes take effect, and this datacenter records how far it has replicated.
     Finish(CopyProgress),
@@ -122,10 +122,9 @@ pub enum PartEnd {
 pub struct CopyProgress {
     /// The point in the other datacenter's log up to which its changes are now stored here.
     pub cursor: Option<EpochIndex>,
-    /// Version vectors that say which writes the datacenter from which this one replicates has
-    /// seen. They are merged into this datacenter's own vectors. This is `None` if the two
-    /// datacenters have no history in common, for example because they were set up as separate
-    /// clusters.
+    /// The version vectors of the datacenter that we replicate from. They say which writes that
+    /// datacenter has seen, and are merged into our own vectors. This is `None` if the two
+    /// datacenters share no history, for example because they were set up as separate clusters.
     pub learned: Option<Lineage>,
     /// The datacenters further up the chain of replication. If we replicate from B, and B
     /// replicates the same data from A, this lists A.
@@ -245,10 +244,11 @@ fn remove_outdated_streams(
                 continue;
             }
             Some(_) => {}
-            // This datacenter stops replicating these rows and becomes their owner. It tells other
-            // datacenters that it has made writes up to the index `log.last`. That index does not
-            // generally advance for local writes to rows that are being replicated. Advance it
-            // here, so that any such writes are included.
+            // This datacenter stops replicating the rows in `scope` from another one, and becomes
+            // their owner. Some of the rows may have been changed locally while they were
+            // replicated. Those changes did not generally advance `log.last`, the index that we
+            // report to other datacenters as our latest write. Advance it here, so that the report
+            // covers them.
             None => {
                 tables.lines.of_mut(scope.family()).log.last = index;
                 tables.forget_conflicts(&scope);
@@ -372,16 +372,17 @@ fn apply_changes<'a>(
         tables.learned.forget_folded_epochs();
     }
 
-    // The rest of this function makes sure that datacenters that replicate from this one get these
-    // changes too. KV keys do not need that. Changed keys are looked up in the server's buffer of
-    // recent changes, which includes replicated changes as well as local ones.
+    // We have just stored changes that were replicated from another datacenter. The rest of this
+    // function passes them on to any third datacenter that replicates from us. KV keys need no
+    // extra work. Requests for changed keys are answered from the server's buffer of recent
+    // changes, which already includes replicated changes.
     if scope.family() == RowFamily::Keys {
         return;
     }
-    // A third datacenter may replicate from this one, and needs the changes that were just applied.
-    // It normally fetches only the rows in this datacenter's list of recent changes, but that list
-    // contains only local writes. So mark the list as incomplete, which makes the third datacenter
-    // fetch all rows.
+    // We have just applied changes that were replicated from another datacenter, and a third
+    // datacenter may in turn replicate from us. That third datacenter normally fetches only the
+    // rows in our list of recent changes, which omits replicated changes. So mark the list as
+    // incomplete, which makes the third datacenter fetch all rows.
     if has_changed || learned_before != tables.learned {
         tables.lines.of_mut(scope.family()).log.floor = index;
         writer.events.push(Event::Copies);
@@ -391,17 +392,23 @@ fn apply_changes<'a>(
 /// True if this datacenter may set `has_acl_copies`, the flag which says that its ACL tables were
 /// replicated from the primary datacenter.
 ///
-/// `learned` holds the primary's version vectors. It is `None` while more log entries with
-/// replicated changes are still to come, and also if the primary has no history in common with this
-/// datacenter. The flag is not set in those cases.
+/// The flag is not set if `learned`, the primary's version vectors, is `None`. That happens in two
+/// cases:
+///
+/// - An update from the primary spans several log entries, and the last one has not been applied
+///   yet.
+/// - The primary is an unrelated cluster, which shares no history with this datacenter.
 fn may_mark_acl_as_copy(writer: &Writer<'_>, learned: Option<&Lineage>) -> bool {
     let Some(learned) = learned else {
         return false;
     };
-    // Do not set `has_acl_copies` if the primary's version vectors (`learned`) are empty. That flag
-    // without any version vectors is taken to mean that an older version of Tribune has replicated
-    // the ACL tables. This datacenter's own ACL objects would then be mistaken for replicated ones.
-    // Log formats older than `LEVEL_DELETIONS` lack this check, and always set the flag.
+    // Do not allow the flag `has_acl_copies` to be set if the primary datacenter sent empty version
+    // vectors (`learned`). When Tribune finds the flag set but no version vectors stored, it
+    // assumes that an older version of Tribune replicated the ACL tables. It would then mistake ACL
+    // objects that were created here for replicated ones.
+    //
+    // Until the cluster has upgraded to the log format `LEVEL_DELETIONS`, keep the behaviour of
+    // older versions, which set the flag regardless.
     !learned.is_empty() || writer.tables.system.level < LEVEL_DELETIONS
 }
 
@@ -553,16 +560,16 @@ fn delete(writer: &mut Writer<'_>, id: &RowId) {
 
 fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
     let checked_at = writer.tables.connect.mesh.entries.indexes.all;
-    // Intentions that this write deletes are recorded either as this datacenter's own deletions or
-    // as replicated ones. A replicated deletion is tracked through the version vectors of the
-    // datacenter that it came from. If that datacenter has no history in common with this one
-    // (`is_foreign`), its vectors are not stored. Its deletions are therefore recorded as this
-    // datacenter's own.
+    // This write may delete intentions, and we must later be able to tell whether another
+    // datacenter has seen those deletions. For a replicated deletion, we normally use the version
+    // vectors of the datacenter that it came from. But we store no vectors for a datacenter that
+    // shares no history with ours (`is_foreign`). Its deletions are therefore recorded as if they
+    // had been made here, and are identified by our own log index.
     let stream = writer.tables.copies.streams.get(&CopyScope::Entries);
-    // `stream` is `None` if this datacenter does not replicate configuration entries. That is the
-    // case when `adopt` calls this function to accept changes from a secondary datacenter. The
-    // deleted intentions are then recorded as replicated deletions, and not as this datacenter's
-    // own.
+    // Decide whether any intentions that `command` deletes are recorded as deleted here, or as
+    // deleted in another datacenter. `stream` is `None` if this datacenter does not replicate
+    // configuration entries, as when the primary accepts changes from a secondary (see `adopt`).
+    // Those deletions were made in the secondary, so they do not count as our own.
     let counts_as_own = stream.is_some_and(|stream| stream.is_foreign);
     super::write_entries(
         writer,

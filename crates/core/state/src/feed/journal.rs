@@ -45,16 +45,19 @@ pub(crate) struct FeedJournal {
     /// applied.
     complete_after: Option<Index>,
     /// The index at which all subscribers to row changes were last woken and given the current
-    /// index. That happens when this buffer of changes is cleared, and each time half a buffer's
-    /// worth of changes has been added. Otherwise, an idle subscriber would stay at an index that
-    /// is older than anything in the buffer.
+    /// index. That happens when this buffer of changes is cleared, and each time half of its
+    /// capacity has been filled with new changes.
+    ///
+    /// Without these wake-ups, an idle subscriber's index would become older than everything in the
+    /// buffer, and the subscriber would have to fetch all its rows again.
     pub turned: Index,
     /// The index at which KV tombstones were last reaped. Reaping changes no row, but can raise the
     /// `X-Consul-Index` of a prefix query, so subscribers may need to be told.
     pub reaped: Index,
-    /// The size in bytes of the row changes that were recorded after the index `turned`. When it
-    /// exceeds half of this buffer's capacity, all clients that wait for changes are woken and
-    /// given the current index.
+    /// The size in bytes of the row changes recorded since all subscribers were last woken. When
+    /// this exceeds half of the buffer's capacity, all subscribers are woken again and given the
+    /// current index. That keeps an idle subscriber's index from dropping out of the buffer, which
+    /// would force the subscriber to fetch all its rows again.
     bytes_since_turn: usize,
     /// The KV keys that were recently deleted because the session that held them ended. This list
     /// serves only `HistoryQuery::SessionDeletions`, and is not sent to the clients that subscribe
@@ -167,9 +170,9 @@ enum RowClass {
     Instance {
         service_hash: u16,
     },
-    /// Stands for the instances of all services. A subscription gets this class if it follows all
-    /// services. A row change gets this class if it moves an instance from one service to another,
-    /// so that the subscribers of both services see the change.
+    /// Matches the instances of every service. A subscription is tagged with this variant if it
+    /// follows all services. A row change is tagged with it if the change moves an instance from
+    /// one service to another, so that the subscribers of both services see the change.
     AnyInstance,
     /// A configuration entry or a CA root.
     Mesh,
@@ -302,10 +305,12 @@ impl FeedJournal {
     /// Empties this buffer of recent row changes, so that it covers only the changes after `index`.
     /// This also makes the blocking queries of all clients that are waiting for row changes return.
     pub fn clear(&mut self, index: Index) {
-        // Reset every field except `session_deletions`, which is a separate list and does not
-        // depend on the buffered row changes. It is safe to forget `reaped`, the index at which
-        // tombstones were last removed. Only subscribers at an index below `index` would need it,
-        // and the emptied buffer cannot serve them anyway.
+        // Discard all buffered row changes up to `index`, and reset the other fields. Keep
+        // `session_deletions`, which is a separate list that does not depend on the buffer.
+        //
+        // It is safe to forget `reaped`, the index at which tombstones were last removed. Only
+        // subscribers that have not reached `index` would need it, and they must fetch all their
+        // rows again anyway.
         let session_deletions = std::mem::take(&mut self.session_deletions);
         *self = FeedJournal {
             complete_after: Some(index),

@@ -221,10 +221,11 @@ impl Batch {
     /// subscriber has already received. `reader` is the subscriber's position in the stream of
     /// changes.
     pub fn rewinds(&self, reader: Position) -> bool {
-        // If the server did not recognise the subscriber's position at all, always accept the
-        // snapshot. A snapshot with another cause may only mean that the subscriber was slow, so
-        // compare the `epoch` values. They change with every election, restore or recovery, and
-        // writes cannot be lost without one of those.
+        // A subscriber normally ignores a snapshot that is older than the data it has. It must
+        // accept an older snapshot if the servers may have lost writes. Assume a loss if the server
+        // did not recognise the subscriber's position. If the snapshot was sent for any other
+        // reason, such as a slow subscriber, assume a loss only if `epoch` has changed. Writes can
+        // be lost only in an election, a restore or a recovery, and each of those changes `epoch`.
         match self.snapshot {
             Some((ResetCause::UnknownPosition, _)) => true,
             Some(_) => self.end.epoch != reader.epoch,
@@ -232,12 +233,13 @@ impl Batch {
         }
     }
 
-    /// True if the subscriber asked for changes after an index that the server has not reached.
-    /// Either the server lags or the cluster has lost writes, and only the leader can tell which.
+    /// True if the client that received this batch had asked for changes after an index that the
+    /// server has not reached. Either the server lags or the cluster has lost writes, and only the
+    /// leader can tell which.
     ///
-    /// `answer_index` is the blocking-query index that came with this reply. To signal this
-    /// situation, the server sets `self.end.index` to the index that the subscriber sent, and
-    /// `answer_index` to that index plus one.
+    /// The server signals this through `answer_index`, the blocking-query index that came with the
+    /// batch. It leaves `self.end.index` at the index that the client sent, and sets `answer_index`
+    /// one higher.
     pub fn is_reader_ahead(&self, answer_index: Index) -> bool {
         self.snapshot.is_none() && answer_index > self.end.index
     }
@@ -257,11 +259,12 @@ impl Batch {
         // this index.
         let received_through = reader.whole_index();
         let cluster = |position: Position| position.scope.map(|scope| scope.cluster);
-        // If this reply ends at an index that the subscriber at `reader` has already reached, it
-        // holds nothing new for that subscriber. Indexes of different clusters cannot be compared,
-        // so the cluster must be the same. The `epoch` field, which reveals an election or a
-        // restore, is ignored here. It is compared below, as soon as a reply with a higher index
-        // arrives.
+        // `self` is a batch of changes that was fetched for another subscriber. If it ends at an
+        // index that `reader` has already reached, it holds nothing new for `reader`. Both must
+        // belong to the same cluster, because indexes of different clusters cannot be compared.
+        //
+        // There is no need to compare `epoch` here to detect an election or a restore. The check
+        // further down does that for the next batch that has a higher index.
         if self.end.index <= received_through && cluster(self.end) == cluster(reader) {
             return BatchReuse::Known;
         }

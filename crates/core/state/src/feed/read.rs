@@ -128,14 +128,14 @@ fn reason_to_reset(view: &View, position: Position, scope: Scope) -> Option<Rese
 /// the current index. But if the last log entry is the empty entry that a new Raft leader writes
 /// first, the index before that entry is returned.
 ///
-/// The reason is that the subscriber also gets an id for the current leadership term, and sends it
-/// back with the index. If the id does not fit the index, the server concludes that writes were
-/// lost. A new leader records its id only after its empty entry. So a subscriber at the empty entry
-/// would get the previous leader's id, and could later cause a false alarm.
+/// A subscriber sends back both the index and an id for the leadership term, and the server checks
+/// that pair to detect lost writes. A new leader records its id only after its empty entry. A
+/// subscriber at the empty entry would thus hold the new leader's index with the old leader's id,
+/// and the server could wrongly conclude that writes were lost.
 fn settled_index(view: &View) -> Index {
-    // Find out whether the last log entry was an empty one, such as a new leader's first entry.
-    // `age_clock` shows that as a side effect: it measures time by the timestamps of log entries,
-    // and counts as interrupted after an empty entry, which has no timestamp.
+    // A subscriber must not be told to continue from a new leader's empty log entry, so find out
+    // whether the last entry was empty. `age_clock` reads the timestamp of every entry, and an
+    // empty entry has none. `is_interrupted` returns true after an entry without a timestamp.
     let is_last_empty = view
         .system()
         .age_clock
@@ -151,9 +151,10 @@ fn settled_index(view: &View) -> Index {
 /// True if the cluster still has every write that a subscriber at `position` has received. Writes
 /// can be lost in a restore, or when servers restart from old disk images.
 ///
-/// Each election or restore starts a new section of the log, called an epoch. `position.epoch`
-/// identifies the epoch in which the subscriber got its last reply. If no writes were lost, this
-/// server's log has that epoch too, either at `position.index` or later.
+/// Each election or restore starts a new section of the log, called an epoch. The subscriber got
+/// its last reply during `position.epoch`, which must therefore have lasted at least until
+/// `position.index`. If this server's log lacks that epoch, or ends it earlier, the subscriber has
+/// seen writes that are gone.
 fn has_passed_through(view: &View, position: Position) -> bool {
     epoch_hashes(view, position.index).any(|epoch| epoch == position.epoch)
 }
@@ -179,8 +180,10 @@ fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     view.copies()
         .epochs_since(since)
         .chain(implied_epoch)
-        // Reduce each 64-bit id to a 16-bit hash. The formula maps the id `first_epoch` to exactly
-        // `first_hash`, because that is the value which older versions of Tribune send.
+        // Reduce the 64-bit id of each epoch (a section of the log) to the 16-bit hash that is
+        // stored in a subscriber's position. Older versions of Tribune store 16 bits of the cluster
+        // id there (`first_hash`). To keep their positions valid, the formula maps the cluster's
+        // first epoch to exactly that value.
         .map(move |epoch| first_hash ^ xor_of_words(epoch ^ first_epoch))
 }
 
@@ -399,10 +402,10 @@ impl FeedRead<'_> {
     /// Returns the index that a blocking query for `topic` would report.
     fn index(&self, topic: &FeedTopic) -> TopicIndex {
         let query = topic.query();
-        // `View::indexes` finds a query's index cheaply, without running the query. But only
-        // running the query shows whether ACLs hide any rows. A client agent that answers queries
-        // from its cache needs that fact for its own responses. So run the query for such an agent,
-        // unless its token may read everything.
+        // A client agent that answers queries from its cache (`is_for_view`) must tell its HTTP
+        // clients whether ACLs have filtered the results. Only running the query reveals that. So
+        // run the query for a caching agent, unless its token may read everything. In all other
+        // cases, prefer `View::indexes`, which finds the index without running the query.
         match self.view.indexes(&query) {
             Some(indexes) if *self.permissions == Permissions::All || !self.query.is_for_view => {
                 TopicIndex {

@@ -108,14 +108,16 @@ impl Filter {
         self.matches_by_depth(|_depth| row, budget)
     }
 
-    /// Works like `matches`, but lets the caller supply a different row for each comparison in the
-    /// filter. Before each comparison, the callback `row` is called with the number of segments in
-    /// the path of the compared field: 1 for `value`, and 2 for `value.name`.
+    /// Works like `matches`, but gets the row from the callback `row` before each comparison in the
+    /// filter. The callback receives the depth of the compared field: 1 for `value`, and 2 for
+    /// `value.name`.
     ///
-    /// ACL binding rules use this when a login lacks a claim, say `name`. The filter `name in
-    /// value` must then be false, so for one segment the callback returns the real claims. But
-    /// `value.name` must read as an empty string, so for longer paths the callback returns a copy
-    /// in which the missing claims are filled in with empty strings.
+    /// ACL binding rules need this when a login lacks a claim. If the claim `name` is missing, two
+    /// things must hold:
+    ///
+    /// - `"name" in value` is false. So at depth 1, the callback returns the real claims.
+    /// - `value.name` reads as an empty string. So at greater depths, the callback returns a copy
+    ///   with empty strings for the missing claims.
     pub fn matches_by_depth<'a, R: Serialize + 'a>(
         &self,
         row: impl Fn(usize) -> &'a R,

@@ -47,10 +47,10 @@ impl DryRunRequest {
         tables: &Tables,
         current_index: Index,
     ) -> Result<Vec<KeyDiff>, Refusal> {
-        // The purpose of this simulation is to test an undo or a bulk write of keys against the
-        // rules that keep such operations from interfering with each other. Those rules apply only
-        // once the cluster has upgraded to the log format `LEVEL_SAFETY`, so refuse to simulate
-        // before then.
+        // A dry run tells the client whether an undo or a bulk write of keys would be refused, for
+        // example because another bulk write to the same keys is in progress. Those conflict checks
+        // exist only from the log format `LEVEL_SAFETY` on. So refuse the dry run until the cluster
+        // has upgraded to that format.
         if !tables.has_safety_rules() {
             return Err(Refusal::Level {
                 have: tables.system.level.0,

@@ -136,10 +136,10 @@ impl Group {
     pub fn put(&mut self, new: Arc<ChangeList>, old: Option<Arc<ChangeList>>) {
         self.bytes += new.bytes();
         match old {
-            // Take the key's previous list of changes, `old`, out of the bookkeeping. The set
-            // `self.changed` identifies a list by its oldest change. If that change is the same in
-            // both lists, inserting `new` below replaces `old` in the set, and only the byte count
-            // needs correcting here.
+            // `new` replaces `old` as the key's list of changes, so `old` must leave the set
+            // `self.changed` and the byte count. The set compares lists by `age()`, which comes
+            // from a list's oldest change. If both lists have the same age, inserting `new` below
+            // overwrites `old`, and only the byte count needs correcting here.
             Some(old) if old.age() == new.age() => self.bytes -= old.bytes(),
             Some(old) => self.remove(old),
             None => {}

@@ -195,18 +195,21 @@ fn changed_after<'a>(
     Ok(changed)
 }
 
-/// The KV history drops old changes, and eventually forgets a key altogether. This returns an index
-/// that bounds that loss for the keys in `target`: if one of them has changed after the returned
-/// index, at least its last change is still recorded.
+/// Returns the index after which the KV history knows of every changed key in `target`. If a key
+/// has changed after that index, at least its last change is still recorded. A key that last
+/// changed at or before that index may have been dropped from the history altogether.
 fn floor_of(history: &HistoryTables, target: &KeyOrPrefix) -> Index {
-    // A key prefix can have its own rule for how much history is kept. Each rule stores, in
-    // `floor`, the index up to which its keys may have been dropped from the history. Collect the
-    // rules for prefixes inside `target`, except those that keep no history at all.
+    // A key prefix can have its own rule for how much history is kept. Each rule has a `floor`, the
+    // index up to which its history may be incomplete. We need the highest floor that affects the
+    // keys in `target`. So collect the rules for prefixes inside `target`, except for rules that
+    // keep no history at all.
     let rules = history.groups.iter().map(|group| &group.rule);
     let nested_rules = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);
 
-    // Also consider the key prefixes whose limits on history have since been removed. For each of
-    // them, `history.gaps` remembers the index up to which the old limits may have dropped changes.
+    // An operator may have set retention limits on the history of a key prefix, and removed them
+    // later. The changes that were discarded under those limits are still missing. `history.gaps`
+    // stores, for each of these prefixes, the index up to which changes may be missing. The index
+    // that we return must not be lower.
     let gap_floors = history
         .gaps
         .iter()

@@ -61,12 +61,12 @@ pub(crate) struct HistoryTables {
     pub(super) restores: Arc<Vec<(Index, Index)>>,
     /// The authorship of the last change. Consecutive changes by one author share this allocation.
     last_by: Option<Arc<Authorship>>,
-    /// An index that speeds up scans of the history.
+    /// A Raft index that lets scans of the history skip a lookup for recently written keys.
     ///
-    /// A key that was written only once stores the time and author of that write in its own
-    /// `KvRow`. The data stays in the row even after the history has dropped or replaced it, so a
-    /// scan normally has to check in `groups` whether the data still counts. For rows that were
-    /// written after this index, the data always counts, and the scan skips that check.
+    /// A key that was written only once stores its history (the time and author of the write) in
+    /// its own `KvRow`. That data cannot be erased from the row, even when it expires or is
+    /// superseded. So a scan must normally look the row up in `groups` to learn whether the data is
+    /// still part of the history. For rows written after this index, it always is.
     ///
     /// Whenever the history drops or replaces this data for a row that is still in the KV table,
     /// this index must be raised to at least the row's modify index.
@@ -285,10 +285,11 @@ impl HistoryTables {
                 return;
             }
         }
-        // The key's row may itself store the time and author of the key's creation, and that data
-        // may disagree with `changes`, for example while a backup is loaded. `changes` takes
-        // precedence, but the data cannot be erased from the row. So raise `notes_dropped_through`,
-        // the index up to which readers of the history must verify such data before they use it.
+        // We are about to store `changes` as the history of `key`. The key's KV row may also hold
+        // history of its own: the time and author of the key's creation. That data is superseded by
+        // `changes`, but cannot be erased from the row. So raise `notes_dropped_through` to cover
+        // the row. Scans of the history then check whether the row's data is still valid, instead
+        // of trusting it.
         if let Some(row) = row.filter(|row| has_creation_note(row)) {
             self.notes_dropped_through = self.notes_dropped_through.max(row.modify_index);
             self.convert_to_list(row);
@@ -442,11 +443,10 @@ impl HistoryTables {
             .iter()
             .map(|group| group.rule.prefix.clone())
             .collect();
-        // A backup has just been restored, with its own per-prefix settings for the KV history.
-        // Suppose that recording was disabled for `a/` before the restore, and that the backup
-        // enables it for `a/b/`. Disabling it again for `a/` is not enough, because the setting of
-        // the longer prefix wins. So find prefixes like `a/b/`, and disable recording for them as
-        // well.
+        // If the KV history was disabled for a prefix before a restore, it must stay disabled
+        // afterwards. Suppose that it was disabled for `a/`, and that the backup enables it for
+        // `a/b/`. Disabling it for `a/` is not enough, because the setting of the longer prefix
+        // wins. So find prefixes like `a/b/`, and disable the history for them as well.
         let overriding = rule_prefixes
             .iter()
             .filter(|prefix| earlier.is_off(&prefix.0));
@@ -573,10 +573,11 @@ impl HistoryTables {
         lists
     }
 
-    /// Removes the keys that were written only once from the history, and returns their rows. Such
-    /// keys have no list of changes, because their rows store the time and author of the write. A
-    /// key is included only if it matches `target`, and its retention limits come from the prefix
-    /// `rule_prefix`.
+    /// Removes the history of keys that were written only once, and returns their KV rows. These
+    /// keys have no list of changes. Their whole history is the time and author stored in the row.
+    ///
+    /// Only keys that meet two conditions are affected: they match `target`, and they fall under
+    /// the retention rule for `rule_prefix`.
     fn take_noted_rows(&mut self, target: &KeyOrPrefix, rule_prefix: &Key) -> Vec<Arc<KvRow>> {
         let mut rows: Vec<Arc<KvRow>> = Vec::new();
         if let Some(group) = group_of(&mut self.groups, &rule_prefix.0) {
@@ -588,9 +589,11 @@ impl HistoryTables {
         rows
     }
 
-    /// Records in `self.gaps` that the history of the keys under `prefix` may be incomplete up to
-    /// the index `floor`. Call this when removing the prefix's retention limits, because that index
-    /// is stored with the limits and would be lost.
+    /// Records in `self.gaps` that changes to the keys under `prefix` may be missing from the
+    /// history, if they were made at or before the index `floor`.
+    ///
+    /// Call this when removing the retention rule for `prefix`. The rule is what normally stores
+    /// `floor`, so without this call the history would appear to be complete.
     ///
     /// If `self.gaps` grows too long, its two oldest entries are merged into one that applies to
     /// all keys.

@@ -95,9 +95,11 @@ impl<'a> Search<'a> {
     fn recent_keys(&self, journal: &FeedJournal, now: Index) -> Option<Vec<KeyHistory<'a>>> {
         let covers_all_keys = self.target.key.is_empty();
         let has_lower_bound = self.after > Index(0);
-        // `journal` holds only the latest changes. A search with no minimum index can usually be
-        // answered from those only if they include `self.limit` matching keys. That is less likely
-        // if the search is limited to a prefix, so do not try in that case.
+        // Decide whether it is worth looking for the requested key versions in `journal`, which
+        // holds only the latest changes. It is worthwhile for a prefix query that has a minimum
+        // index. Without a minimum index, `journal` usually suffices only if it contains
+        // `self.limit` matching keys. That is likely enough only for the empty prefix, which
+        // matches all keys.
         let is_worthwhile = self.target.is_prefix && (covers_all_keys || has_lower_bound);
         let includes_newest = now < self.before;
         if !is_worthwhile || !includes_newest {
@@ -109,10 +111,11 @@ impl<'a> Search<'a> {
         let mut oldest_found = now;
         // The journal yields the newest change first.
         for change in journal.after(position, &[FeedTopic::Prefix(self.target.key.clone())]) {
-            // The search returns only the newest `self.limit` changes. Stop once that many keys
-            // have been found and `change` is older than the last change of each, because neither
-            // it nor any older change can be in the result. Keep going while the index equals
-            // `oldest_found`, because changes with the same index are ranked by key name.
+            // The client wants only the newest `self.limit` changes. Each key in `found`
+            // contributes at least one change, at the index `oldest_found` or later. So once
+            // `found` holds `self.limit` keys, no change before `oldest_found` can be in the
+            // result, and we can stop. A change at exactly that index can still qualify, because
+            // ties are broken by key name.
             if found.len() >= self.limit && change.index < oldest_found {
                 return Some(found.into_values().collect());
             }
@@ -126,9 +129,9 @@ impl<'a> Search<'a> {
             let Some(history) = self.tables.history.get(key, self.tables.kv.find(key)) else {
                 continue;
             };
-            // Count the key only if `change` is the newest change in the key's history. This skips
-            // older changes of the same key. It also skips writes that left the value as it was,
-            // which appear in `journal` but are not recorded in the history.
+            // Add the key to `found` only if `change` is the newest change in the key's history.
+            // This skips older changes of the same key. It also skips writes that left the value as
+            // it was, which appear in `journal` but are not recorded in the history.
             let is_last_change = history
                 .changes
                 .last()

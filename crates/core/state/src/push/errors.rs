@@ -36,8 +36,8 @@ enum EndReason<'a> {
     Conflict,
     /// The node with this name failed while a KV change was being rolled out to it.
     NodeFailed(&'a str),
-    /// The step-by-step delivery of a KV change to the nodes has failed, but the error message that
-    /// was stored for the failure does not have any of the known forms.
+    /// A rollout (a KV change that reaches the nodes in steps) has failed, but `EndReason::decode`
+    /// could not tell the cause from the stored error message.
     Unknown,
 }
 
@@ -76,8 +76,9 @@ pub fn has_failed(rollout: &Rollout) -> bool {
     }
 }
 
-/// Applies ACLs to `rollout`, the record of a KV change that is delivered to the nodes in steps.
-/// Returns a copy without the names of the nodes that the caller may not read.
+/// Returns the copy of `rollout` that the caller's ACL token may see. A rollout is a KV change that
+/// reaches the nodes in steps. If the caller may not read a node, that node's name is removed from
+/// the steps.
 ///
 /// If the rollout failed on a node, that node's error message may quote KV values. The message is
 /// therefore hidden, unless the caller may read both that node and all keys that the message might
@@ -149,9 +150,10 @@ fn applies_keys_without_history(tables: &Tables, rollout: &Rollout, scope: &KeyO
         // Find the keys that are under both `prefix_off` and `scope`. For `a/` and `a/b/`, these
         // are the keys under `a/b/`. The longer prefix sorts last, so `max` picks it.
         let overlap = prefix_off.max(&scope.key);
-        // The keys under `prefix_off` are configured to keep no history of old values. But a
-        // setting for a longer prefix can override that, so use `is_off` to check the setting that
-        // really applies to `overlap`.
+        // We are looking for keys in `scope` whose history is turned off. History is turned off for
+        // `prefix_off`, so skip that prefix if it shares no keys with `scope`. Also skip it if a
+        // setting for a longer prefix turns history back on for `overlap`, the prefix of the shared
+        // keys.
         if !scope.overlaps(prefix_off) || !tables.history.is_off(&overlap.0) {
             return false;
         }

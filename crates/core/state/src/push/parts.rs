@@ -52,8 +52,9 @@ pub fn commands(
 struct Parts {
     id: u64,
     prefix: Key,
-    /// The Raft commands that have been built so far. Each is a `PushCommand::Part`, which carries
-    /// some of the key writes for the servers to buffer until the last command arrives.
+    /// The `PushCommand::Part` commands that have been built so far. Each carries one portion of a
+    /// large atomic write of keys. The servers buffer the portions until a final command applies
+    /// them all at once.
     commands: Vec<PushCommand>,
     /// The total number of key writes and deletions in `commands`.
     staged_count: u64,

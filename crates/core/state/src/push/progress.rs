@@ -143,12 +143,13 @@ pub enum TargetVersion {
 }
 
 impl TargetVersion {
-    /// Chooses the version of the KV store that a node must have applied, for a client that waits
-    /// until its write has reached the nodes.
+    /// A client has written keys, and waits until the nodes have synced the written values to their
+    /// local files or programs. This chooses the index at which a node must have read the keys in
+    /// order to count as done.
     ///
-    /// The write changed `keys` keys at `index`, and `intact` of those keys have not been changed
-    /// again since. If all are unchanged, any version from `index` on will do. Otherwise, the node
-    /// must have exactly the version at `index`.
+    /// The client wrote `keys` keys at `index`, and `intact` of them are still unchanged. If all
+    /// are unchanged, a read at `index` or later has the client's values. Otherwise a later read
+    /// could have other values, so only a read at exactly `index` counts.
     pub fn written(Written { index, keys }: Written, intact: u64) -> TargetVersion {
         if intact < keys {
             TargetVersion::Replaced(Index(index))
@@ -157,11 +158,16 @@ impl TargetVersion {
         }
     }
 
-    /// Returns true if a node's local copy of a KV prefix meets the requirement that `self`
-    /// describes. `version` says which values that copy has.
+    /// Returns true if a node has synced the KV values that a client is waiting for. `self`
+    /// identifies the awaited values, and `version` identifies the values that the node has for one
+    /// prefix.
     ///
-    /// `newest` is the index of the newest change under the prefix. `running` has the ids of the
-    /// unfinished rollouts (KV changes that reach the nodes in steps).
+    /// `newest` is the index of the last change under that prefix. A node that has this change
+    /// needs no higher index.
+    ///
+    /// `running` lists the unfinished rollouts (KV changes that some nodes get before they are
+    /// written to the KV store). When waiting for an index, a node is out of date if it still uses
+    /// values from a rollout that has ended.
     fn is_reached_by(self, version: &KeysVersion, newest: Index, running: &[Index]) -> bool {
         match self {
             TargetVersion::Index(index) => {
@@ -173,9 +179,10 @@ impl TargetVersion {
                 let is_running = |id: &u64| running.contains(&Index(*id));
                 has_all_changes && version.pushes.iter().all(is_running)
             }
-            // The node must have exactly the values that the KV store had at `index`. So it must
-            // not be using any trial values that are not in the KV store yet. `version.pushes`
-            // lists the sources of such values.
+            // To count as up to date, the node must have exactly the values that the KV store had
+            // at `index`. A staged rollout gives some nodes new values before writing them to the
+            // KV store. `version.pushes` lists the rollouts whose values this node uses, so it must
+            // be empty.
             TargetVersion::Replaced(index) => version.index == index.0 && version.pushes.is_empty(),
             TargetVersion::Rollout(id) => version.pushes.contains(&id.0),
         }
@@ -219,9 +226,9 @@ pub fn progress(
         }
     }
 
-    // The loop above has examined each file or program that receives KV values on this node. Next,
-    // check for problems that concern the node as a whole. Their messages take the place of any
-    // error found above.
+    // A node can sync KV values to several local files and programs, and the loop above has checked
+    // each of those destinations. Next, check for problems that concern the node as a whole. Their
+    // messages replace any error found above.
     if follower.is_down && result.state != NodeState::Current {
         result.state = NodeState::Down;
         result.error = "the node is down".to_owned();
@@ -249,18 +256,19 @@ fn sync_state(sync: &SyncStatus, reaches_goal: &dyn Fn(&KeysVersion) -> bool) ->
             NodeState::Behind
         };
     };
-    // `failed` identifies the version of the KV keys that the node could not apply. An index of 0
-    // means that the node would fail with any version, for example because it lacks permission to
-    // read the keys.
+    // The node syncs KV keys to a local file or program, and that has failed. `failed.index` is the
+    // index of the values that could not be synced. An index of 0 means that syncing would fail
+    // with any values, for example because the node may not read the keys.
     let fails_every_version = failed.index == 0;
-    // The node has reported an error for this file or program. Report `Failed` in three cases:
+    // A client is waiting for a node to sync certain KV values to a local file or program, and the
+    // node has reported an error. Return `Failed` in three cases:
     //
-    // - The wanted KV values were applied, but the error came afterwards. It cannot be an earlier
-    //   error, because each success clears `sync.failed`.
+    // - The node has synced the awaited values. A success clears `sync.failed`, so the error must
+    //   have occurred afterwards.
     // - The error would occur with any values.
-    // - The error occurred while applying the wanted values.
+    // - The error occurred while syncing the awaited values.
     //
-    // Otherwise, the error concerns other values. The wanted ones may still work, so report only
+    // Otherwise, the error concerns other values. The awaited values may still work, so return
     // `Behind`.
     if has_applied_goal || fails_every_version || reaches_goal(failed) {
         NodeState::Failed

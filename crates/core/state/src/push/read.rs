@@ -61,8 +61,8 @@ pub enum PushBody {
     Held(Vec<Arc<KvRow>>),
 }
 
-/// Identifies the cluster that answered a query, and that cluster's last restore or recovery. A
-/// node that copies the keys under a KV prefix uses this to find out where its keys came from.
+/// Tells a node that syncs a KV prefix which cluster it has read the keys from. It also says when
+/// that cluster was last restored from a backup, or recovered after losing its quorum.
 ///
 /// The node fetches the keys and this value in two separate queries, and the cluster might be
 /// rebuilt or restored in between. So this value also includes the name and `CreateIndex` of the
@@ -92,8 +92,9 @@ impl OriginProof {
         }
     }
 
-    /// Returns the id of the cluster that the KV rows in `rows` were read from, with the index of
-    /// that cluster's last restore or recovery.
+    /// Returns the id of the cluster that the KV rows in `rows` were read from. The result also has
+    /// the index at which that cluster was last restored from a backup, or recovered after losing
+    /// its quorum.
     ///
     /// `self` holds those two values, but it was fetched by a different query than `rows`, and the
     /// cluster may have been rebuilt or restored in between. To detect that, `self` also holds the
@@ -146,14 +147,17 @@ impl NodeSteps {
         let mut keys: SortedMap<&[u8], _> = rows.iter().map(|row| (row.key(), row)).collect();
         let mut applied_ids = Vec::new();
         for (id, edits) in &self.pending {
-            // `edits` are KV writes that this node gets ahead of the KV store. Each edit can name
-            // the modify index that its key had when the edit was prepared. If any key in `keys`
-            // has a different index, skip all of `edits`.
+            // A staged rollout gives its `edits` to some nodes before writing them to the KV store.
+            // This node applies them on top of `keys`, the rows that it has read from the store.
+            // Each edit can name the modify index that it expects its key to have. If any key has a
+            // different index, skip all of `edits`.
             //
-            // A mismatch can mean that the caller's read of the keys is out of date. It can also
-            // mean that `edits` have meanwhile been written to the KV store, so that `keys` has
-            // them already. Or someone else has changed a key, in which case the servers will
-            // reject `edits`.
+            // A mismatch has three possible causes:
+            //
+            // - `keys` is out of date.
+            // - The rollout has meanwhile written `edits` to the store, so `keys` already includes
+            //   them.
+            // - Someone else has changed a key, and the servers will reject `edits`.
             let fits = edits
                 .iter()
                 .all(|edit| edit.fits(keys.get(edit.row.key()).copied()));
@@ -274,13 +278,14 @@ fn node_steps(
             index = index.max(written_at);
             steps.keys_index_min = steps.keys_index_min.max(written_at);
         } else if let Some(end) = &rollout.end {
-            // This node received new KV values on trial, but the change was cancelled before it was
-            // written to the KV store. Leave the values out of the answer, and raise the answer's
-            // index so that the node notices and returns to the stored values.
+            // A staged rollout gave this node new KV values to test, but was cancelled before
+            // writing them to the KV store. Leave those values out of `steps`. Raise `index` so
+            // that the node's blocking query returns, and the node goes back to the stored values.
             index = index.max(end.index);
         } else {
-            // This node has been selected to try new KV values that are not written to the KV store
-            // yet. Include those values in the answer.
+            // A staged rollout lets selected nodes test new KV values before it writes them to the
+            // KV store. This rollout is still running and has selected this node, so send the node
+            // the new values.
             index = index.max(selected_at);
             let edits = rollout
                 .edits_under(&prefix.0)
@@ -320,8 +325,9 @@ fn shows_prefix(filter: &RowFilter<'_>, prefix: &Key) -> bool {
 
 /// Counts the keys under `prefix` that were last written or deleted at the index `written`.
 ///
-/// A key is not counted if the caller may not read it. Nor is it counted if it is about to be
-/// overwritten by a newer rollout (a KV change that reaches the nodes in steps).
+/// A key is not counted if the caller may not read it. Nor is it counted if a running rollout that
+/// began after `written` changes the key. A rollout gives new values to some nodes before writing
+/// them to the KV store, so those nodes may already see a different value.
 fn count_intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>) -> u64 {
     let target = KeyOrPrefix::prefix(prefix.clone());
     let mut keys: SortedSet<&[u8]> = last_changes(&target, tables)

@@ -100,21 +100,23 @@ pub struct Rollout {
     /// - After the rollout has ended, only their key names are kept.
     #[serde(skip)]
     pub edits: Arc<Vec<Edit>>,
-    /// The nodes that have received the new values of this KV change so far, by lower-case name.
-    /// Each maps to the services that the node was running at that moment. If one of those services
-    /// disappears later, the new values may have broken it.
+    /// The nodes that have synced, or were told to sync, this rollout's new KV values to their
+    /// local files or programs. The keys are lower-case node names. Each maps to the services that
+    /// the node was running when it was added. Services may read their configuration from the
+    /// synced values, so a service that disappears later may have been broken by them.
     ///
-    /// At first, the map has only the nodes that were selected to try the values early. When the
-    /// values are written to the KV store, all other live nodes that keep a local copy of a changed
-    /// key are added. The map is emptied when the change has completed or was stopped.
+    /// At first, the map has only the nodes that were selected to get the values early. When the
+    /// values are written to the KV store, all other live nodes that sync a changed key are added.
+    /// The map is emptied when the rollout ends.
     #[serde(skip)]
     pub witnesses: Arc<SortedMap<NodeName, Instances>>,
-    /// The key prefix that a caller must be allowed to read in order to see the error message of
-    /// this KV change. `None` if the prefix is unknown.
+    /// The key prefix that a caller must be allowed to read in order to see this rollout's error
+    /// message. `None` if the prefix is unknown.
     ///
-    /// If a node fails to apply the change, the node's error message is stored. It can quote any
-    /// value that the node has read, and a node may read a wider prefix than the one being changed.
-    /// So this is `self.prefix`, or the shortest prefix of it that some node reads.
+    /// A rollout has nodes sync new KV values to local files or programs. If that fails on a node,
+    /// the node's error message is stored, and may quote any value that the node syncs. For
+    /// example, if the rollout changes `app/db/` and some node syncs all of `app/`, this is `app/`.
+    /// If no node syncs a wider prefix, this is `self.prefix`.
     #[serde(skip)]
     pub scope: Option<Key>,
 }
@@ -179,12 +181,12 @@ impl Rollout {
             .is_some_and(|edit| target.has(edit.row.key()))
     }
 
-    /// Returns an error message if an unrelated write has changed one of the keys that `self`
+    /// Returns an error message if an unrelated write has changed one of the keys that this rollout
     /// changes.
     ///
-    /// `self` first tries its new values on some nodes, and writes them to the KV store later.
-    /// Until that write, this function looks for changes made since the trial began. After that
-    /// write, it looks for changes made since the write.
+    /// A rollout first sends new KV values to selected nodes only, and writes them to the KV store
+    /// later. Until that write, this function looks for changes made since the rollout began. After
+    /// that write, it looks for changes made since the write.
     pub fn conflict(&self, kv: &KvTables) -> Option<String> {
         conflict(&self.edits, |key| kv.get(key))
     }
@@ -224,14 +226,13 @@ impl Rollout {
         followers
     }
 
-    /// Returns a `Follower` with the key prefixes for which `node` must report that it has applied
-    /// the new values of this KV change. These are the prefixes that the node copies to local files
-    /// or programs, and that contain a changed key.
+    /// Returns the key prefixes that `node` must confirm as synced before this rollout can
+    /// continue, wrapped in a `Follower`. These are the prefixes that the node syncs to local files
+    /// or programs, and that contain a key which the rollout changes.
     ///
-    /// If there is no such prefix, `fallback` is listed instead, if given. Callers pass a
-    /// `fallback` for a node that was already given the new values. That node may have stopped
-    /// copying the keys since, and with an empty list of prefixes it would wrongly count as up to
-    /// date.
+    /// If there are none, the result contains the prefix `fallback`, if given. Callers pass a
+    /// `fallback` for a node that was already sent the new values. That node may have stopped
+    /// syncing since, and with no prefix to confirm it would wrongly count as up to date.
     fn follower(
         &self,
         catalog: &CatalogTables,

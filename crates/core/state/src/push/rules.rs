@@ -64,11 +64,14 @@ fn refuse_running(
 /// Decides whether to allow a `kv undo` without `-index`, which reverts the newest KV change,
 /// `last`.
 ///
-/// The danger is a script such as `kv push || kv undo`. When a push that reaches the nodes in steps
-/// fails, Tribune rolls it back automatically, so the script's undo would hit the wrong change. If
-/// the push had not written its keys yet, the undo would revert an earlier, good change. If it had,
-/// the undo would revert the rollback, and so bring the bad values back. This function refuses the
-/// undo in both cases.
+/// A staged `kv push` tests new values on a few nodes first, and then writes them to the KV store.
+/// If a node fails, Tribune rolls the push back automatically. A script such as `kv push || kv
+/// undo` would then revert the wrong change, so this function refuses the undo in both possible
+/// cases:
+///
+/// - The push failed before writing to the store. The undo would revert an earlier, good change.
+/// - The push failed after writing. The undo would revert the rollback, and bring the bad values
+///   back.
 pub(crate) fn allow_undo_of_last(
     tables: &Tables,
     target: &KeyOrPrefix,
@@ -115,10 +118,11 @@ fn undo_obstacle(
         return None;
     }
 
-    // Check that nobody has changed the keys since the failed KV change `rollout`. `last` is the
-    // newest change to the keys. If `rollout` failed before writing anything, `last` must be older
-    // than its start at the index `rollout.id`. If `rollout` wrote the keys and then restored their
-    // old values, `last` must be that restoring write, at `end.index`.
+    // `rollout` is a staged KV change that has failed. Check whether anyone else has changed its
+    // keys since, by looking at their newest change, `last`. Nobody has in two cases:
+    //
+    // - `last` happened before the rollout began (`rollout.id`), so the rollout wrote nothing.
+    // - `last` is the rollout's own rollback, which restored the old values at `end.index`.
     let is_unchanged_since = last.index < rollout.id || last.index == end.index;
     if end.is_undone && is_unchanged_since {
         return Some(ALREADY_UNDONE);

@@ -147,13 +147,15 @@ pub(crate) fn apply(
     }
 }
 
-/// Applies one command of a bulk KV write, and returns the number of keys to report as written:
+/// Applies one command of a bulk KV write, and returns the number of keys to report as written.
 ///
-/// - `Finish` and `FinishIf` complete the bulk write, and return the number of keys that it writes.
-///   That holds even if the keys are to be stored only later, after the new values were tried on
-///   some nodes.
-/// - `Stop` cancels a write that is being delivered to the nodes in steps. It returns the number of
-///   keys that get their old values back.
+/// A bulk write can be a staged rollout. Selected nodes then sync the new values to their local
+/// files or programs first, and the KV store is changed only if that succeeds.
+///
+/// - `Finish` and `FinishIf` return the number of keys in the bulk write, even if a staged rollout
+///   will store them only later.
+/// - `Stop` cancels a staged rollout, and returns the number of keys that get their old values
+///   back.
 /// - All other commands return 0.
 fn try_apply(
     writer: &mut Writer<'_>,
@@ -208,11 +210,13 @@ fn try_apply(
             let is_named = |rollout: &Rollout| {
                 rollout.prefix == *prefix && id.is_none_or(|id| id == rollout.id)
             };
-            // `why` says why the KV change is being stopped, and may quote a secret KV value. It
-            // may be stored as the change's error message, which ACLs guard strictly. But it must
-            // not end up in the KV history, whose reason texts more callers can read. The history
-            // takes its text from `by.reason`, so overwrite that field whether or not there is a
-            // change to stop.
+            // This command stops a rollout (a KV change that reaches the nodes in steps). The
+            // explanation in `why` may quote a secret KV value, so it may be stored only as the
+            // rollout's error message, which ACLs guard strictly.
+            //
+            // `by.reason` is the reason that was sent with the command, and could contain the same
+            // text. It is recorded in the KV history, which more callers can read. So both branches
+            // below overwrite it.
             if let Some(rollout) = find_running(writer.tables, is_named) {
                 by.reason = rules::undo_reason(rollout.id);
                 Ok(stop(writer, rollout, why))
@@ -253,8 +257,8 @@ pub(crate) fn drop_abandoned(tables: &mut Tables) {
     let now_ms = tables.system.running_ms();
     let incomplete_pushes = tables.pushes.staged.clone();
     for (id, push) in incomplete_pushes.iter() {
-        // Despite its name, `push.wall_ms` was read from the same clock as `now_ms`, so the two can
-        // be compared.
+        // Despite its name, `push.wall_ms` is not necessarily wall-clock time. Like `now_ms`, it
+        // comes from `running_ms()`, so the two can be compared.
         if now_ms.abs_diff(push.wall_ms) > PAUSE_MS_MAX {
             tables.pushes.staged.remove(id);
         }
@@ -490,9 +494,9 @@ fn begin(
         witnesses: Arc::default(),
         scope,
     };
-    // `advance` takes the author and reason of the write by `&mut`, because it may overwrite them
-    // with `rollout.by`. Here `rollout.by` equals `by`, so nothing is lost by passing a temporary
-    // clone.
+    // Start the first step of the new rollout. `advance` needs a mutable author, because it may
+    // replace the author of the current log entry with the author of the rollout. Here both are
+    // `by`, so it is enough to pass a temporary clone.
     advance(writer, rollout, &mut by.clone());
     Ok(keys)
 }
@@ -510,19 +514,21 @@ fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -
     }
 
     rollout.begun.push(writer.index);
-    // The steps in `rollout.plan` only let selected nodes try the new values. They are followed by
-    // one extra step, which writes the values to the KV store. Check whether that extra step is the
-    // one that has just begun.
+    // A rollout gives new KV values to more nodes in each step of `rollout.plan`, without changing
+    // the KV store. After the planned steps, one extra step writes the values to the store. Check
+    // whether that extra step has just begun.
     let is_writing_step = rollout.written().is_some();
     if is_writing_step {
         by.clone_from(&rollout.by);
         let undo_edits = write_edits(writer, &rollout.edits);
         rollout.edits = Arc::new(undo_edits);
     }
-    // Record which nodes have received the new KV values so far, and which services they run. If
-    // one of those nodes or services later disappears from the catalog, the new values may have
-    // broken it. Older versions of Tribune did not record this, and their log entries must give the
-    // same result when replayed. So skip it until the cluster has upgraded to the log format
+    // This rollout sends new KV values to more nodes in each step. Record which nodes have been
+    // sent the values so far, and which services they run. If one of those nodes or services later
+    // disappears from the catalog, the new values may be the cause.
+    //
+    // Older versions of Tribune did not record this, and their log entries must give the same
+    // result when replayed. So skip it until the cluster has upgraded to the log format
     // `LEVEL_SAFETY`.
     if writer.tables.has_safety_rules() {
         witnesses::add(writer.tables, &mut rollout);

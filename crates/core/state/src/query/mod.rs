@@ -144,11 +144,12 @@ impl Query {
     }
 }
 
-/// The two indexes that matter for a blocking query. `answer` is the index that is reported to the
-/// client, as in `Answer::index`. `change` decides when the query wakes up.
+/// The two indexes that matter for a blocking query. `answer` is reported to the client, as in
+/// `Answer::index`. `change` is compared with the index that the client sent, to decide whether the
+/// query stops waiting.
 ///
-/// For some queries, the reported index also rises when unrelated rows change. `change` is then
-/// lower than `answer`, so that the query does not wake up needlessly.
+/// For some queries, `answer` also rises when rows outside the result change. `change` then stays
+/// lower, so that the query does not wake up needlessly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndexes {
     /// The index that is reported to the client with the query's result. The result cannot change

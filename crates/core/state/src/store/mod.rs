@@ -220,11 +220,13 @@ impl Store {
             mesh_changes,
         );
 
-        // The event `JournalTurned` wakes all clients that subscribe to row changes, so that idle
-        // ones do not fall behind the server's buffer of recent changes. When it is due depends on
-        // the contents of this server's buffer, which differ between servers. Servers compare a
-        // hash of each entry's events to detect diverging states, so this event must be added only
-        // here, after that hash has been computed.
+        // The server keeps only a limited buffer of recent row changes. The event `JournalTurned`
+        // wakes all subscribers and gives them the current index, so that an idle subscriber's
+        // index does not drop out of that buffer.
+        //
+        // Each server emits this event at different log entries, because their buffers differ.
+        // Servers compare a hash of each entry's events to detect diverging states. So the event
+        // must be added only here, after that hash has been computed.
         if must_wake_subscribers {
             applied.events.push(Event::JournalTurned);
         }
@@ -457,10 +459,11 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
     );
     let measures_running_time = ages.is_some();
     if measures_running_time {
-        // This cluster derives the age of an old KV value from the index at which it was changed,
-        // not from a wall-clock date. So the KV history must be sorted by index, to drop the oldest
-        // values first. It normally is already, except when this log entry has just upgraded the
-        // cluster or restored a backup.
+        // This cluster has an `age_clock`, which derives the age of an old KV value from its log
+        // index, so that jumps of the wall clock do not matter. To drop the oldest values first,
+        // the KV history must then be sorted by index instead of by date. This call normally does
+        // nothing. It is needed when this log entry has just enabled the clock, or restored a
+        // backup whose history is sorted by date.
         tables.history.order_by_index();
     }
     if tables.history.has_begun() {

@@ -99,11 +99,13 @@ impl Tables {
     }
 
     /// Installs `clock`, which measures how long the cluster has been running. Call this while
-    /// loading a snapshot.
+    /// loading a snapshot. Clusters whose log format is older than `LEVEL_EXPIRY` have no such
+    /// clock.
     ///
-    /// A cluster with this clock derives the age of old KV values from their indexes, so its KV
-    /// history must be sorted by index instead of by date. This function switches the order while
-    /// the history is still empty, which avoids sorting the records again after they are loaded.
+    /// The clock remembers roughly what time it showed at each log index, so the age of an old KV
+    /// value follows from its index. The KV history must then be sorted by index instead of by
+    /// date. Switching the order here, while the history is still empty, avoids sorting it again
+    /// after loading.
     pub(crate) fn load_age_clock(&mut self, clock: AgeClock) {
         self.system.age_clock = Some(clock);
         self.history.order_by_index();

@@ -143,7 +143,8 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         }
         SystemCommand::FeatureGates(set) => {
             match feature_gates::set(&mut writer.tables.settings.feature_gates, set, writer.index) {
-                // The cluster's feature flags were updated to the requested values.
+                // `set` has changed the feature gates. Set `is_changed` to true, so that the code
+                // after the `match` announces the change and reports success.
                 Some(true) => true,
                 // The feature flags already have the requested values, which counts as success.
                 Some(false) => return Outcome::Flag(true),

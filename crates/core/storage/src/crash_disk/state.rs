@@ -74,10 +74,10 @@ pub struct DiskFaults {
 
 /// A disk fault that a test schedules in advance.
 ///
-/// In the variants that have a field `calls`, each write or sync decrements that field, and the
-/// fault begins when it reaches zero. For example, with `calls: 3`, `SyncFailure` and `FullDisk`
-/// take effect from the third call on. `PowerLoss` begins one call later, so three calls succeed
-/// and the fourth fails.
+/// The field `calls` counts writes and syncs, and says when the fault begins. With `calls: 3`:
+///
+/// - `SyncFailure` and `FullDisk` take effect from the third call on.
+/// - `PowerLoss` lets three calls succeed, and takes effect from the fourth.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// The power fails, and every later write or sync fails.

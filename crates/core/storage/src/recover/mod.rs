@@ -361,9 +361,9 @@ impl Scan {
                 reason,
             )
         } else {
-            // According to `synced`, records were written to a later log file than the one with the
-            // last valid record. None of them could be read, so report the damage at the first
-            // record of that later file.
+            // `synced` is the position up to which the log is known to have reached the disk. It
+            // lies in a later log file than the last record that we could read. So the records in
+            // that later file are corrupt or missing. Report the error at the file's first record.
             corrupt(&segment_file::name(synced.segment), FRAMES_OFFSET, reason)
         }
     }

@@ -56,9 +56,10 @@ pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapsho
     snapshot.add(name, cluster.into());
 
     endpoints.drop_host_names();
-    // `endpoints` may be empty only because the service's instances have not been loaded yet, or
-    // because their agents are restarting. In that case, set `is_placeholder` on the resource. It
-    // is then not sent to a client that has reconnected and still has endpoints from before.
+    // An empty `endpoints` does not always mean that the service has no instances. The instances
+    // may not have been loaded yet, or the agents that register them may be restarting. In those
+    // cases, mark the resource as a placeholder. A client that reconnects with endpoints from its
+    // previous connection is not sent placeholders, and so keeps those endpoints.
     let is_placeholder = endpoints.is_empty() && pools.iter().copied().any(Pool::is_doubtful);
     let mut assignment = endpoints.assignment(name);
     if client.is_grpc && primary.balancing.uses_hash() {

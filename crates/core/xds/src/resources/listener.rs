@@ -482,12 +482,12 @@ fn is_terminating(listener: &Listener) -> bool {
         .all(|site| !site.server_name.is_empty())
 }
 
-/// Returns the name prefixes of the Envoy listeners that may be removed if `plan` does not contain
-/// them.
+/// Returns name prefixes that select the old listeners which Envoy should remove if they are
+/// missing from `plan`.
 ///
-/// Sometimes the agent can compute only a part of a proxy's configuration (`plan`). Envoy then
-/// normally keeps all its old listeners, because a listener that is missing from `plan` may still
-/// be wanted. That is not so for listeners whose names start with one of the returned prefixes.
+/// Sometimes the agent can compute only a part of a proxy's configuration (`plan`). A listener that
+/// is missing from `plan` may then still be wanted. So a missing listener is removed only if its
+/// name starts with one of the returned prefixes.
 ///
 /// The prefix of inbound listeners is always included. Otherwise, an inbound listener could stay
 /// open on an old port, and would never receive new intentions that deny a caller.
@@ -495,12 +495,13 @@ pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     let labels = plan.listeners.iter().map(label).chain([INBOUND.to_owned()]);
     let mut prefixes: Vec<_> = labels.map(|label| label + ":").collect();
     if plan.is_draining {
-        // The proxy was deregistered, so add a prefix for the listeners that it must close.
+        // Envoy closes the old listeners whose names start with one of `prefixes`. The proxy was
+        // deregistered, so more listeners must be closed:
         //
-        // If the proxy has a service identity, it closes the listeners for its exposed HTTP paths,
-        // but keeps those for its upstreams. Sidecars and ingress gateways always have an identity,
-        // and a terminating gateway has one if a service is linked to it. A proxy without an
-        // identity closes all listeners, so add the empty string, with which every name starts.
+        // - A proxy with a service identity closes the listeners for its exposed HTTP paths, but
+        //   keeps those for its upstreams. Sidecars and ingress gateways always have an identity. A
+        //   terminating gateway has one if a service is linked to it.
+        // - A proxy without an identity closes all listeners. The empty prefix matches every name.
         prefixes.push(if plan.identities.is_empty() {
             String::new()
         } else {

@@ -138,10 +138,10 @@ impl Clusters<'_> {
             }
             _ => tls::to_outside(target),
         };
-        // The target's list of instances may not have loaded yet, or may be empty only because
-        // agents are restarting. In that case, set `is_placeholder` on the cluster and its
-        // endpoints. They are then not sent to an Envoy that has reconnected and still has working
-        // versions from before.
+        // We may not know the target's real instances yet. The list may still be loading, or the
+        // agents that register the instances may be restarting. In those cases, mark the Envoy
+        // cluster and its endpoints as placeholders. An Envoy that reconnects with working versions
+        // of these resources is not sent placeholders, and so keeps what it has.
         let is_placeholder = !is_local && pool.is_none_or(Pool::is_doubtful);
         // Limit how long Envoy reuses a TLS connection for new requests, so that the connection
         // does not outlive the certificate with which it was opened. Connections without TLS need
@@ -161,9 +161,10 @@ impl Clusters<'_> {
                 ..plain
             };
             tls::verify_host_names(&mut cluster, target);
-            // A cluster outside the mesh receives the calls that have come in to this proxy. The
-            // inbound listener already enforces `MaxInboundConnections` for those calls, so disable
-            // Envoy's default circuit breakers on the cluster.
+            // This Envoy cluster may lead outside the mesh: to a sidecar's local application, or to
+            // an external service behind a terminating gateway. Traffic to those has passed through
+            // the proxy's inbound listener, which already enforces `MaxInboundConnections`. So
+            // disable Envoy's default circuit breakers, which would add a second limit.
             if is_outside_mesh {
                 cluster.circuit_breakers = Some(cluster::without_limits());
             }
