@@ -284,8 +284,8 @@ impl SidecarMemory {
         }
         // Reserve the memory for the intentions. They decide who may call the service, so they are
         // allowed to exceed the mesh's memory budget by a quarter. If even that is not enough,
-        // change `plan` so that the proxy denies all callers. That fallback does not affect this
-        // function's result.
+        // change `plan` so that the proxy denies all callers. No error is returned for this:
+        // `result` only says whether the complete configuration fitted into the budget above.
         let intentions_fit = self
             .reservation
             .overdraw(self.route_bytes + intention_bytes);

@@ -61,9 +61,10 @@ pub(crate) async fn keep(
         Some(primary) => primary.copied_token_ids(tables),
         None => BTreeSet::new(),
     };
-    // `usage` collects facts that decide which ACL tokens the restore keeps. `of_caller` is a hash
-    // of the secret of the token that requested the restore. `copied` holds the accessor ids of the
-    // tokens that this datacenter replicates from the primary.
+    // A restore replaces the cluster's ACL tokens, but must not remove those that are still in use.
+    // `usage` records which tokens those are. `of_caller` is a hash of the secret of the token that
+    // requested the restore. `copied` holds the accessor ids of the tokens that this datacenter
+    // replicates from the primary.
     let mut usage = TokenUse {
         of_caller: fingerprint(caller.expose()),
         copied: copied_ids(&current),
@@ -180,8 +181,9 @@ async fn read_tables(cluster: &dyn Cluster, caller: &Caller) -> Result<AclTables
 /// The agents that were asked which ACL tokens they use, but have not answered.
 enum Unreported {
     Agents(Vec<UnreportedAgent>),
-    /// The list of agents that have not answered is unavailable. The servers run an older version
-    /// of Tribune, which does not keep track of the agents' answers.
+    /// Before a restore, all agents are asked which ACL tokens they use. This variant means that we
+    /// cannot tell which agents have replied, because the servers run an older version of Tribune
+    /// that does not track the replies.
     Unknown,
 }
 

@@ -122,8 +122,9 @@ fn apply_table_flag(parsed: &mut AgentArgs, flag: String, value: String) -> Resu
     let key = row.key;
     let origin = format!("-{flag}");
     // Some flags restrict access to the agent or the cluster, through a secret or a list of allowed
-    // networks. An empty value would let everybody in, so it is rejected below. `Guard::Obeyed`
-    // marks the security settings that the agent implements.
+    // networks. An empty value would let everybody in, so it is rejected below. This applies only
+    // to security settings that the agent implements (`Guard::Obeyed`), and not to those that it
+    // ignores or refuses.
     let restricts_access =
         row.guard == Guard::Obeyed && matches!(row.kind, KeyType::Secret | KeyType::Cidrs);
     // `Ok(None)` means that the value is empty.

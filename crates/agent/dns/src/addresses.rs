@@ -90,8 +90,9 @@ impl<'a> Host<'a> {
             &[lan_tag]
         } else if has_right_family {
             // The answer should use a WAN address. `main_ip` may already be one, because WAN
-            // addresses are substituted when an instance is fetched from another datacenter. So do
-            // not fall back to the tagged LAN address, which would override `main_ip`.
+            // addresses are substituted when an instance is fetched from another datacenter. The
+            // code below prefers any tagged address that it finds to `main_ip`. So look only for
+            // the WAN tag, or a LAN address could replace a WAN address.
             &[wan_tag]
         } else {
             &[wan_tag, lan_tag]

@@ -103,10 +103,11 @@ impl Responder {
         let age = Duration::from_millis(contact.last_contact_ms);
         let allows_age = config.dns.allow_stale && age <= config.dns.stale_max;
         let is_too_old = is_stale && !allows_age;
-        // Decide whether the agent's catalog data is too unreliable for DNS answers. That is so if,
-        // during a migration, Consul's servers may have taken over from this cluster
-        // (`is_superseded`). It is also so if there is no leader, and the data is older than the
-        // DNS settings allow.
+        // Decide whether the agent's catalog data is too outdated for DNS answers. There are two
+        // cases:
+        // - The datacenter is migrating from or to Consul, and Consul's servers may be in charge.
+        //   They may then have accepted writes that this cluster lacks.
+        // - There is no leader, and the data is older than the DNS settings allow.
         let outdated = if self.cluster.is_superseded() {
             Some(Outdated::Superseded)
         } else {

@@ -216,9 +216,12 @@ impl Block {
             }
             self.inputs.follow_services(&used_services);
             if let Some(error) = self.inputs.error(&used_services) {
-                // The instances of a service could not be read. If the agent refused the read,
-                // retrying will not help, so report the current version of the KV keys as failed.
-                // Any other error is temporary, and is reported without a version.
+                // The template is rendered from KV keys and from the instances of services, and one
+                // of those services could not be read.
+                //
+                // If the agent refused the read, retrying will not help. Return the error with the
+                // version of the keys, so that the sync status shows that this version could not be
+                // applied. Any other error is temporary, so return it without a version.
                 let failed_version = error.is_refusal.then_some(keys.version);
                 return Err((failed_version, error.text.clone().into()));
             }
@@ -263,9 +266,10 @@ impl Block {
             let outcome = result.as_ref().copied().map_err(ToString::to_string);
             next_step = self.updater.next(step, outcome);
             match result {
-                // `self.updater.next` has just recorded the current version of the KV keys as
-                // failed. A temporary error is not the fault of those keys, so record the error
-                // again, this time without a version.
+                // Writing the synced KV keys to files has failed. `self.updater.next` has therefore
+                // marked this version of the keys as failed in the sync status. But this error is
+                // temporary, and is not caused by the keys. Replace that status with one that has
+                // the error but blames no version.
                 Err(error) if error.is_transient => self.fail(None, error),
                 Err(error) => self.last_error = error,
                 Ok(_) => self.last_error = UpdateError::default(),

@@ -101,8 +101,11 @@ impl InstanceSink for EndpointSink<'_> {
     }
 
     fn hide(&self) -> bool {
-        // Forget the stored sidecars, and then tell the load balancer to forget them too. The
-        // result of `update` can be ignored, because it is always true when no sidecars are stored.
+        // Forget the stored sidecars, and then tell the load balancer to forget them too.
+        //
+        // `update` returns false if the load balancer wants no more updates. But with no sidecars
+        // stored, it does not contact the load balancer and always returns true. So return the
+        // result of `hide` instead.
         self.backend.update(|answers| answers.endpoints = None);
         self.backend.sink.hide()
     }

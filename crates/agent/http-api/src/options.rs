@@ -209,10 +209,12 @@ pub fn cached_age_max(headers: &HeaderMap) -> Result<Option<Duration>, HttpError
     if revalidate {
         return Ok(Some(Duration::ZERO));
     }
-    // `max-age` limits the age of cached data in normal operation, and `stale-if-error` limits it
-    // while the servers are failing. This agent's cache is always current unless the servers are
-    // failing, so any old data falls under `stale-if-error` too. Therefore use the larger of the
-    // two limits. `max-age=0` is an exception, and always forbids old data.
+    // Return the greatest age of cached data that the client accepts. `max-age` is its limit for
+    // normal operation, and `stale-if-error` is its limit while the servers are failing.
+    //
+    // This agent's cache only gets old while the servers are failing. Whenever the age matters,
+    // `stale-if-error` therefore applies, so use the larger of the two limits. `max-age=0` is an
+    // exception, and always forbids old data.
     Ok(match max_age {
         None => None,
         Some(0) => Some(Duration::ZERO),

@@ -34,12 +34,14 @@ pub const GZIP_BYTES_MIN: usize = 1400;
 /// use at most [`ANSWERS_BYTES_MAX`].
 pub const ANSWER_BYTES_FREE: usize = 64 << 10;
 
-/// Several responses can share one cached body. If that body is at most this large, the responses
-/// reserve nothing from the memory budget for it. If it is larger, each response reserves its full
-/// size, because a single slow client can keep the whole body in memory.
+/// The largest cached body that HTTP responses may share without being charged for it.
 ///
-/// This does not apply to the request that first built the body, if its handler reserved memory for
-/// doing so. That request keeps its existing reservation (see `shared`).
+/// The agent has a memory budget for responses that clients have not read yet. If a shared body is
+/// larger than this, each response is charged its full size, because a single slow client can keep
+/// the whole body in memory.
+///
+/// The request that first built the body may have reserved memory in order to build it. That memory
+/// stays charged, whatever the body's size (see `shared`).
 pub const SHARED_BYTES_FREE: usize = 1 << 20;
 
 /// The memory budget for all large responses, until their clients have read them.
@@ -72,9 +74,10 @@ pub struct Reply {
     /// The memory that the handler reserved in advance for building a large body. `None` if it
     /// reserved none.
     pub reservation: Option<Reservation>,
-    /// `Some` if this request built a large body and cached it for other requests. While the
-    /// `Reading` exists, the body's memory counts against this request's client, and the request
-    /// can be aborted if that client reads too slowly.
+    /// `Some` if this request built a large body and cached it for other requests. All large bodies
+    /// share one memory budget. While the `Reading` exists, this request's client is held
+    /// responsible for the body's share. If the client reads too slowly while other requests need
+    /// memory, this request can be aborted.
     pub reading: Option<Reading>,
     /// True to send nothing and close the connection.
     pub hangs_up: bool,
@@ -293,9 +296,10 @@ pub struct Reading(Arc<Reservation>);
 
 impl Drop for Reading {
     fn drop(&mut self) {
-        // The client has finished with the response body. The body still counts against the memory
-        // budget for as long as it is cached. But aborting this client's connection would not free
-        // it, so take the client off the list of those that can be aborted.
+        // When memory for HTTP responses runs short, the server frees some by aborting clients that
+        // read slowly. This client has finished with its response, so record that it must not be
+        // aborted. The body may stay in memory because it is cached, but aborting this client would
+        // not free it.
         self.0.client_is_done();
     }
 }

@@ -57,15 +57,18 @@ impl Proof {
 pub(crate) struct CertificateRefusals {
     /// The agents whose certificate or signing request this server has refused, by name.
     refused: SortedMap<String, LastRefusal>,
-    /// For each Consul agent, the latest evidence that its certificate is valid. The key is the
-    /// agent's address, because looking up its name in the gossip pool for every connection would
-    /// take too long.
+    /// For each Consul agent, the latest evidence that its certificate is valid. If another server
+    /// reports by gossip that the agent has no valid certificate, this server uses the evidence to
+    /// correct that report.
+    ///
+    /// The key is the agent's address, because looking up its name in the gossip pool for every
+    /// connection would take too long.
     ///
     /// An entry is removed in three cases:
     /// - This server refuses the agent's certificate or signing request.
     /// - The entry is older than `AGENT_SHOWN_FOR`.
-    /// - Other servers had listed the agent's certificate as invalid, and none of them does any
-    ///   more.
+    /// - All servers that had reported the agent have withdrawn their reports. The entry has then
+    ///   served its purpose, and could wrongly contradict a later report.
     proofs: HashMap<IpAddr, StoredProof>,
     /// The agents that another server reports as lacking a valid certificate, but that have shown a
     /// valid one to this server. This server lists them in its gossip tag `CERTIFIED_AGENT`, so
@@ -160,10 +163,13 @@ impl CertificateRefusals {
                 .proofs
                 .get(&address)
                 .is_some_and(|stored| stored.proof >= refusal.needs);
-            // Another server may announce by gossip that the agent's certificate works again. If
-            // that server says that the agent has received a new certificate (`Signed`), the
-            // problem is solved, whatever this server had refused. An announcement has no
-            // timestamp, so we accept it even though it may be older than our refusal.
+            // This server has refused a Consul agent because of a certificate problem. Check
+            // whether another server has announced by gossip that the problem is solved. The
+            // announcement must show what `refusal.needs` asks for, or say that the agent has
+            // received a new certificate (`Signed`), which is always enough.
+            //
+            // Announcements have no timestamp, so we also believe one that was made before our
+            // refusal.
             let is_announced =
                 |proof: Proof| announced_by_others.contains(proof.line(name).as_str());
             let is_repaired =
@@ -190,10 +196,13 @@ impl CertificateRefusals {
                 announced.insert(address);
             }
         }
-        // This server has been announcing that certain agents have valid certificates again. When
-        // no other server lists one of those agents as broken any more, delete our evidence for
-        // that agent. If we kept the evidence and the agent's certificate broke again, we would
-        // wrongly announce that it still works.
+        // `self.proofs` records which Consul agents have shown this server a valid certificate. If
+        // another server reports one of those agents as lacking a certificate, we correct the
+        // report by gossip. `self.announced` holds the agents for which we did so last time, and
+        // `announced` those for which it is still necessary.
+        //
+        // Delete the record of each agent that needs no more correction. Otherwise, if its
+        // certificate broke again, we would wrongly tell the other servers that it still works.
         for address in self.announced.difference(&announced) {
             self.proofs.remove(address);
         }

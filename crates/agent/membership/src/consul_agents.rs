@@ -3,10 +3,8 @@
 //!
 //! Consul's agents use every member that has the tag `role=consul`. A Tribune server therefore
 //! starts with the role of a client agent, and *offers itself* by setting that tag only when
-//! `tribune_replica::consul_members` decides so. See ADR 38. The decision depends on the pool's
-//! members, and on the cluster's *mode*: whether a migration has told it to serve, to stand by
-//! (reject writes), or to withdraw (hide from Consul's agents). The mode is `None` if none was set,
-//! or if this server has not learned it yet.
+//! `tribune_replica::consul_members` decides so (ADR 38). That depends on the pool's members, and
+//! on the cluster's *mode*: to serve, to stand by (reject writes), or to hide from Consul's agents.
 //!
 //! Invariant: a server offers itself only after it has received the complete member list of another
 //! member. Gossip reports members one by one, so Consul's clients may appear before their servers.
@@ -36,7 +34,8 @@ use tribune_state::{Caller, Index, Source, query};
 use crate::joining::join_one;
 use crate::pool_marks::{self, MET_CONSUL};
 use crate::stepping_back::{self, ClaimTracker};
-use crate::{LanPool, own_cluster, refused_agents};
+use crate::{LanPool, refused_agents};
+use crate::storage;
 
 /// The time limit for exchanging member lists with another gossip member. After that, this server
 /// tries the next member.
@@ -53,11 +52,12 @@ const MODE_WAIT_MAX: Duration = Duration::from_secs(600);
 const WARNING_DELAY: Duration = Duration::from_secs(5);
 /// The time that gossip needs to tell the whole pool that a server has returned.
 const SPREAD_TIME: Duration = Duration::from_secs(1);
-/// When a Consul server rejoins the gossip pool after having left, this server tells all members
-/// that the Consul server is back. This constant says how many times the message is sent.
+/// How many times this server tells the gossip pool that a Consul server has returned. A migration
+/// to Tribune marks Consul's servers as having left. If one restarts, this message clears the mark,
+/// which would otherwise make it look unhealthy.
 ///
-/// The message only helps a member that already sees the Consul server as alive. That takes longer
-/// for some members, so sending it once would not be enough.
+/// The message has no effect on a member that has not yet noticed the restart. Some members take
+/// longer to notice, so the message is repeated.
 const CONFIRMATIONS: usize = 3;
 /// How long after startup this server waits before it looks for Consul servers in its gossip pool.
 /// The agents in `retry_join` are assumed to answer within this time, if they are running.
@@ -79,7 +79,7 @@ pub(crate) fn hide(tags: &mut BTreeMap<String, String>, config: &RuntimeConfig) 
     tags.insert(TRIBUNE_ROLE.to_owned(), role.to_owned());
     tags.insert(ROLE.to_owned(), ROLE_CLIENT.to_owned());
     if config.role.server && config.join.serves_consul_agents {
-        let claim = stepping_back::recall(own_cluster::data_dir(config));
+        let claim = stepping_back::recall(storage::data_dir(config));
         tags.insert(SERVES_CONSUL.to_owned(), claim.to_string());
     }
     if config.role.server && config.join.starts_in_standby {
@@ -217,12 +217,14 @@ async fn follow_pool(
         let may_offer = !yields_to_other_cluster && !is_undecided && !awaits_cluster_id;
         let should_offer = may_offer && candidate.offers_itself(&census);
         // Before this server advertises itself to Consul's agents, it must be sure that it has not
-        // overlooked a Consul server in the gossip pool.
+        // overlooked a Consul server in the gossip pool. Decide whether our current member list is
+        // reliable enough for that.
         //
-        // `mode` says whether this cluster accepts writes, and is only set once the cluster has met
-        // Consul's servers. If it is set, the member list that we already have is good enough,
-        // provided that it is complete. If it is not set, this server may be joining Consul's pool
-        // at this very moment. It must then fetch an up-to-date list from another member first.
+        // `mode` (whether this cluster accepts writes) is first set when the cluster meets Consul's
+        // servers. If it is set, the cluster has already been in their pool, so any complete member
+        // list will do. If it is not set, this server may be joining their pool at this very
+        // moment, and may not have heard of them yet. It must then fetch a fresh list from another
+        // member.
         let trusts_member_list = candidate.mode.is_some() && is_list_complete;
         let knows_all_consul_servers = has_fresh_list || trusts_member_list;
         // Start or stop advertising this server to Consul's agents. Stopping is always safe.
@@ -308,22 +310,25 @@ async fn note_other_servers(
     if has_own_tag(pool, MET_SERVERS) == has_met {
         return Ok(());
     }
-    // While the marker file `MET_CONSUL` exists, this server asks its own cluster to reject writes,
-    // even after a restart. Create the file only if this server has seen Consul servers in the
-    // gossip pool. If it has only seen another Tribune cluster, it may later restart and join that
-    // cluster. The file would then wrongly make that cluster reject writes.
+    // A new Tribune cluster that finds Consul servers in its gossip pool must reject writes until
+    // Consul's data has been migrated. The marker file `MET_CONSUL` makes this server keep asking
+    // its leader for that, even after a restart.
+    //
+    // Do not create the file if the servers that we have found belong only to another Tribune
+    // cluster. This server may later restart as a member of that cluster, and would then wrongly
+    // ask it to reject writes.
     let has_met_consul = has_met && others.lists_consul_server;
     pool_marks::note(pool.data_dir.as_deref(), MET_CONSUL, has_met_consul).await;
     pool.set_tags([(MET_SERVERS, has_met.then_some("1"))]).await
 }
 
-/// A new server may set gossip tags that ask the leader to start the cluster in standby, where
-/// writes are rejected. This function waits until the cluster has an id and the leader has had time
-/// to react, and then removes those tags.
+/// Removes the gossip tags `MET_SERVERS` and `ASKS_FOR_STANDBY` from this server, once the cluster
+/// has an id and the leader has had time to see the tags.
 ///
-/// While the tags are set, the servers wait for the leader's decision, and do not advertise
-/// themselves to Consul's agents. But if the cluster is already in use, the leader ignores the
-/// tags. Without this function, the servers would then wait forever.
+/// A new server sets these tags to ask that its cluster start in standby, a mode that rejects
+/// writes. While the tags are set, the servers wait for the leader to choose a mode, and do not
+/// advertise themselves to Consul's agents. But the leader ignores the tags if the cluster is
+/// already in use. If the tags stayed, the servers would then wait forever.
 ///
 /// Call this only after the server has caught up with the leader.
 async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), Stopped> {
@@ -529,9 +534,9 @@ pub(crate) async fn await_no_consul_server(pool: &LanPool, datacenter: &str) {
 /// Explains why this agent finds no server, if the only other servers in its pool are Consul's.
 pub(crate) fn why_only_consul(members: &Members, own_name: &str) -> Option<String> {
     let own_tags = &members.get(own_name)?.tags;
-    // An agent sets the tag `TRIBUNE_ROLE` only if its gossip pool has no label. So if our own tag
-    // is missing, the pool has a label, and Consul's servers cannot be in it. Return `None` in that
-    // case.
+    // A gossip pool can be configured with a label, and Consul's agents cannot join a pool that has
+    // one. A Tribune agent sets the tag `TRIBUNE_ROLE` only in a pool without a label. So if this
+    // agent lacks the tag, its pool cannot contain Consul's servers, and we return `None`.
     own_tags.get(TRIBUNE_ROLE)?;
     let datacenter = own_tags.get("dc")?;
     if agents::has_server(members, datacenter, own_name) {

@@ -35,17 +35,20 @@ pub(crate) struct ClaimTracker<'a> {
     /// priority of this server's own cluster and, if a different cluster has won, the id of that
     /// cluster.
     stored: ClaimTag,
-    /// The `serving` argument of the previous call to `update`. Among other things, it says whether
-    /// this cluster accepted writes, and whether this server advertised itself to Consul's agents.
-    /// It is `None` if the server had not yet caught up with the Raft log.
+    /// The `serving` argument of the previous call to `update`. `update` compares it with the new
+    /// argument, to notice when an operator switches the cluster to the mode `Serving`.
+    ///
+    /// This field is `None` before the first call, and until the server has caught up with the Raft
+    /// log.
     last_serving: Option<ServingState>,
 }
 
 impl<'a> ClaimTracker<'a> {
     pub fn new(pool: &'a LanPool) -> Self {
-        // We need the value that this server saved on disk before it restarted. At startup,
-        // `recall` has already copied that value into the server's gossip tag `SERVES_CONSUL`. So
-        // read the tag instead of reading the file again.
+        // If several Tribune clusters share a gossip pool, the one with the highest priority serves
+        // Consul's agents. Each server saves its cluster's priority on disk, so that it survives a
+        // restart. Load that saved priority. It was already copied into this server's gossip tag
+        // `SERVES_CONSUL` at startup, so read the tag instead of the file.
         let stored = pool
             .members
             .borrow()
@@ -78,9 +81,12 @@ impl<'a> ClaimTracker<'a> {
         serving: Option<ServingState>,
     ) -> Result<(), Stopped> {
         // When several Tribune clusters share a gossip pool, the one with the highest priority (its
-        // "claim") serves Consul's agents. Compute our cluster's new priority from `own_claim`, the
-        // highest value that any of our cluster's servers has published by gossip. That value may
-        // differ from the one that this server has saved on disk.
+        // "claim") serves Consul's agents. Update our cluster's priority to reflect `serving`,
+        // which says whether we are serving those agents at the moment.
+        //
+        // Start from `own_claim`, the highest priority that any server of our cluster has published
+        // by gossip. If we started from the value on our own disk, a server that has just joined
+        // would miss the priority that its cluster already has.
         let claim = match serving {
             Some(serving) => others.own_claim.next(serving, wall_ms()),
             None => self.stored.claim,
@@ -98,10 +104,12 @@ impl<'a> ClaimTracker<'a> {
             _ => false,
         };
         self.last_serving = serving;
-        // Build the value of this server's gossip tag `SERVES_CONSUL`. Its `awaited` field is
-        // normally `None`. It is set only after a restart, if Consul's agents were using a
-        // different Tribune cluster, and that cluster has not reappeared in the gossip pool yet.
-        // The field then holds the id of that cluster.
+        // Build the gossip tag `SERVES_CONSUL`, from which the servers in the pool work out which
+        // Tribune cluster serves Consul's agents. `claim` is our cluster's priority.
+        //
+        // `awaited` is normally `None`. But Consul's agents may have been using another Tribune
+        // cluster before this server restarted. Until that cluster reappears in the pool, `awaited`
+        // holds its id.
         let announced = ClaimTag {
             claim,
             awaited: if is_ordered_to_serve {
@@ -114,13 +122,14 @@ impl<'a> ClaimTracker<'a> {
             .set_tags([(SERVES_CONSUL, Some(&announced.to_string()))])
             .await?;
 
-        // If a different Tribune cluster has won the right to serve Consul's agents, save its id on
-        // disk. Do so whether or not that cluster is in the gossip pool right now. After a restart,
-        // the saved id keeps this server from serving those agents in that cluster's place.
+        // Of the Tribune clusters in a gossip pool, only the one with the highest priority may
+        // serve Consul's agents. If that is another cluster, `others.winner` is its id. Save the id
+        // on disk, even if that cluster is currently missing from the pool. Otherwise this server
+        // could take over those agents after a restart.
         //
-        // If the operator has just told this server to stop waiting for a missing cluster,
-        // `others.winner` still names that cluster. Its id is then removed from the disk by the
-        // next call.
+        // An operator can tell this server to stop waiting for a missing cluster. `others` was
+        // computed before we noticed that command, so the id stays on disk until the next call to
+        // `update`.
         let to_store = ClaimTag {
             claim,
             awaited: others.winner,

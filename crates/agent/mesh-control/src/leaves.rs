@@ -37,9 +37,9 @@ const LEAVES_MAX: usize = 8192;
 /// The certificate that a service should use now, and the CA roots that it should trust.
 pub struct CurrentLeaf {
     pub leaf: Arc<Leaf>,
-    /// True if the call that returned this struct has replaced the service's certificate. The
-    /// replacement is normally freshly signed. It may also be a certificate that was signed
-    /// earlier, but had not become valid until now.
+    /// True if the call that returned this struct has replaced the service's certificate. The new
+    /// certificate is normally freshly signed. It may also be one that the agent received earlier
+    /// and held back, because its validity period had not begun yet.
     pub is_new: bool,
     pub trust: Trust,
     /// Completes when the leaf certificate or the CA roots may have changed.

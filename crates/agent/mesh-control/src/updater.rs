@@ -157,10 +157,10 @@ pub async fn of_described(
     request: ProxyRequest,
 ) -> Result<Updates, ControlError> {
     control.require_enabled()?;
-    // `proxy` comes straight from the proxy's command line and not from a registered service, so it
-    // can contain anything. A client must not be able to use up the agent's memory or ports that
-    // way. So the agent's list of proxies gets only the short `summary` below, whose port is 0 so
-    // that no port is reserved.
+    // A proxy that is not registered as a service has connected to the agent, and has sent its own
+    // settings in `proxy`. The agent keeps a list of proxies, and reserves the port of each entry.
+    // If we stored `proxy` there unchecked, a malicious proxy could use up the agent's memory or
+    // ports. So the list gets only the short `summary` below, whose port is 0.
     let id = format!("{DESCRIBED_ID_START}{} {}", proxy.port, proxy.service);
     let summary = Registration {
         id: id.clone(),
@@ -286,10 +286,10 @@ async fn follow_registration(
         changes.mark_unchanged();
         let row = local.service(&id);
         let current = read_registration(&local, &id).await.and_then(Result::ok);
-        // If the `changes` channel is closed, the agent is stopping, and no longer answers
-        // questions about its health checks. `read_registration` asks for those checks if the proxy
-        // has `expose.checks` set, and silently uses an empty list on failure. So `current` may be
-        // incomplete, and must not be sent.
+        // If the `changes` channel is closed, the agent is stopping. Return without passing on
+        // `current`, the proxy's registration that we have just read, because it may be incomplete.
+        // With `expose.checks`, a registration includes health checks. A stopping agent does not
+        // answer queries for those, and `read_registration` then silently uses an empty list.
         if changes.has_changed().is_err() {
             return;
         }
@@ -318,17 +318,21 @@ async fn follow_registration(
 /// What to do with a proxy that connected with the agent's default ACL token. The agent checks this
 /// periodically, because the default token can be replaced while the proxy is connected.
 enum TokenCheck {
-    /// Nothing has happened that affects the proxy's token: the agent's default ACL token is
-    /// unchanged, and the proxy still belongs to the same service. This variant is also used if the
-    /// proxy has no registration. The proxy keeps its token.
+    /// The proxy's ACL token does not need to be checked again, and the proxy keeps using it. This
+    /// is the case if the agent's default token is unchanged and the proxy still belongs to the
+    /// same service. It is also the case if the proxy is not registered with the agent.
     Unneeded,
-    /// The agent's current default ACL token has `service:write` for the proxy's service. The agent
-    /// closes the proxy's stream of configuration updates, so that the proxy reconnects and uses
-    /// that token.
+    /// The proxy connected with the agent's default ACL token. Since then, either the default token
+    /// was replaced, or the proxy was registered for a different service. The current default token
+    /// has `service:write` for the proxy's service. So the agent closes the proxy's connection,
+    /// which makes the proxy reconnect with the current token.
     Reconnect,
-    /// The agent's current default ACL token lacks `service:write` for the proxy's service, so
-    /// reconnecting would not help. The proxy stays connected, but is treated as if its token had
-    /// been revoked: it receives only changes of intentions.
+    /// The proxy connected with the agent's default ACL token. Since then, either the default token
+    /// was replaced, or the proxy was registered for a different service. The current default token
+    /// lacks `service:write` for the proxy's service, so the proxy cannot switch to it.
+    ///
+    /// The proxy stays connected, but is treated as if its token had been revoked: it receives only
+    /// changes of intentions.
     Unusable,
 }
 
@@ -347,11 +351,12 @@ struct Driver {
     /// True once the proxy or xDS client has received a configuration, on this connection or an
     /// earlier one.
     is_running: bool,
-    /// True if the proxy's id was registered again, as the proxy of a different service. The agent
-    /// must then check that its default ACL token has `service:write` for the new service.
+    /// True if the proxy's registration has changed while it was connected, so that it belongs to a
+    /// different service. The agent must then verify that its default ACL token has `service:write`
+    /// for the new service.
     ///
-    /// This flag is never reset. When the check passes, the proxy is made to reconnect, and gets a
-    /// new `Driver`.
+    /// This flag is never reset. If the token has that permission, the proxy is made to reconnect,
+    /// and gets a new `Driver`.
     has_other_service: bool,
     /// `Some` if the proxy is configured by its command line and is not registered as a service.
     /// This made-up, minimal `Registration` then represents the proxy in the agent's list of

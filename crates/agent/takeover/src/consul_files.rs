@@ -78,9 +78,9 @@ impl ConsulFiles {
         reader.warn_of_unknown_names()?;
         reader.warn_of_snapshot(&snapshot, &config.node.name);
 
-        // Read the files with the saved check statuses before any other file. The loop below turns
-        // all errors in `reader.faults` into warnings, and must not do that to errors from other
-        // files.
+        // Consul saves the last status of each TTL check in a file. Read those files first.
+        // `reader.faults` collects the errors of all files read so far, and the loop below
+        // downgrades all of them to warnings. Errors in any other kind of file must remain errors.
         //
         // Normally, an error message ends with advice on how to fix the file. Pass no advice here,
         // because the loop appends a sentence of its own.

@@ -16,12 +16,12 @@ use crate::consul;
 /// How many times a server is asked to query all pool members for their gossip keys. One attempt is
 /// not enough, because a packet can get lost, and a member may not have heard of that server yet.
 const ATTEMPTS_MAX: usize = 3;
-/// Replaces `ATTEMPTS_MAX` in a pool whose gossip is not encrypted. It limits how many times we
-/// send the keyring query, whose replies show which members can reach a server.
+/// Replaces `ATTEMPTS_MAX` in a pool whose gossip is not encrypted.
 ///
-/// Without encryption, older versions of Tribune do not pass the query on to other members, so more
-/// attempts are needed. In a small pool, each attempt misses a given member about one time in
-/// three.
+/// To count the members that can reach a server, we have that server ask all members for their
+/// gossip keys. The members spread this query among themselves by gossip. Without encryption,
+/// members that run older versions of Tribune do not spread it, so more attempts are needed. In a
+/// small pool, each attempt misses a given member about one time in three.
 const UNENCRYPTED_ATTEMPTS_MAX: usize = 8;
 /// The timeout of one HTTP request to list the gossip keys. If a pool member does not reply, the
 /// server delays its response by a time that grows with the size of the pool.
@@ -81,9 +81,9 @@ struct Tally {
     /// We ask all pool members for their gossip keys several times. This is the highest number of
     /// replies that a single one of those attempts has received.
     count_max: usize,
-    /// The names of the pool members that have replied to at least one of our keyring queries. The
-    /// server's response names only the members that replied with an error, so members that replied
-    /// with their keys are missing from this set.
+    /// The names of the pool members that have answered one of our keyring queries with an error.
+    /// An error still proves that the member can reach the server. Members that answered
+    /// successfully cannot be listed here, because the server's response only counts them.
     names: BTreeSet<String>,
 }
 

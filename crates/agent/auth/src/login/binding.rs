@@ -114,12 +114,12 @@ impl Claims {
 
     /// Returns true if these claims match a binding rule's selector.
     ///
-    /// If the identity provider has withheld a claim, its value is unknown. A selector that refers
-    /// to an unknown claim never matches.
-    ///
-    /// If the user simply does not have a claim `x`, then `x in value` is false, and `value.x`
-    /// reads as an empty string. Without that empty string, the missing claim could wrongly satisfy
-    /// a `matches` test or `value.x != ""`.
+    /// A claim can be missing for two reasons:
+    /// - The user may have the claim, but the identity provider has not sent it. A selector that
+    ///   refers to this claim never matches.
+    /// - The user is known not to have the claim. For a claim `x`, the selector `x in value`, which
+    ///   tests whether the claim exists, is then false. `value.x` reads as an empty string. If it
+    ///   were left undefined, it could wrongly satisfy a `matches` test or `value.x != ""`.
     fn matches_selector(&self, method: &Method, filter: &Filter) -> bool {
         let paths = filter.selectors(MAPS);
         if paths.iter().any(|path| self.covers_unknown_claim(path)) {

@@ -87,9 +87,11 @@ pub(crate) async fn discover(
             }
         },
     };
-    // Search the machine's own region. `log` stores which region was searched, for use in messages
-    // to the operator, and currently holds the configured region. Each arm below makes sure that
-    // `log` names the regions that the returned result comes from.
+    // Look for agents to join in the AWS region in which this machine runs.
+    //
+    // Messages to the operator say where we searched, and take that location from `log`. So far,
+    // the location is the region from the configuration. The arms below change it if their result
+    // comes from the machine's region, or from both regions.
     match list(join, &settings, &machine_region, keys).await {
         // The machine's own region has no agents, and the search in the configured region failed.
         // Return that error, which tells the operator more than an empty list.

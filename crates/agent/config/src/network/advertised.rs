@@ -29,9 +29,14 @@ pub(super) fn by_family(
         );
         let main_lan = in_family(lan, is_ipv6);
         let main_wan = in_family(wan, is_ipv6);
-        // `main_wan` is the agent's general WAN address, if it has this IP family. Ignore it here
-        // if it merely equals the general LAN address. A LAN address that is set for this family,
-        // such as `advertise_addr_ipv4`, is then preferred as the WAN address below.
+        // The WAN address for this IP family (IPv4 or IPv6) is the first of these that exists:
+        // 1. the WAN setting for the family, such as `advertise_addr_wan_ipv4`,
+        // 2. the agent's main WAN address, if it differs from the main LAN address
+        //    (`separate_wan`),
+        // 3. the LAN setting for the family, such as `advertise_addr_ipv4`,
+        // 4. the agent's main WAN address.
+        //
+        // The main WAN address counts only if it belongs to this family.
         let separate_wan = main_wan.filter(|wan| *wan != lan);
 
         if let Some(address) = lan_setting.or(main_lan) {

@@ -22,11 +22,12 @@ pub fn require(settings: &mut Settings, findings: &mut Findings) {
         ("tls.internal_rpc.verify_outgoing", json!(true)),
         ("tls.internal_rpc.verify_server_hostname", json!(true)),
     ] {
-        // The `hardened` mode forces `key` to `value`, and it is an error if the operator has
-        // configured a different value. `operator_key` is where to look for the operator's value.
-        // Usually that is `key` itself, but `verify_outgoing` may also be inherited from
-        // `tls.defaults`. For `verify_incoming`, `tls.defaults` is not consulted, because a value
-        // there may be meant for HTTPS.
+        // The `hardened` mode requires the setting `key` to be `value`. Find the setting through
+        // which the operator may have chosen a different value, so that we can report the conflict.
+        //
+        // Usually that setting is `key` itself, but `verify_outgoing` can also be inherited from
+        // `tls.defaults`. A `verify_incoming` in `tls.defaults` is not treated as a conflict,
+        // because the operator may have meant it for HTTPS rather than for RPC.
         let operator_key = if key == "tls.internal_rpc.verify_outgoing" {
             rpc_key(settings, "verify_outgoing")
         } else {

@@ -79,8 +79,10 @@ fn difference(unknown: &str, key: &str) -> usize {
     // unknown name adds twice as much to the difference as a missing word.
     let extra = unmatched_difference(&unknown_words, &key_words);
     let missing = unmatched_difference(&key_words, &unknown_words);
-    // Turn the sum into an average per word. `extra` counts twice in the sum, so the words of the
-    // unknown name count twice in the divisor too.
+    // We are measuring how much a misspelled configuration key (`unknown`) differs from a valid one
+    // (`key`). `extra` is the total difference of the words in `unknown`, and `missing` is that of
+    // the words in `key`. Compute a weighted average per word, in which the words of `unknown`
+    // count twice.
     let weight = (2 * unknown_words.len() + key_words.len()).max(1);
     let by_words = (2 * extra + missing) / weight;
 

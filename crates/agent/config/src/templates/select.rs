@@ -43,8 +43,10 @@ pub fn select(
         "rfc" => values.split('|').map(rfc_test).collect::<Result<_, _>>()?,
         _ => return Err(AddressError::UnknownSelector(property.to_owned())),
     };
-    // Apply each test to the full list of addresses separately, and concatenate the results. As a
-    // consequence, `exclude "network" "a|b"` drops an address only if it is in both `a` and `b`.
+    // For the properties `network` and `rfc`, a value such as `a|b` has been split into one test
+    // for `a` and one for `b`. Each test filters the full list of addresses, and the results are
+    // concatenated. As a consequence, `exclude "network" "a|b"` drops an address only if it is in
+    // both `a` and `b`.
     let selected = tests
         .iter()
         .flat_map(|test| addresses.iter().filter(|entry| test(entry) == includes));

@@ -56,10 +56,12 @@ impl Ledger {
         let text = folder.tree.text(&name)?.unwrap_or_default();
         let json_marker = if is_template { '#' } else { '/' };
         let json = text.lines().find_map(|line| line.strip_prefix(json_marker));
-        // Parse the stored record of synced keys, but discard it if it was written for a different
-        // KV prefix. Changing the prefix is allowed if a single file is rendered from a template.
-        // If the keys are synced to a whole directory, a changed prefix is an error, which is
-        // reported below.
+        // The ledger file records which KV keys were written to disk, and under which KV prefix.
+        // Parse that record, and ignore it if its prefix differs from the configured one.
+        //
+        // If the keys are rendered into a single file by a template, we then simply start with an
+        // empty record. If each key has its own file in a directory, a further check below returns
+        // an error for the changed prefix.
         let stored = json
             .and_then(|json| serde_json::from_slice::<Ledger>(json.as_bytes()).ok())
             .filter(|ledger| ledger.prefix == prefix);
@@ -104,10 +106,12 @@ impl Ledger {
     /// them back if it is deleted and created again.
     fn remember_private_files(&mut self, folder: &Folder, keys: &HeldKeys, changes: &Changes) {
         let mut names: Vec<&String> = changes.deleted.iter().collect();
-        // `names` lists the files whose mode and owner will be saved, so that they can be recreated
-        // with the same permissions. So far, it has the files that this update deletes. If no file
-        // mode is configured, add all other synced files too. Another program might delete one of
-        // them, and its permissions would otherwise be lost.
+        // If a synced file is deleted and a later update creates it again, it should get its old
+        // mode and owner back. So we save those for each file in `names`, which so far lists the
+        // files that this update deletes.
+        //
+        // If the configuration sets no file mode, add all other synced files too, in case another
+        // program deletes one of them.
         if folder.permissions.mode.is_none() {
             names.extend(changes.written.keys());
             // If KV keys are synced to a directory, each key is stored in a file of the same name.

@@ -300,10 +300,12 @@ impl<'a> Moves<'a> {
             // The new content is still at its temporary path, so there is no rename to undo.
             return Ok(());
         }
-        // The new content is not at its temporary path `new`, so it was normally renamed to `name`.
-        // If that added a file, undo it by renaming the file back. Skip this if the temporary
-        // directory that held `new` has vanished too, as can happen on a tmpfs, because the rename
-        // would fail.
+        // We are rolling back an update, which renames each new file from a temporary path (`new`)
+        // to its final path (`name`). Nothing is at `new`, so this rename has normally taken place.
+        // If `name` did not exist before the update (`Action::Add`), move the file back to `new`.
+        //
+        // Skip this if the temporary directory has vanished, as can happen on a tmpfs, because
+        // moving the file into it would fail.
         let (hidden_directory, _) = split(new);
         if action == Action::Add && exists(name)? && exists(hidden_directory)? {
             return tree.rename(name, new);

@@ -159,9 +159,10 @@ impl<'a, N: Names> Spellings<'a, N> {
         let mut occupied = Vec::new();
         for key in wanted {
             match self.find(key)? {
-                // `listed` is the file that will hold this KV key, so it must not be deleted. It
-                // may have been marked for deletion above, because a file system that normalises
-                // Unicode can store a deleted key and a current key under the same name.
+                // `listed` is the file for a KV key that still exists, so take it off the list of
+                // files to delete. It can be on that list if the file system normalises Unicode.
+                // Two different keys can then map to the same file name, and one of the two may
+                // just have been removed from the KV store.
                 (_, Found::OwnOrAbsent(listed)) => {
                     removals.deleted.remove(&listed);
                 }
@@ -282,9 +283,11 @@ impl<'a, N: Names> Spellings<'a, N> {
         let is_candidate = |entry: &&String| {
             entry.starts_with(COMPANION_PREFIX) == part.starts_with(COMPANION_PREFIX)
         };
-        // A test file named `part` was created above, and `stored` holds the name under which the
-        // file system lists it. If the real directory lists that same name, then the existing file
-        // is `part` itself, and not a file whose name differs in case or accents.
+        // Find out whether `directory` has an entry that is really named `part`, as opposed to one
+        // that differs in case or accents. A plain comparison is not enough, because the file
+        // system may alter a name when storing it. So we have created a file named `part` in an
+        // empty scratch directory, and `stored` is the listing of that directory. Look for the same
+        // name in `entries`, the listing of `directory`.
         if let Some(entry) = stored.intersection(entries).find(is_candidate) {
             return Ok(Found::OwnOrAbsent(join(directory, entry)));
         }

@@ -222,9 +222,11 @@ impl Collector {
                     ..
                 } = decode(event)?;
                 self.is_cut_off = !known_leader || last_contact > LAST_CONTACT_MS_MAX;
-                // A `bookmark` event only reports the agent's status, and can arrive in the middle
-                // of a catalog write or of a full copy of the catalog. So it counts as the end of
-                // an update only if nothing has been partly received.
+                // The value of this arm says whether the catalog changes collected in `self.update`
+                // are complete, and may be passed to the load balancer. A `bookmark` event only
+                // reports the agent's status, and can arrive between two events that belong
+                // together, such as two rows of one write. So return true only if no changes are
+                // waiting in `self.update`.
                 self.update.is_empty()
             }
             // Ignore other kinds of events, which a newer agent may send.

@@ -77,10 +77,10 @@ impl Reader {
         let feed_will_pause = has_feed && matches!(error, CatalogError::Request(_));
         if !has_feed {
             *feed = CatalogFeed::default();
-            // The agent has no `/v1/feed`, so `lists::round` reads the whole catalog through the
-            // ordinary endpoints, and then waits for a change. If it succeeds, it has already
-            // updated the load balancer's error status. It has also waited, so the caller can try
-            // again without a pause.
+            // The agent has no `/v1/feed`, so fall back to `lists::round`. It reads the whole
+            // catalog through the ordinary endpoints, updates the load balancer's error status, and
+            // blocks until the catalog changes. If it succeeds, return without a pause, so that the
+            // caller reads the changed catalog at once.
             let Err(failure) = lists::round(self).await else {
                 return;
             };

@@ -67,11 +67,11 @@ struct Fragment {
 }
 
 impl Fragment {
-    /// Returns this fragment's cached JSON, if it was encoded from the same catalog rows that the
-    /// list item `piece` has now. Returns `None` if the rows have changed.
+    /// A `Fragment` caches the JSON of one item of a list response. Returns that JSON if it can be
+    /// reused for the item `piece`, which is the case if both consist of the same catalog rows.
+    /// Returns `None` otherwise.
     ///
-    /// The JSON format is not compared, because fragments in different formats are cached under
-    /// different keys.
+    /// The JSON format is not compared, because each format is cached under a different key.
     fn bytes_of(&self, piece: &Piece) -> Option<Bytes> {
         let has_same_rows = self.piece.rows().eq(piece.rows());
         has_same_rows.then(|| self.bytes.clone())

@@ -67,10 +67,12 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
     let is_read = call.method == Method::GET;
     let params = &mut call.params;
     let is_tribune_route = match pattern {
-        // Decide whether this request uses a feature that Consul lacks. If so, a parameter such as
-        // `stale=false` is treated as absent, whereas Consul would treat it as true. `/v1/kv/`
-        // exists in Consul, so a request to it qualifies only if it is a read with a parameter that
-        // Tribune has added, such as `history`.
+        // Consul treats a switch such as `stale` as on whenever it is present, even as
+        // `stale=false`. We must do the same for requests that Consul supports. For requests that
+        // only Tribune supports, `stale=false` means off. This `match` tells the two kinds apart.
+        //
+        // `/v1/kv/` exists in Consul, so a request to it is specific to Tribune only if it is a
+        // read with a parameter that Tribune has added, such as `history`.
         "/v1/kv/" => is_read && OWN_READS.iter().any(|name| params.has(name)),
         _ => OWN_ROUTES.iter().any(|start| pattern.starts_with(start)),
     };

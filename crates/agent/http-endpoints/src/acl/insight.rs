@@ -111,9 +111,11 @@ pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 enum RelevantGrant<'a> {
     Whole(&'a Grant),
     /// A service identity, node identity or templated policy, with its service or node name left
-    /// out. This form is used if the name makes no difference to the permission being checked. For
-    /// example, the service identities `web` and `api` grant the same access to the service `db`,
-    /// so they should compare as equal.
+    /// out. This form is used if the name makes no difference to the permission being checked.
+    ///
+    /// For example, suppose that we are listing the tokens that may write the service `db`. It does
+    /// not matter whether a token has the service identity `web` or `api`, since neither names
+    /// `db`. Without the names, those tokens compare as equal, and only one has to be checked.
     WithoutName {
         template: &'a str,
         datacenters: &'a [String],

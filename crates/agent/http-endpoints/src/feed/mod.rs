@@ -205,9 +205,10 @@ impl Feed {
             translate_addresses(&mut batch);
         }
         if let Some(memory) = &mut memory {
-            // The batch is ready, and only the client's reading speed now decides how long its
-            // memory stays reserved. From here on, if the client is slow and other requests need
-            // the memory, this stream may be aborted.
+            // `memory` is the share of the agent's memory budget for HTTP responses that this batch
+            // of events occupies until it is sent. Record that the batch is built, and only waits
+            // for the client to read it. From here on, if the client is slow and other requests
+            // need the memory, this stream may be aborted.
             memory.server_is_done(reserved_bytes);
         }
         self.sending = Some(Sending::Parts {

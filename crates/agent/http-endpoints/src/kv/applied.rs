@@ -61,22 +61,25 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
         .read(query::followers(target.key.clone()), read.clone())
         .await?;
     let reports = reports(api, &target.key, &call.caller).await?;
-    // The client says that it wrote `written_count` keys at `index`. Check whether a later write
-    // has overwritten any of them.
+    // The client wants to know which nodes have applied the `written_count` keys that it wrote at
+    // `index`. Check whether somebody has overwritten any of those keys since.
     //
     // This check must come after reading `reports`, which says which version each node has applied.
-    // In the other order, an overwrite between the two reads would go unnoticed. A node could then
-    // count as having the client's values, although it has the overwritten ones.
+    // In the other order, we could miss an overwrite between the two reads. A node that has only
+    // applied the other writer's values would then count as having the client's.
     if let Some((index, written_count)) = wanted_index.zip(number(call, "written")?) {
         match api
             .cluster
             .read(query::intact_keys(target.key.clone(), Index(index)), read)
             .await
         {
-            // `intact_count` is the number of the client's keys that have not been overwritten
-            // since `index`. Use it to set `goal`, the version that a node must have applied, even
-            // if `?push=` has already set one. If no key was overwritten, any version from `index`
-            // on will do. Otherwise a node must have exactly the version at `index`.
+            // The HTTP client wrote some KV keys at `index`, and asks which nodes have applied that
+            // write. `intact_count` says how many of those keys have not been overwritten since.
+            //
+            // Set `goal` to the version that a node needs in order to count, replacing any earlier
+            // goal. If no key was overwritten, every version from `index` on contains the client's
+            // values. Otherwise a later version may lack them, so a node needs exactly the version
+            // at `index`.
             Ok(intact_count) => {
                 let written = Written {
                     index,

@@ -201,8 +201,11 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     });
     let written = common::propose(&api, command, &write).await?;
     let mut locked_keys = Vec::new();
-    // This branch runs whenever the undo applies to a prefix rather than a single key. Despite its
-    // name, `audited_keys` is `Some` in that case even if the audit log is off.
+    // We have just reverted a key, or all keys under a prefix, to earlier values. For a prefix,
+    // `audited_keys.name` adds the keys that have changed to the audit log.
+    //
+    // `audited_keys` is `Some` for every prefix, even if the audit log is off. So the rest of this
+    // branch does not depend on auditing.
     if let Some(audited_keys) = audited_keys {
         audited_keys.name(&api).await;
         // An undo skips keys that a session has locked, so list the locked keys in the HTTP

@@ -134,10 +134,11 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
                 .unwrap_or_default(),
         ),
     };
-    // Respond with 503 if this agent's copy of the keys is not usable yet. That happens in two
-    // cases. If `stored.at` is 0, the copy comes from a state to which no Raft log entry has been
-    // applied. If `steps.apply` returns `None`, the copy is older than values that this node has
-    // already received in a rollout.
+    // `stored` holds the KV keys as this agent has read them. Respond with 503 if they are too old
+    // to use, which happens in two cases:
+    // - `stored.at` is 0, so they were read before any Raft log entry was applied.
+    // - `steps.apply` returns `None`. This node has then already received newer values through a
+    //   staged rollout (a write that reaches the nodes in steps).
     let has_applied_entries = stored.at.0 > 0;
     let (version, rows) = match steps.apply(stored.index, &stored_rows) {
         Some(applied) if has_applied_entries => applied,

@@ -138,9 +138,14 @@ impl Declarations<'_> {
                 // rerouted if the proxy addresses it to that service, but a router, splitter or
                 // resolver sends it elsewhere.
                 let is_rerouted = service.is_some_and(|selected| {
-                    // `selected` means the service in this datacenter, and not one with the same
-                    // name elsewhere. So if the call ends in another datacenter, it is a rerouted
-                    // call to `selected` only if the proxy's upstream names the local datacenter.
+                    // Test whether the proxy addresses this call to `selected`, the service that
+                    // the API client asked about, although routing rules deliver the call
+                    // elsewhere.
+                    //
+                    // `selected` is a service in the local datacenter. If the call is delivered to
+                    // another datacenter, the proxy may have addressed a service of the same name
+                    // there. So in that case, also check that the proxy's upstream names the local
+                    // datacenter.
                     let asks_here = is_local || asks_locally(&proxy, selected, self.datacenter);
                     let asks_for_selected = callee.asked_for.eq_ignore_ascii_case(selected);
                     asks_here && asks_for_selected && !pair.leads_to(selected)

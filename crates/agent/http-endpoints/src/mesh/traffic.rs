@@ -275,8 +275,9 @@ fn of_counts((destination, source, calls): (String, String, Calls)) -> PairCalls
     PairCalls {
         destination,
         source,
-        // An older server's request and error counts always come from the proxy of the called
-        // service, and never from the caller's proxy.
+        // These counts come from a server that runs an older version of Tribune. Those versions
+        // only count what the proxy of the called service has received, and not what the caller's
+        // proxy has sent.
         is_received: true,
         was_allowed,
         minute,

@@ -202,10 +202,12 @@ async fn obstacles(
     if obstacles.is_empty() || listed.report.is_err() {
         return Ok(obstacles);
     }
-    // Some agents of the remote datacenter could not apply the keyring operation, for example
-    // because they lack the key to switch to. Block the operation only if the caller's token has
-    // `keyring:write` in that datacenter. Without that permission, the operation will not be
-    // applied there anyway.
+    // Before changing the gossip keys, we have listed the keys in a remote datacenter. `obstacles`
+    // says why the change would fail on some agents there, for example because they lack the key to
+    // switch to. Returning the obstacles cancels the change.
+    //
+    // Return them only if the caller's token has `keyring:write` in that datacenter. Without that
+    // permission, the change will not be applied there anyway.
     let permissions = remote_api
         .cluster
         .permissions(caller.clone(), Consistency::Stale)

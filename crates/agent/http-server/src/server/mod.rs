@@ -275,10 +275,12 @@ impl<S: Service> Server<S> {
         // read so far, to be served with a new timeout.
         let is_idle = parts.read_buf.is_empty();
         let had_earlier_request = transfer.requests() > 0;
-        // Keep the connection if it is idle, or if the partly received request follows an earlier
-        // one. A slow client cannot exploit this forever. When the connection is served again, its
-        // request count restarts at 0, so a second timeout on the same headers leads to the refusal
-        // below.
+        // hyper has timed out waiting for the headers of a request. Leave the connection open if no
+        // bytes of the request have arrived. Also leave it open if an earlier request came before
+        // this one, because idle time between the two has used up part of the timeout.
+        //
+        // A slow client gets only one such extension. The request count restarts at 0 with the new
+        // timeout, so a second timeout on the same headers leads to the refusal below.
         if is_idle || had_earlier_request {
             return Some((stream, lines, parts.read_buf));
         }

@@ -303,10 +303,12 @@ fn parse(mut block: Value, flags: &Parsed) -> Result<BalancerConfig, BalancerErr
         }
     }
     let config = BalancerConfig::parse(&block)?;
-    // The flag `-datacenter` normally configures the HTTP client. But with `-config-file`, or for a
-    // load balancer that routes to many services, the flag sets the key `datacenter` in `block`
-    // instead. We only know the kind of load balancer after parsing `block`. So if the key has to
-    // be set, set it now and parse `block` a second time.
+    // `block` holds the load balancer's settings as JSON, and `config` is the result of parsing it.
+    //
+    // The flag `-datacenter` normally configures the HTTP client. But with `-config-file`, or if
+    // the load balancer routes to many services, the flag belongs in `block`. We need `config` to
+    // tell these cases apart. That is why the flag is added only here, and `block` is then parsed a
+    // second time.
     if let Some(datacenter) = flags.given("datacenter")
         && has_own_datacenter(flags, std::slice::from_ref(&config))
     {

@@ -138,8 +138,7 @@ fn has_registered_itself(member: &Value, catalog: &[Value]) -> bool {
 /// old node of that name. This happens after a machine is reinstalled.
 ///
 /// We recognize the old node by two signs. Its node id differs from the member's, and it lacks the
-/// metadata that an agent writes when it registers itself. The old node may be in the catalog even
-/// if its ACL token has already been deleted.
+/// metadata that an agent writes when it registers itself.
 fn is_blocked_by_old_id(member: &Value, node: &str, catalog: &[Value]) -> bool {
     catalog.iter().any(|row| {
         is_same_name(&row["Node"], node)

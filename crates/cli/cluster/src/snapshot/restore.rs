@@ -288,9 +288,10 @@ fn warn_of_copies(
     let Some(changes) = &report.tokens else {
         return Ok(());
     };
-    // The warning is only needed if the restore removes tokens, and this is the primary datacenter,
-    // from which the others replicate their tokens. `copied_from` is set only in a secondary
-    // datacenter.
+    // This function warns that ACL tokens removed by the restore still work in the datacenters that
+    // replicate them. There is nothing to warn about if no token is removed. Nor is there in a
+    // secondary datacenter (`copied_from` is set), because tokens are replicated only from the
+    // primary.
     if changes.removed.is_empty() || changes.copied_from.is_some() {
         return Ok(());
     }

@@ -106,9 +106,12 @@ fn search_history(
     let oldest_kept = age_max.map(|age| soon.saturating_sub(age));
     let mut changes_by_key = BTreeMap::<String, u64>::new();
     let would_be_deleted = |version: KeyVersion| {
-        // The limits apply to the changes that the history has recorded. A version without a
-        // timestamp has no recorded change, since the history has kept only its value. So the new
-        // limits do not affect that version.
+        // The user wants to change how many changes the KV history keeps per key, and for how long.
+        // This closure returns true if those limits would delete `version`, an old version of a
+        // key.
+        //
+        // A version without a timestamp is not affected. The history has already dropped the record
+        // of its change and kept only the value, and the limits apply only to recorded changes.
         let Some(time_ms) = version.time.and_then(GoTime::unix_ms) else {
             return false;
         };
@@ -128,10 +131,10 @@ fn search_history(
     let has_seen_versions = !changes_by_key.is_empty();
     match found {
         Some(true) => Some(Loss::Certain),
-        // The servers returned no old version of a key that the requested limits would delete.
-        // Trust that result only if they returned at least one version. An empty list may also mean
-        // that ACLs hide the keys from us, because the servers do not tell a client without a token
-        // that they have filtered a response.
+        // We have searched the KV history, and found nothing that `changes_max` or `age_max` would
+        // delete. Trust that result only if the search saw at least one version of a key. If it saw
+        // none, ACLs may be hiding the keys from us. We would not notice, because the servers do
+        // not tell a client without a token that they have filtered a response.
         Some(false) if has_seen_versions => None,
         _ => Some(Loss::Possible),
     }

@@ -62,15 +62,18 @@ impl KeyHistory<'_> {
         let (what, restored_index) = if let Some(index) = index_in_undo_reason(&last.reason) {
             ("was an undo", Some(index))
         } else if last.reason == UNDO_REASON {
-            // The last change was made by `kv undo` without `-index`, which reverts the one change
-            // before it. Find that reverted change, and take the index just before it.
+            // The newest change was made by `kv undo` without `-index`, so it reverted the
+            // second-newest change. Work out which state it restored: the keys as they were one
+            // index before that second-newest change. We need that index in order to suggest an
+            // even older state to the user.
             ("was an undo", self.index_before_change(last.index - 1))
         } else if last.reason.is_empty() {
             // `kv undo` always records a reason, so a change without one is not an undo.
             return None;
         } else {
-            // The newest change in the history has a reason that the user wrote. The change may
-            // still be an undo, because `kv undo -reason` replaces the default reason.
+            // `kv undo` normally records a standard reason, by which the branches above recognize
+            // an undo. The newest change has a different reason. It may still be an undo, because
+            // the user can replace the standard reason with `kv undo -reason`.
             //
             // To find out, pick a key that the change wrote, and test whether the key went back to
             // an earlier value. Do not pick a deleted key: every key was absent once, so a deletion
@@ -103,9 +106,10 @@ impl KeyHistory<'_> {
     fn further_back(&self, index: u64, undo_index: u64) -> Option<u64> {
         let differs = |from: u64, to: u64| {
             let changes = self.diff(Some(&from.to_string()), vec![("to", to.to_string())]);
-            // If the request for the diff fails, assume that the keys differ between the indexes
-            // `from` and `to`. Otherwise a failed request would leave us with no index to suggest
-            // for `kv undo -index`.
+            // The search below suggests an index for `kv undo -index` only if the keys at that
+            // index differ from the states that the user has already seen. If we cannot fetch the
+            // diff, assume that they differ. Otherwise failing requests would rule out every index,
+            // and the user would get no suggestion.
             changes.map_or(true, |changes| !changes.is_empty())
         };
         let before_undo = undo_index - 1;
@@ -156,8 +160,10 @@ impl KeyHistory<'_> {
         // The versions are sorted newest first, so each one has replaced the next in the list.
         let mut replacements = versions.iter().zip(versions.iter().skip(1));
         let (replacement, _) = replacements.find(|(_, replaced)| is_same(replaced))?;
-        // The key had its current value once before, until `replacement` overwrote that value. So
-        // the index just before `replacement` is the last one of that earlier period.
+        // We are testing whether the newest change has restored an earlier state, as an undo would.
+        // One key had its current value once before, until the write `replacement` changed it. The
+        // restored state could therefore be the one just before that write. Compare all keys at
+        // that index with their current values, and return the index if nothing differs.
         let index = replacement.index - 1;
         let differences = self.diff(Some(&index.to_string()), Vec::new()).ok()?;
         differences.is_empty().then_some(index)
@@ -187,9 +193,10 @@ pub(super) fn burst_start<'a>(
     versions: &'a [KeyVersion],
     version: &KeyVersion,
 ) -> Option<&'a KeyVersion> {
-    // If `version` has a timestamp, the history still has the write that created it, so no writes
-    // were dropped right before it. A version loses its timestamp only when the history drops that
-    // write.
+    // `version` is one version of a KV key. When the history shortens a rapid series of writes to a
+    // key, it drops the records of the earlier writes. The first version after the resulting gap
+    // keeps its value, but loses its record and thus its timestamp. So a version that has a
+    // timestamp does not follow a gap.
     if version.time.is_some() {
         return None;
     }
@@ -216,10 +223,11 @@ pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<St
         let is_in_diff = match from {
             Some(from) => version.index > from,
             None => {
-                // When a key is written many times in quick succession, the history keeps only the
-                // last `BURST_KEPT` writes. So `version` and the newest write of all can belong to
-                // one such series only if both are for the same key, and at most `BURST_KEPT`
-                // versions of that key are newer than `version`.
+                // No start index was given, so we only report a burst (a rapid series of writes to
+                // one key) if it includes the newest write in `versions`. Test whether `version`
+                // can be part of that burst. The newest write must be to the same key. Also, at
+                // most `BURST_KEPT` versions of the key may be newer than `version`, because the
+                // history keeps only that many writes of a burst.
                 newer_indexes.len() <= BURST_KEPT && newer_indexes.first().copied() == newest_index
             }
         };

@@ -90,10 +90,12 @@ impl EvictedHolders {
     pub async fn stopped(mut self, request: &LockRequest) {
         if self.last_sighting.is_some() {
             // When a lock's key is deleted, its holder loses the lock, but may still be running its
-            // program. We must wait for that holder before we start our own program.
+            // program. We must wait for that former holder before we start our own program.
             //
             // We have watched the key while waiting for the lock, but may have missed a deletion
-            // just before we acquired it. So read the key once more.
+            // just before we acquired it. So read the key once more. If it was deleted and created
+            // again, `read` notices the new create index, and adds the former holders to those that
+            // we wait for below.
             while self
                 .read(request, NO_INDEX)
                 .await

@@ -242,8 +242,9 @@ impl Runner<'_> {
         // variable holds the end of that pause.
         //
         // Two things happen when the pause ends, and the `select!` below keeps them in this order.
-        // First, if a newly started program is still running, we report its KV values as applied.
-        // Then we handle the next change of the KV keys.
+        // First, if a newly started program is still running, we tell the agent that the program
+        // runs successfully with its version of the KV keys. Then we handle the next change of the
+        // keys.
         let mut next_update_at = Instant::now();
         // True once the program was told to stop, by a forwarded signal or by the terminal.
         let mut is_ending = false;
@@ -383,12 +384,13 @@ impl Runner<'_> {
             Ok((prefix.clone(), before.replaced_by(keys.held())?))
         });
         let held: Result<_, LostKey> = by_prefix.collect();
-        // A KV key may have vanished. Print an error only for `LostKey::Lost`, which means that the
-        // cluster has lost data. `LostKey::Unconfirmed` only means that no server has answered yet,
-        // and goes away once one does.
+        // `held` is an error if a KV key that the program uses is missing from the latest read.
+        // `LostKey::Unconfirmed` means that no server has confirmed yet that the key was deleted.
+        // That is temporary, so print nothing. `LostKey::Lost` means that nobody deleted the key,
+        // so the cluster has lost data. Print an error in that case.
         //
-        // The message in `why` ends by asking the operator to restore the keys. The sentence that
-        // we append must make sense after that request.
+        // The message in `why` ends by asking the operator to restore the keys. The words "until
+        // then" below refer to that.
         if let Err(why @ LostKey::Lost(_)) = &held {
             let why = format!(
                 "{why}. The program keeps its variables until then, or until you restart it"

@@ -199,9 +199,10 @@ fn read_state(catalog: &Catalog, target: &Target) -> Result<TargetState, Request
     if !healthy.iter().all(service_health::is_last_resort) {
         healthy.retain(|endpoint| !service_health::is_last_resort(endpoint));
     }
-    // A caller's proxy tries a list of failover targets in order. It moves a target towards the end
-    // of that list if, for example, an operator has drained all of the target's instances. `rank`
-    // says whether that happens to `target`, and why.
+    // The proxy of the calling service tries a list of failover targets in order. It moves a target
+    // towards the end of that list if, for example, an operator is taking traffic away from all of
+    // the target's instances (draining them). `rank` says whether that happens to `target`, and
+    // why.
     let rank = FailoverRank::of(&proxies, Some(&behind_gateways), source.only_passing);
     Ok(match rank {
         FailoverRank::Normal => TargetState::Ready(healthy),

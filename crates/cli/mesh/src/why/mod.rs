@@ -137,9 +137,10 @@ fn walk_without_sidecar(
     let outcome = source::direct_way(catalog, call)
         .and_then(|path| walk_destination(catalog, call, callers, &path, report));
     match outcome {
-        // One of the checks on the destination's side could not be completed, for example because a
-        // request failed. Report the caller's missing sidecar instead, since that is the only
-        // problem that we know of.
+        // We know that the calling service has no sidecar, and `why` says so. We went on to look
+        // for further problems at the called service, but could not finish, for example because a
+        // request failed. Return the missing sidecar as the diagnosis, which is more useful than an
+        // inconclusive result.
         Err(StepError::Unknown(_)) => Err(StepError::Broken(why)),
         outcome => outcome,
     }

@@ -134,8 +134,9 @@ fn with_sidecars(
             path = Some(path_of_sidecar(inputs, service, &node.node, destination)?);
         }
     }
-    // `path` is `None` if the calling service, `source`, has no sidecar. `no_sidecar` takes the
-    // words with which its message begins, and then the service's name. Here both are `source`.
+    // `path` is `None` if the calling service, `source`, has no sidecar. `source` is passed twice
+    // because the error message names it twice: in "... has no sidecar", and in the suggested
+    // command `why service ...`.
     let path = path.ok_or_else(|| StepError::Broken(no_sidecar(source, source)))?;
 
     // A sidecar's alias check fails when its application does, but that application can still call

@@ -141,8 +141,9 @@ pub(super) fn is_before_join(facts: Facts, progress: Progress) -> bool {
 /// whether its cluster accepts writes.
 ///
 /// A server without a leader may report an outdated mode. That is dangerous once Tribune's data has
-/// been copied to Consul. Without that server knowing, Tribune may have hidden its servers from the
-/// agents (`Mode::Withdrawn`), and Consul may have taken over and accepted new writes.
+/// been copied to Consul, because Consul may already have taken over and accepted new writes. The
+/// outdated mode would suggest that Tribune is still in charge, and acting on it could lose those
+/// writes.
 pub(super) fn can_believe(report: &ModeReport, progress: Progress) -> bool {
     let is_before_copy = matches!(progress, Progress::Prepared | Progress::Pausing);
     is_before_copy || report.has_leader || report.mode == Mode::Withdrawn
@@ -179,10 +180,12 @@ pub(super) fn can_undo(mode: Mode, contact: Contact, progress: Progress) -> bool
         Progress::Copied => match contact {
             Contact::Apart => true,
             Contact::Joined => is_serving,
-            // Consul's servers do not answer, so we cannot ask them whether they have joined the
-            // gossip pool and accepted writes. But `migrate back` lets them join only after it has
-            // put Tribune into `Mode::Withdrawn`. If Tribune is in any other mode, they have not
-            // joined, and the undo loses no writes.
+            // Return true if it is safe to cancel the move back to Consul, which requires that
+            // Consul has accepted no writes. Consul's servers can accept writes once they join the
+            // gossip pool, and they do not answer, so we cannot ask them.
+            //
+            // But `migrate back` lets them join only after it has put Tribune into
+            // `Mode::Withdrawn`. If Tribune is in any other mode, they have not joined.
             Contact::Silent => mode != Mode::Withdrawn,
         },
         Progress::Undoing => match contact {

@@ -201,9 +201,10 @@ async fn check_consul_servers(
     }
     let info: AgentInfo = consul::read(&tribune.client, "/v1/agent/self").await?;
     fresh::await_ready(consul, directory, journal, time_max).await?;
-    // Check again that Consul's servers have not joined the gossip pool. Above, we could only look
-    // at Tribune's member list. `await_ready` has since made sure that Consul accepts the
-    // operator's ACL token, so we can look at Consul's member list too.
+    // Consul's servers must not join the gossip pool before they have Tribune's data, because
+    // agents would start using them. The check above looked only at Tribune's member list. Reading
+    // Consul's member list requires that Consul accepts the operator's ACL token, which
+    // `await_ready` has just ensured. So check that list too.
     if must_be_apart && !fresh::is_apart(consul, report).await? {
         return Err(not_apart());
     }
@@ -512,10 +513,10 @@ impl Driver {
     /// agents' gossip pool. Returns the wall-clock time at which the last of those requests
     /// succeeded, or `None` if all failed.
     ///
-    /// While Consul's servers are outside the pool, they may delete the agents' nodes and sessions.
-    /// Restoring Tribune's data again repairs that, but is only allowed before the join. So this
-    /// function does not retry by itself. Before each new attempt, the caller must check that
-    /// Consul still has all nodes and sessions.
+    /// This function does not retry. As long as Consul's servers cannot see the agents, they may
+    /// delete the agents' nodes and sessions from Consul's state. Before each new attempt, the
+    /// caller must check for that, and copy Tribune's data to Consul again if necessary. After the
+    /// join it is too late, because the copy would overwrite writes that Consul has accepted.
     async fn join(&self) -> Option<u64> {
         let joins = self.agents.iter().map(async |address| {
             let join = self.consul.put(&format!("/v1/agent/join/{address}"), "");

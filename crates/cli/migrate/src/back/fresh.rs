@@ -185,10 +185,10 @@ async fn add_token(
             directory.store(JOURNAL, journal)?;
             token.secret
         }
-        // Consul has refused to bootstrap its ACL system, but it has begun to accept the operator's
-        // token in the meantime. So we have nothing to add. This happens if Consul's configuration
-        // has the operator's token as its initial management token, which a newly elected leader
-        // creates by itself.
+        // We tried to bootstrap Consul's ACL system in order to create the operator's token there.
+        // Consul has refused, but it turns out to accept the operator's token already, so there is
+        // no need to create it. This happens if Consul's configuration has the operator's token as
+        // its initial management token, which a newly elected leader creates by itself.
         Err(error) if error.status() == Some(STATUS_FORBIDDEN) && !needs_token(consul).await => {
             return Ok(error.to_string());
         }
@@ -240,11 +240,12 @@ pub(super) async fn adopt(
         .servers
         .iter()
         .any(|server| journal.server_ids.contains(&server.id));
-    // If Tribune's data has already been restored into Consul, we must be talking to the very
-    // servers that received it. Fail if these are different servers, or if they have lost the data.
+    // `may_be_in_pool` is true once `migrate back` has copied Tribune's data to Consul's servers.
+    // From then on, we must be talking to the very servers that received the data. Fail if their
+    // Raft ids are not the recorded ones (`were_recorded`), or if they have lost the data.
     //
-    // This also means that, after the restore, we never reach the call to `claim` below, which
-    // expects an empty cluster.
+    // This also keeps us from calling `claim` below after the copy. That function is only called
+    // for servers that were not recorded, and fails unless their cluster is empty.
     if journal.progress.may_be_in_pool() {
         let have_copy = were_recorded && have_data(consul, report, journal).await?;
         if !have_copy {
@@ -354,13 +355,13 @@ async fn have_data(
     report: &ModeReport,
     journal: &Journal,
 ) -> Result<bool, Failure> {
-    // After restoring Tribune's data into Consul, `migrate back` creates a prepared query there, as
-    // proof that the data has arrived.
+    // `migrate back` restores Tribune's data into Consul, and then creates a prepared query there
+    // as a marker. So we normally test for the data by looking for the marker.
     //
-    // The command sometimes has to repeat the restore, which deletes that query. If the command was
-    // killed before it could create the query again, the proof is missing. Accept that as long as
-    // Consul's servers have not joined the gossip pool. Before they join, a restarted command
-    // always restores the data once more.
+    // There is one exception. The command sometimes repeats the restore, which wipes out the
+    // marker, and it may be killed before it creates a new one. In that case, return true without
+    // the marker, provided that Consul's servers have not joined the gossip pool. This is safe,
+    // because a restarted command always restores the data once more before they join.
     let was_repeat_interrupted = !journal.is_marked && journal.progress == Progress::Copied;
     if was_repeat_interrupted && is_apart(consul, report).await? {
         return Ok(true);

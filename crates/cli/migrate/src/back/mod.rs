@@ -432,11 +432,13 @@ async fn prepare(
         .iter()
         .map(|server| server.name.clone());
     tribune.set(Mode::Serving, failed_servers.collect()).await?;
-    // Record when the agents were last told that the old Consul servers had stopped. The new
-    // servers have to wait for a while after that time before they can join the gossip pool.
+    // `migrate back` starts new Consul servers on a different gossip port. The agents accept the
+    // new port only some time (`NEW_PORT_DELAY`) after they were told that the old Consul servers
+    // had stopped. Record when they were told, so that we can wait long enough.
     //
-    // Normally we have told the agents just now. But if the pool lists no Consul server, there was
-    // nothing to tell, so use the time that the migration to Tribune has saved.
+    // Normally we have told them just above. But if the pool lists no Consul server, there was
+    // nothing to tell. In that case use the timestamp that was saved when the earlier migration
+    // from Consul to Tribune stopped the old servers.
     let stopped_ms = match crate::run::last_stop_ms(directory)? {
         Some(last_stop_ms) if report.consul_servers.is_empty() => last_stop_ms,
         _ => wall_ms(),
@@ -572,12 +574,13 @@ async fn undo(
     if report.mode != Mode::Serving && journal.progress == Progress::Prepared {
         return Err(Failure::text(Halt::NotServing.to_string()));
     }
-    // In `Mode::Withdrawn`, this cluster's servers do not advertise themselves to Consul's agents.
-    // If the gossip pool has a second Tribune cluster, the agents could end up using that one after
-    // the undo, so fail if there is one.
+    // `migrate back -undo` cancels a move back to Consul, and makes this Tribune cluster accept
+    // writes again. In `Mode::Withdrawn`, this cluster is hidden from Consul's agents. If the
+    // gossip pool has a second Tribune cluster, the agents could end up using that one instead of
+    // ours, so fail if there is one.
     //
-    // In any other mode, the agents are already using this cluster. Skip the check then, because an
-    // error would only keep Tribune refusing writes for longer.
+    // In any other mode, the agents are already using this cluster, so skip the check. Failing here
+    // would only stop the command before it has enabled writes again.
     if report.mode == Mode::Withdrawn {
         tribune.refuse_other_clusters().await?;
     }
@@ -590,20 +593,23 @@ async fn undo(
         Err(_) => contact_in_pool(&report, &journal.servers),
     };
     check_undo(flags, report.mode, contact, journal.progress)?;
-    // The migration to Tribune has saved the time at which Consul's servers dropped out of the
-    // gossip pool. A later `migrate back` uses that time to work out how soon new servers may join.
-    // Unless we are sure that Consul's servers have stayed out of the pool since then, the saved
-    // time may be too early, so delete it.
+    // After Consul's servers drop out of the gossip pool, the agents need some time before they
+    // accept them on a new gossip port. The migration to Tribune has saved when the servers dropped
+    // out, so that a later `migrate back` knows how long to wait.
+    //
+    // If Consul's servers may have been in the pool again since then, that timestamp would make the
+    // wait too short, so delete it.
     if contact != Contact::Apart || flags.bool("force") {
         crate::run::forget_last_stop(directory)?;
     }
-    // We are about to stop Consul's servers. Suppose that this undo is interrupted afterwards, and
-    // the operator runs it again. At the stage `Copied`, the second run might refuse to continue,
-    // because Consul's servers do not answer, and so might have accepted writes.
+    // `migrate back -undo` is about to stop Consul's servers. If the command is interrupted after
+    // that and run again, it will find them unreachable. At the stage `Copied` (Consul has received
+    // Tribune's data), it might then refuse to continue, because it cannot ask them whether they
+    // have accepted writes.
     //
-    // So save the stage `Undoing`, which tells the second run that we have stopped those servers
-    // ourselves. No other stage needs this, because only `Copied` treats unreachable servers as a
-    // risk.
+    // So change the stage to `Undoing`, which tells the second run that we have stopped those
+    // servers ourselves. No other stage needs this, because only `Copied` treats unreachable
+    // servers as a risk.
     if journal.progress == Progress::Copied {
         journal.progress = Progress::Undoing;
     }
@@ -673,10 +679,10 @@ async fn stop_consul_servers(
             let still_running = stops
                 .ask_for_rest(console, &journal.servers, flags.list("stopped"), is_stopped)
                 .await?;
-            // This undo makes Tribune serve its own data again, so any write that Consul has
-            // accepted would be lost. Consul's servers can receive writes once they are in the
-            // gossip pool, and an agent could join them to the pool at any moment until they have
-            // stopped. So check on every iteration that they have not joined.
+            // `migrate back -undo` puts Tribune back in charge, so any write that Consul has
+            // accepted would be lost. A Consul server can receive writes once it is in the gossip
+            // pool. While it is still running, an agent may bring it into the pool at any moment.
+            // So check on every iteration that no Consul server has joined.
             let report = self::report(tribune, journal.progress).await?;
             let contact = contact_in_pool(&report, watched);
             check_undo(flags, report.mode, contact, journal.progress)?;

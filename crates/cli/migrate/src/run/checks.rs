@@ -115,10 +115,12 @@ impl Checks<'_> {
     /// Returns Consul's running servers. Fails if the Consul cluster or the Tribune cluster is not
     /// ready for the migration to begin.
     async fn running_consul_servers(&self, report: &ModeReport) -> Result<Servers, Failure> {
-        // `migrate back` puts Tribune into `Mode::Standby` while it returns the datacenter to
-        // Consul. Tribune may then have newer data than Consul, and migrating to Tribune would
-        // overwrite that data, so refuse. A cluster that is waiting for a migration from Consul is
-        // in `Mode::Withdrawn` instead.
+        // Refuse to migrate from Consul to Tribune if Tribune is in `Mode::Standby`. That mode is
+        // set by `migrate back`, which moves the data in the opposite direction. Tribune may then
+        // have newer data than Consul, and we would overwrite it with Consul's.
+        //
+        // This does not block a normal migration, because a cluster that is waiting for Consul's
+        // data is in `Mode::Withdrawn`.
         if report.mode == Mode::Standby {
             return Err(Failure::text(IN_STANDBY));
         }

@@ -232,9 +232,13 @@ pub(super) fn check_undo(
 /// Whether `report` shows that Tribune has been open for writes at any time since the migration
 /// began. `mode_index` is the value that `report.index` had at that beginning.
 fn has_served(report: &ModeReport, stage: Stage, mode_index: u64) -> bool {
-    // `mode_index` is saved when a migration starts. If Tribune's mode has changed at a higher
-    // index, Tribune may have accepted writes since then. At `Stage::Idle` no migration is under
-    // way, so `mode_index` means nothing, and we skip the comparison.
+    // Tribune's mode says whether the cluster accepts writes, and `report.index` is the index at
+    // which the mode last changed. `mode_index` is the value that this index had when the migration
+    // started. If the mode has changed since, Tribune may have accepted writes in between, so
+    // return true.
+    //
+    // At `Stage::Idle` no migration is under way, so `mode_index` means nothing, and we skip the
+    // comparison.
     let has_mode_changed = stage != Stage::Idle && report.index > mode_index;
     if has_mode_changed {
         return true;
@@ -259,9 +263,10 @@ pub(super) fn next(facts: &Facts, progress: &Progress) -> Step {
 
 /// Chooses the next step of the migration, assuming that Tribune has a leader.
 ///
-/// The order of the checks matters. If the saved snapshot of Consul may lack some writes, we
-/// discard it first, even if we then have to wait for something else. Next, if we cannot tell
-/// whether some Consul server is running, we wait until we can, and take no further step.
+/// The order of the checks matters. The migration saves a snapshot of Consul's data, to restore it
+/// in Tribune. If Consul may have accepted writes since then, the next step is to discard the
+/// snapshot, and this takes priority over any waiting. Next, if we cannot tell whether some Consul
+/// server is running, we wait until we can.
 fn next_if_tribune_has_leader(facts: &Facts, progress: &Progress) -> Step {
     let running = facts.with(Liveness::Running);
     if facts.is_serving {
@@ -313,10 +318,12 @@ fn is_stale(saved: &Saved, progress: &Progress, facts: &Facts) -> bool {
     if has_running_follower {
         return true;
     }
-    // `facts.raft` is `None` if Consul's leader does not answer, perhaps because we have stopped it
-    // ourselves. That gives no reason to think that Consul has accepted writes since we saved its
-    // snapshot, so keep the snapshot. This is safe, because `after_consul` lets Tribune serve only
-    // with a snapshot that was verified to be complete.
+    // The migration has saved a snapshot of Consul's data, and we are checking whether Consul has
+    // accepted writes since. `facts.raft` is `None` if Consul's leader does not answer, perhaps
+    // because we have stopped it ourselves. That is no sign of new writes, so return false.
+    //
+    // A wrong guess loses no data. Before Tribune takes over, `after_consul` separately requires
+    // that the snapshot was verified to contain every write.
     let Some(raft) = &facts.raft else {
         return false;
     };
@@ -431,8 +438,8 @@ impl Progress {
     ///
     /// Two conditions ensure the latter. The server's last log entry must be from the recorded
     /// term, because an entry from a later term would show that there has been another election.
-    /// Also, its commit index must not be lower than the recorded one. That happens after a
-    /// restart, and a snapshot could then miss committed writes.
+    /// Also, its commit index must be at least the recorded one. A restart can lower the commit
+    /// index, and a snapshot taken then could miss committed writes.
     fn is_last_leader(&self, raft: &RaftState) -> bool {
         self.lead.as_ref().is_some_and(|lead| {
             lead.server == raft.server

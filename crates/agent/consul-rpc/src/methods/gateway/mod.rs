@@ -63,8 +63,9 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
     );
     if !uses_wildcard {
         let entries = context.read(all_entries()).await?;
-        // A blocking read may have waited for a long time, and the gateway's configuration entry
-        // may have changed meanwhile. So check again that the entry has no wildcard service (`*`).
+        // The reply below is built without the catalog. That is only correct if the gateway's
+        // configuration entry has no wildcard service (`*`), which stands for services in the
+        // catalog. The entry may have changed while the blocking read above waited, so check again.
         if !has_wildcard(&entries, &gateway) {
             let permissions = context.permissions().await?;
             let cache_key = format!("{gateway:?} {:?}", permissions.id());
