@@ -34,8 +34,7 @@ use tribune_state::{Caller, Index, Source, query};
 use crate::joining::join_one;
 use crate::pool_marks::{self, MET_CONSUL};
 use crate::stepping_back::{self, ClaimTracker};
-use crate::{LanPool, refused_agents};
-use crate::storage;
+use crate::{LanPool, refused_agents, storage};
 
 /// The time limit for exchanging member lists with another gossip member. After that, this server
 /// tries the next member.

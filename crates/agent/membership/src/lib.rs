@@ -21,6 +21,7 @@ mod removed_datacenters;
 pub mod self_registration;
 pub mod served_agents;
 mod stepping_back;
+mod storage;
 mod wan_clusters;
 pub mod wan_pool;
 

@@ -21,6 +21,7 @@ use tribune_replica::disk_health::DiskHealth;
 use tribune_server::Identity;
 
 use crate::LanPool;
+use crate::storage::data_dir;
 
 /// The error with which a server stops when its own cluster is new and empty, and it finds an
 /// established cluster in the gossip pool. The server then restarts and joins the established
@@ -160,14 +161,6 @@ pub async fn publish<T>(
             return;
         }
     }
-}
-
-/// Returns the data directory, or `None` if the agent stores nothing on disk, as in dev mode.
-pub(crate) fn data_dir(config: &RuntimeConfig) -> Option<&Path> {
-    if config.dev {
-        return None;
-    }
-    config.role.data_dir.as_deref()
 }
 
 #[cfg(test)]

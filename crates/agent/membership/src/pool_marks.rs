@@ -10,7 +10,7 @@ use tribune_base::task::spawn_blocking;
 use tribune_config::RuntimeConfig;
 use tribune_gossip_driver::known_agents::{self, LAN};
 
-use crate::own_cluster;
+use crate::storage;
 
 /// The marker file of a server that saw Consul's servers before its own cluster had any data.
 pub(crate) const MET_CONSUL: &str = "met-consul-servers";
@@ -59,7 +59,7 @@ fn set_marker(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
 /// If [`check_label`] fails, or the marker file cannot be changed.
 pub fn keep_label(config: &RuntimeConfig) -> Result<(), Failure> {
     check_label(config)?;
-    match own_cluster::data_dir(config) {
+    match storage::data_dir(config) {
         Some(dir) => set_marker(dir, SHARES_POOL, config.join.serves_consul_agents),
         None => Ok(()),
     }
@@ -73,7 +73,7 @@ pub fn keep_label(config: &RuntimeConfig) -> Result<(), Failure> {
 /// If `serve_consul_agents` has changed since the last start, `gossip_label` is not set, and this
 /// agent knows other agents.
 pub fn check_label(config: &RuntimeConfig) -> Result<(), Failure> {
-    let Some(dir) = own_cluster::data_dir(config) else {
+    let Some(dir) = storage::data_dir(config) else {
         return Ok(());
     };
     let serves_consul_now = config.join.serves_consul_agents;

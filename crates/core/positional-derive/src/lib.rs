@@ -7,9 +7,6 @@
 //! - `deserialize` asks the format for an enum, and passes it an `EnumVisitor`.
 //! - `from_variant` returns `Clear` for variant 0. For variant 1, it asks the format for fields.
 //! - `from_fields` reads them: `Move { to: next_field(&mut fields)? }`.
-//!
-//! A struct needs only `deserialize` and `from_fields`. In generated code, `variant_index`,
-//! `content` and `fields` are the parameters that the `impl_from_*` functions below declare.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]

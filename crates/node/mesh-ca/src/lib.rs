@@ -1,7 +1,7 @@
 //! The certificate authority of the service mesh: its settings, signing, and the change of roots.
 //!
-//! This crate parses and creates certificates. `tribune-mesh-ca-rotation` decides when to do so, and
-//! the server stores the results.
+//! This crate parses and creates certificates. `tribune-mesh-ca-rotation` decides when to do so,
+//! and the server stores the results.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 

@@ -28,7 +28,7 @@ use tribune_state::connect::FailureCause;
 use crate::access_log::AccessLog;
 use crate::backends::Planned;
 use crate::lifetime;
-use crate::monitor::Monitor;
+use crate::monitor::{Monitor, role_name};
 use crate::normalizer::Normalizer;
 use crate::public_tls::PublicTls;
 use crate::routing::Route;
@@ -243,16 +243,6 @@ impl Listener {
             (Role::Upstream, Some(virtual_host)) => format!("upstream {}", virtual_host.service),
             (role, _) => role_name(role).to_owned(),
         }
-    }
-}
-
-pub(crate) fn role_name(role: Role) -> &'static str {
-    match role {
-        Role::Inbound => "inbound",
-        Role::Upstream => "upstream",
-        Role::Ingress | Role::TlsIngress => "ingress",
-        Role::ExposedPath | Role::ExposedCheck => "exposed",
-        Role::Metrics => "metrics",
     }
 }
 

@@ -19,7 +19,6 @@ use tribune_state::connect::{CallReport, ReceivedCalls, SentCalls};
 
 use crate::backends::Planned;
 use crate::counters::{Counters, Incoming, Outgoing, PERIOD_S, REMINDER_S, SentCounters};
-use crate::listener::role_name;
 use crate::tls::{Expected, Identity};
 
 /// How many pairs of source and destination are counted separately. Further callers are counted
@@ -375,6 +374,17 @@ fn escape_label_value(text: &str) -> String {
     text.replace('\\', r"\\")
         .replace('"', "\\\"")
         .replace('\n', r"\n")
+}
+
+/// Returns the name of a kind of listener, as logs and metrics show it.
+pub(crate) fn role_name(role: Role) -> &'static str {
+    match role {
+        Role::Inbound => "inbound",
+        Role::Upstream => "upstream",
+        Role::Ingress | Role::TlsIngress => "ingress",
+        Role::ExposedPath | Role::ExposedCheck => "exposed",
+        Role::Metrics => "metrics",
+    }
 }
 
 #[cfg(test)]

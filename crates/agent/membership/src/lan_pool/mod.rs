@@ -41,7 +41,7 @@ use crate::joining::{JoinError, join_one, keep_joining_agent};
 use crate::own_tags::OwnTags;
 use crate::remembered_agents::{self, use_disk};
 use crate::served_agents::ServedAgents;
-use crate::{consul_agents, own_cluster, refused_agents, self_registration};
+use crate::{consul_agents, own_cluster, refused_agents, self_registration, storage};
 
 /// The protocol versions that an agent without gossip reports for itself, which are the same as
 /// those of a normal member. They are the minimum, maximum and current version for memberlist, and
@@ -136,7 +136,7 @@ impl LanPool {
             (None, members_without_gossip(config, &name, tags))
         };
         let data_dir = if gossip.is_some() {
-            own_cluster::data_dir(config).map(Path::to_owned)
+            storage::data_dir(config).map(Path::to_owned)
         } else {
             None
         };

@@ -1,8 +1,6 @@
 //! The leader's read lease: the time during which it answers reads without asking its followers.
-//!
-//! A leader may have been replaced without knowing it, but asking the followers for each read is
-//! slow. After a heartbeat, the followers elect nobody else for an election timeout. So for a part
-//! of that time, called the lease, the leader answers default reads on its own.
+//! After a heartbeat, followers elect nobody else for an election timeout. The lease is a part of
+//! that time, so the leader cannot have been replaced while it lasts.
 //!
 //! The lease starts when a heartbeat is sent that a majority later acknowledges, and runs on a
 //! clock that includes suspension. A sole voter is its own majority. A jump of the clock revokes

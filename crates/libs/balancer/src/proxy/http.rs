@@ -30,9 +30,10 @@ use super::instance::routed::{RoutedUpstreams, RulesAndPools};
 use super::instance::upstream::InstanceBody;
 use super::refusal::{Failure, Refusal};
 use super::reply::Reply;
+use super::router::Exchange;
+use super::router::context::RequestContext;
 use super::router::metered::MeteredClient;
 use super::router::requests::{self, Prepared};
-use super::router::{Dispatch, Exchange};
 use super::rules::Rules;
 use super::task::spawn_boxed;
 use super::upload::{Deadline, RequestBody};
@@ -253,15 +254,14 @@ impl Worker {
         deadline: &mut Option<Box<Deadline>>,
     ) -> Result<ResponseSource, Refusal> {
         let (mut parts, body) = request.into_parts();
-        let dispatch = Dispatch {
+        let context = RequestContext {
             routed: &self.routed,
             client,
             interim,
             exchange,
             body: &body,
         };
-        let (current, route) = match requests::prepare(self.current(), &mut parts, dispatch).await?
-        {
+        let (current, route) = match requests::prepare(self.current(), &mut parts, context).await? {
             Prepared::Forward(pools, route) => (pools, route),
             Prepared::Respond(reply) => return Ok(ResponseSource::Proxy(reply)),
         };

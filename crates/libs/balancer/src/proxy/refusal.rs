@@ -4,6 +4,7 @@ use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 
+use super::reply::Reply;
 use crate::selection::Selection;
 use crate::settings::LoadBalancer;
 
@@ -167,4 +168,16 @@ fn no_match_text(settings: &LoadBalancer, name: &str) -> String {
         format!(" for which {filter} is true")
     };
     format!("the catalog has no instance of {name}{tags_clause}{filter_clause}")
+}
+
+impl Refusal {
+    /// Sends a complete response to the client. Its `Content-Length` is computed from its body.
+    #[deprecated(note = "return `Decision::Respond` from a `Handler`")]
+    pub fn of_response(response: Response<Bytes>) -> Refusal {
+        let status = response.status();
+        Refusal {
+            response: Some(Reply::new(response).0),
+            ..Refusal::new(status, "")
+        }
+    }
 }

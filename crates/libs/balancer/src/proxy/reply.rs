@@ -8,7 +8,7 @@ use hyper::{Response, StatusCode};
 /// A complete response for a client. It is boxed so that enums with a `Reply` variant, such as
 /// `Decision`, stay small.
 #[derive(Debug)]
-pub struct Reply(pub(in crate::proxy) Box<Response<Bytes>>);
+pub struct Reply(pub(super) Box<Response<Bytes>>);
 
 impl Reply {
     /// Wraps a response. Its `Content-Length` is removed, because it is computed from the body when

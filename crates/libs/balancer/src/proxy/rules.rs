@@ -16,6 +16,8 @@ use super::instance::dialer::Dialer;
 use super::lifetime::LifetimeSource;
 use super::refusal::Refusal;
 use super::router::admission::ByAcceptor;
+#[allow(deprecated, reason = "the deprecated constructors need these items")]
+use super::router::deprecated::{Router, RouterAdapter};
 use super::router::{Acceptor, Admission};
 use super::services::{Instances, Service, Services};
 use super::tls::{self, InstanceTls, TlsConfigs};
@@ -198,5 +200,19 @@ fn route_refusal(error: RouteError, host: &str) -> Refusal {
                  web.service.consul"
             ),
         ),
+    }
+}
+
+#[allow(deprecated, reason = "these constructors serve the deprecated traits")]
+impl Rules {
+    /// Builds the configuration of a balancer in which `router` decides which clients may connect,
+    /// and where their requests go.
+    #[deprecated(note = "use `Rules::of_acceptor`")]
+    pub fn of_router(
+        router: Arc<dyn Router>,
+        limits: Limits,
+        trusted_proxies: Vec<IpNet>,
+    ) -> Rules {
+        Rules::of_acceptor(Arc::new(RouterAdapter(router)), limits, trusted_proxies)
     }
 }

@@ -48,9 +48,7 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
             }
             // No custom routing code has chosen a backend, so the connection goes to the service
             // that the balancer's configuration names.
-            Destination::Service { pools, service } => {
-                (&pools.rules, service, pools.rules.dialer())
-            }
+            Destination::Service { rules, service } => (rules, service, rules.dialer()),
         };
         // The instance counts as busy with this connection until `_open` is dropped.
         let (instance, _open) = match connect(rules, service, &dialer, client_ip, exchange).await {

@@ -1,5 +1,4 @@
 //! The link of a client agent to its servers. It does not deal with the agent's cache.
-//!
 //! [`ServerRequests`] decides which server gets a request, when it is sent again, and which
 //! requests share one. It does no I/O, and queues its decisions as effects. `step` changes it under
 //! a lock, and then carries out those effects. The `run` loop fires its timers, and each connection

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,8 @@ use tokio::time::timeout;
 use tokio_rustls::{LazyConfigAcceptor, server};
 use tokio_util::either::Either;
 
+#[allow(deprecated, reason = "the deprecated constructors need these items")]
+use super::deprecated::{Session, handler_of};
 use super::{Addresses, ConnectionHandler, Lifetime};
 use crate::proxy::socket::Socket;
 use crate::proxy::tls::ClientStream;
@@ -160,5 +163,25 @@ async fn handshake_and_ask(acceptor: Arc<dyn Acceptor>, arrival: Arrival) -> Opt
             acceptor.admit(addresses, Err(error));
             None
         }
+    }
+}
+
+#[allow(deprecated, reason = "these constructors serve the deprecated traits")]
+impl Admitted {
+    /// Accepts a client's connection without terminating TLS. `session` decides where the
+    /// connection is routed, and the client's bytes are not decrypted.
+    #[deprecated(note = "use `Admitted::of_socket`")]
+    pub fn plain(socket: Socket, addresses: Addresses, session: Rc<dyn Session>) -> Admitted {
+        Admitted::of_socket(socket, addresses, handler_of(session))
+    }
+
+    /// Accepts a client's connection whose TLS handshake is complete.
+    #[deprecated(note = "use `Admitted::of_tls_stream`")]
+    pub fn decrypted(
+        stream: Box<server::TlsStream<Socket>>,
+        addresses: Addresses,
+        session: Rc<dyn Session>,
+    ) -> Admitted {
+        Admitted::of_tls_stream(stream, addresses, handler_of(session))
     }
 }

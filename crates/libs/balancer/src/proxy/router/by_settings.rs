@@ -25,7 +25,7 @@ impl Handler for RulesAndPools {
         client: ClientAddress<'_>,
         _: Dispatch<'a>,
     ) -> MaybePending<'a> {
-        MaybePending::Ready(route_request(self, head, client))
+        MaybePending::Ready(route_request(&self, head, client))
     }
 }
 
@@ -33,7 +33,7 @@ impl TcpHandler for RulesAndPools {
     fn decide(self: Rc<Self>, _: IpAddr) -> Option<Forward> {
         let service = self.rules.services.get(&self.rules.settings.service)?;
         Some(Forward::new(Destination::Service {
-            pools: self,
+            rules: self.rules.clone(),
             service,
         }))
     }
@@ -41,7 +41,7 @@ impl TcpHandler for RulesAndPools {
 
 /// Chooses the service for an HTTP request.
 fn route_request(
-    pools: Rc<RulesAndPools>,
+    pools: &RulesAndPools,
     head: &mut Parts,
     client: ClientAddress<'_>,
 ) -> Result<Decision, Refusal> {
@@ -56,7 +56,8 @@ fn route_request(
         NO_HASH_KEY
     };
     let service = pools.rules.service_of(head)?;
-    let mut forward = Forward::new(Destination::Service { pools, service });
+    let rules = pools.rules.clone();
+    let mut forward = Forward::new(Destination::Service { rules, service });
     forward.key = hash_key;
     Ok(Decision::Forward(forward))
 }

@@ -14,19 +14,14 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use hyper::Response;
 use hyper::http::request::Parts;
-use ipnet::IpNet;
 use rustls::{ServerConfig, ServerConnection};
-use tokio_rustls::server::TlsStream;
 
 use super::{
-    Acceptor, Addresses, Admitted, Backend, ClientAddress, ConnectionHandler, Decision, Dispatch,
-    Exchange, Forward, Handler, Lifetime, MaybePending, ProxyMode, RetryPolicy, Socket, TcpHandler,
+    Acceptor, Addresses, Backend, ClientAddress, ConnectionHandler, Decision, Dispatch, Exchange,
+    Forward, Handler, Lifetime, MaybePending, ProxyMode, RetryPolicy, TcpHandler,
 };
-use crate::limits::Limits;
-use crate::proxy::{Refusal, Reply, Rules};
+use crate::proxy::Refusal;
 
 /// Decides which clients may connect to one listener, and creates a [`Session`] for each.
 #[deprecated(note = "implement `Acceptor`")]
@@ -174,51 +169,7 @@ impl Forwarding {
     }
 }
 
-impl Rules {
-    /// Builds the configuration of a balancer in which `router` decides which clients may connect,
-    /// and where their requests go.
-    #[deprecated(note = "use `Rules::of_acceptor`")]
-    pub fn of_router(
-        router: Arc<dyn Router>,
-        limits: Limits,
-        trusted_proxies: Vec<IpNet>,
-    ) -> Rules {
-        Rules::of_acceptor(Arc::new(RouterAdapter(router)), limits, trusted_proxies)
-    }
-}
-
-impl Admitted {
-    /// Accepts a client's connection without terminating TLS. `session` decides where the
-    /// connection is routed, and the client's bytes are not decrypted.
-    #[deprecated(note = "use `Admitted::of_socket`")]
-    pub fn plain(socket: Socket, addresses: Addresses, session: Rc<dyn Session>) -> Admitted {
-        Admitted::of_socket(socket, addresses, handler_of(session))
-    }
-
-    /// Accepts a client's connection whose TLS handshake is complete.
-    #[deprecated(note = "use `Admitted::of_tls_stream`")]
-    pub fn decrypted(
-        stream: Box<TlsStream<Socket>>,
-        addresses: Addresses,
-        session: Rc<dyn Session>,
-    ) -> Admitted {
-        Admitted::of_tls_stream(stream, addresses, handler_of(session))
-    }
-}
-
-impl Refusal {
-    /// Sends a complete response to the client. Its `Content-Length` is computed from its body.
-    #[deprecated(note = "return `Decision::Respond` from a `Handler`")]
-    pub fn of_response(response: Response<Bytes>) -> Refusal {
-        let status = response.status();
-        Refusal {
-            response: Some(Reply::new(response).0),
-            ..Refusal::new(status, "")
-        }
-    }
-}
-
-struct RouterAdapter(Arc<dyn Router>);
+pub(in crate::proxy) struct RouterAdapter(pub Arc<dyn Router>);
 
 impl Acceptor for RouterAdapter {
     fn has_tls(&self) -> bool {
@@ -247,7 +198,7 @@ impl Acceptor for RouterAdapter {
 }
 
 /// Wraps a session in the adapter that fits its protocol.
-fn handler_of(session: Rc<dyn Session>) -> ConnectionHandler {
+pub(super) fn handler_of(session: Rc<dyn Session>) -> ConnectionHandler {
     if !session.is_http() {
         return ConnectionHandler::Tcp(Rc::new(SessionAdapter(session)));
     }

@@ -4,22 +4,25 @@
 //! directly, or forward to a *backend*, which is a set of *instances* (upstream servers). An
 //! `Exchange` is an observer that the proxy informs of the progress of one request or connection.
 
+use std::cell::OnceCell;
 use std::future::pending;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use hyper::HeaderMap;
+use bytes::Bytes;
 use hyper::http::request::Parts;
+use hyper::{HeaderMap, Response};
 
-use super::{Backend, Dispatch, Exchange, RetryPolicy};
+use super::{Backend, Exchange, RetryPolicy};
 use crate::LoadBalancer;
 use crate::proxy::head::forwarded::origin;
-use crate::proxy::instance::routed::RulesAndPools;
 use crate::proxy::refusal::Refusal;
 use crate::proxy::reply::Reply;
+use crate::proxy::rules::Rules;
 use crate::proxy::services::Service;
+use crate::proxy::upload::RequestBody;
 
 /// Decides about each HTTP request of one client connection.
 pub trait Handler {
@@ -127,7 +130,7 @@ pub(in crate::proxy) enum Destination {
     Backend(Arc<Backend>),
     /// A service that the balancer's own settings have selected, rather than a custom handler.
     Service {
-        pools: Rc<RulesAndPools>,
+        rules: Arc<Rules>,
         service: Arc<Service>,
     },
 }
@@ -169,3 +172,53 @@ impl ClientAddress<'_> {
         }
     }
 }
+
+/// What a handler can do while it decides about one request.
+#[derive(Clone, Copy)]
+pub struct Dispatch<'a> {
+    pub(super) exchange: &'a OnceCell<Rc<dyn Exchange>>,
+    pub(super) body: &'a RequestBody,
+    pub(super) sender: &'a dyn RequestSender,
+}
+
+impl Dispatch<'_> {
+    /// Registers an observer, which the proxy notifies of everything that happens to the request
+    /// from now on, such as its response or a failure. Only the first call has an effect.
+    pub fn watch(self, exchange: Rc<dyn Exchange>) {
+        self.exchange.get_or_init(|| exchange);
+    }
+
+    /// Installs a filter that edits the request's trailers before an instance receives them. Only
+    /// the first call has an effect, and `make` is not called if the request cannot have trailers.
+    pub fn filter_trailers(self, make: impl FnOnce() -> Box<dyn Fn(&mut HeaderMap)>) {
+        self.body.filter_trailers(make);
+    }
+
+    /// Sends an additional request without a body, for example to an authentication service. If the
+    /// response's body exceeds `body_bytes_max`, the response is returned with an empty body.
+    ///
+    /// # Errors
+    /// Fails if no instance sends a complete response, or if the request is in a forwarding loop.
+    pub async fn call(
+        self,
+        backend: &Backend,
+        head: Parts,
+        body_bytes_max: usize,
+    ) -> Result<Response<Bytes>, Refusal> {
+        self.sender.send(backend, head, body_bytes_max).await
+    }
+}
+
+/// Sends the requests of `Dispatch::call`. The proxy implements this trait, so that the interface
+/// for handlers does not depend on the code that calls them.
+pub(super) trait RequestSender {
+    fn send<'a>(
+        &'a self,
+        backend: &'a Backend,
+        head: Parts,
+        body_bytes_max: usize,
+    ) -> AdditionalResponse<'a>;
+}
+
+pub(super) type AdditionalResponse<'a> =
+    Pin<Box<dyn Future<Output = Result<Response<Bytes>, Refusal>> + 'a>>;

@@ -11,8 +11,8 @@ pub(super) mod acceptance;
 pub(super) mod admission;
 mod backend;
 mod by_settings;
-mod deprecated;
-mod dispatch;
+pub(super) mod context;
+pub(super) mod deprecated;
 mod edits;
 mod exchange;
 pub(super) mod handler;
@@ -23,12 +23,11 @@ pub use self::admission::{Acceptor, Admission, Admitted, Arrival};
 pub use self::backend::{Backend, Family};
 #[allow(deprecated, reason = "programs still import these items from here")]
 pub use self::deprecated::{Choice, Direction, Director, Forwarding, Router, Session};
-pub use self::dispatch::Dispatch;
 pub use self::edits::HeaderChange;
 pub use self::exchange::{Addresses, Exchange, RetryPolicy};
 pub use self::handler::{
-    ClientAddress, ConnectionHandler, Decision, Forward, Handler, MaybePending, ProxyMode,
-    TcpHandler,
+    ClientAddress, ConnectionHandler, Decision, Dispatch, Forward, Handler, MaybePending,
+    ProxyMode, TcpHandler,
 };
 pub use super::lifetime::{Lifetime, LifetimeSource};
 pub use super::services::now;

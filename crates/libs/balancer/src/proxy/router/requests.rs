@@ -18,8 +18,9 @@ use hyper::header::{HOST, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Request, Uri, Version};
 
+use super::context::RequestContext;
 use super::handler::Destination;
-use super::{Backend, ClientAddress, Decision, Dispatch, Handler as _, MaybePending, ProxyMode};
+use super::{Backend, ClientAddress, Decision, Handler as _, MaybePending, ProxyMode};
 use crate::proxy::head::hops::apply_max_forwards;
 use crate::proxy::head::prepare::{
     InstanceHost, Route, add_hop, is_grpc, prepare_head, prepare_http2,
@@ -55,9 +56,9 @@ pub(super) struct NextHop {
 pub(in crate::proxy) async fn prepare(
     listener: Rc<RulesAndPools>,
     head: &mut Parts,
-    dispatch: Dispatch<'_>,
+    context: RequestContext<'_>,
 ) -> Result<Prepared, Refusal> {
-    let client = dispatch.client;
+    let client = context.client;
     let mode = client.proxy_mode();
     if let Some(handler) = &client.handler {
         handler.inspect(head);
@@ -65,7 +66,7 @@ pub(in crate::proxy) async fn prepare(
     if mode == ProxyMode::Reverse
         && let Some(response) = apply_max_forwards(head)
     {
-        report_undecided(head, dispatch);
+        report_undecided(head, context);
         return Ok(Prepared::Respond(Reply::new(response.map(Bytes::from))));
     }
 
@@ -78,9 +79,9 @@ pub(in crate::proxy) async fn prepare(
             prepare_head(head, Some(&client.info(&listener.rules.settings)))
         }
     };
-    let upgrade = upgrade.inspect_err(|_| report_undecided(head, dispatch))?;
+    let upgrade = upgrade.inspect_err(|_| report_undecided(head, context))?;
 
-    let decision = match ask_handler(&listener, mode, head, dispatch) {
+    let decision = match ask_handler(&listener, mode, head, &context) {
         MaybePending::Ready(decision) => decision?,
         MaybePending::Pending(decision) => decision.await?,
     };
@@ -90,11 +91,11 @@ pub(in crate::proxy) async fn prepare(
     };
 
     if let Some(bytes_max) = forward.body_bytes_max {
-        dispatch.body.limit(bytes_max);
+        context.body.limit(bytes_max);
     }
     let next_hop = match forward.destination {
-        Destination::Backend(backend) => NextHop::of_backend(&backend, head, mode, dispatch)?,
-        Destination::Service { pools, service } => NextHop::of_service(pools, service),
+        Destination::Backend(backend) => NextHop::of_backend(&backend, head, mode, context)?,
+        Destination::Service { service, .. } => NextHop::of_service(listener, service),
     };
     // In the mesh, a route that changes `Content-Type` does not change the protocol.
     let is_grpc = match mode {
@@ -108,11 +109,11 @@ pub(in crate::proxy) async fn prepare(
 
     // An `Exchange` is an observer that is told how a request progresses, and a request can have
     // only one. If the routing code has already registered one, `watch` ignores the new one. So
-    // take `route.exchange` from `dispatch`, which holds the one that was registered first.
+    // take `route.exchange` from `context`, which holds the one that was registered first.
     if let Some(exchange) = forward.exchange {
-        dispatch.watch(exchange);
+        context.dispatch().watch(exchange);
     }
-    route.exchange = dispatch.exchange.get().cloned();
+    route.exchange = context.exchange.get().cloned();
     // Copy the options that the routing code chose for this request. `key` is hashed to select an
     // instance if the backend balances by hash, and `pin` names a preferred instance.
     route.key = forward.key;
@@ -128,29 +129,29 @@ fn ask_handler<'a>(
     listener: &Rc<RulesAndPools>,
     mode: ProxyMode,
     head: &'a mut Parts,
-    dispatch: Dispatch<'a>,
+    context: &'a RequestContext<'a>,
 ) -> MaybePending<'a> {
     let address = ClientAddress {
-        peer: dispatch.client.address.ip().to_canonical(),
+        peer: context.client.address.ip().to_canonical(),
         settings: match mode {
             ProxyMode::Mesh => None,
             ProxyMode::Reverse | ProxyMode::MeshIngress => Some(&listener.rules.settings),
         },
     };
-    match &dispatch.client.handler {
-        Some(handler) => handler.clone().decide(head, address, dispatch),
-        None => listener.clone().decide(head, address, dispatch),
+    match &context.client.handler {
+        Some(handler) => handler.clone().decide(head, address, context.dispatch()),
+        None => listener.clone().decide(head, address, context.dispatch()),
     }
 }
 
 /// Reports a request that the proxy answers by itself, so that the connection's `Handler` learns of
 /// it without being asked to route it. The `Handler` may return callbacks, which are then told
 /// about the response.
-fn report_undecided(head: &mut Parts, dispatch: Dispatch<'_>) {
-    if let Some(handler) = &dispatch.client.handler
+fn report_undecided(head: &mut Parts, context: RequestContext<'_>) {
+    if let Some(handler) = &context.client.handler
         && let Some(exchange) = handler.clone().observe(head)
     {
-        dispatch.watch(exchange);
+        context.dispatch().watch(exchange);
     }
 }
 
@@ -174,7 +175,7 @@ impl NextHop {
         backend: &Backend,
         head: &mut Parts,
         mode: ProxyMode,
-        dispatch: Dispatch<'_>,
+        context: RequestContext<'_>,
     ) -> Result<NextHop, Refusal> {
         let selects_by_host =
             mode == ProxyMode::Reverse && backend.rules.settings.service == BY_HOST;
@@ -183,11 +184,11 @@ impl NextHop {
         } else {
             backend.service.clone()
         };
-        let private_upstreams = &dispatch.client.private_upstreams;
+        let private_upstreams = &context.client.private_upstreams;
         Ok(NextHop {
-            // Look up the pools of connections to this backend's instances. `dispatch.routed` holds
+            // Look up the pools of connections to this backend's instances. `context.routed` holds
             // such pools for all backends that this thread has sent requests to.
-            pools: dispatch.routed.of_backend(backend, private_upstreams),
+            pools: context.routed.of_backend(backend, private_upstreams),
             service,
             host: InstanceHost::of(backend),
             is_http2: backend.is_http2,

@@ -1,5 +1,5 @@
-//! What a `Handler`, the code that routes a request, can ask of the proxy meanwhile: to observe the
-//! request, to edit its trailers, or to send another request first.
+//! What the proxy knows about one request while it routes it, and the additional requests that a
+//! handler can have it send meanwhile.
 
 use std::cell::OnceCell;
 use std::rc::Rc;
@@ -7,10 +7,11 @@ use std::rc::Rc;
 use bytes::Bytes;
 use hyper::header::CONTENT_ENCODING;
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode};
 
+use super::handler::{AdditionalResponse, RequestSender};
 use super::requests::{NextHop, is_grpc_call};
-use super::{Backend, Exchange, ProxyMode};
+use super::{Backend, Dispatch, Exchange, ProxyMode};
 use crate::proxy::body::pass_on;
 use crate::proxy::connection::{Client, Interim};
 use crate::proxy::instance::retries::Delivery;
@@ -19,46 +20,39 @@ use crate::proxy::refusal::{Failure, Refusal};
 use crate::proxy::services::random;
 use crate::proxy::upload::RequestBody;
 
-/// What a handler can do while it decides about one request.
+/// The parts of the proxy that the routing of one request works with.
 #[derive(Clone, Copy)]
-pub struct Dispatch<'a> {
+pub(in crate::proxy) struct RequestContext<'a> {
     /// The instances and connections of the backends that requests have been routed to.
-    pub(in crate::proxy) routed: &'a RoutedUpstreams,
-    pub(in crate::proxy) client: &'a Client,
+    pub routed: &'a RoutedUpstreams,
+    pub client: &'a Client,
     /// Sends interim (1xx) responses to the client.
-    pub(in crate::proxy) interim: &'a Interim<'a>,
+    pub interim: &'a Interim<'a>,
     /// The callbacks that are told how this request progresses. The cell is empty until
     /// `Dispatch::watch` registers them.
-    pub(in crate::proxy) exchange: &'a OnceCell<Rc<dyn Exchange>>,
-    pub(in crate::proxy) body: &'a RequestBody,
+    pub exchange: &'a OnceCell<Rc<dyn Exchange>>,
+    pub body: &'a RequestBody,
 }
 
-impl Dispatch<'_> {
-    /// Registers an observer, which the proxy notifies of everything that happens to the request
-    /// from now on, such as its response or a failure. Only the first call has an effect.
-    pub fn watch(self, exchange: Rc<dyn Exchange>) {
-        self.exchange.get_or_init(|| exchange);
+impl RequestContext<'_> {
+    /// Returns the part of this context that a handler may use.
+    pub fn dispatch(&self) -> Dispatch<'_> {
+        Dispatch {
+            exchange: self.exchange,
+            body: self.body,
+            sender: self,
+        }
     }
 
-    /// Installs a filter that edits the request's trailers before an instance receives them. Only
-    /// the first call has an effect, and `make` is not called if the request cannot have trailers.
-    pub fn filter_trailers(self, make: impl FnOnce() -> Box<dyn Fn(&mut HeaderMap)>) {
-        self.body.filter_trailers(make);
-    }
-
-    /// Sends an additional request without a body, for example to an authentication service. If the
-    /// response's body exceeds `body_bytes_max`, the response is returned with an empty body.
-    ///
-    /// # Errors
-    /// Fails if no instance sends a complete response, or if the request is in a forwarding loop.
-    pub async fn call(
-        self,
+    /// Sends a request of the proxy's own to `backend`, as `Dispatch::call` describes.
+    async fn call(
+        &self,
         backend: &Backend,
         mut head: Parts,
         body_bytes_max: usize,
     ) -> Result<Response<Bytes>, Refusal> {
         let wants_http2 = backend.is_http2 || is_grpc_call(&head);
-        let next_hop = NextHop::of_backend(backend, &mut head, ProxyMode::Reverse, self)?;
+        let next_hop = NextHop::of_backend(backend, &mut head, ProxyMode::Reverse, *self)?;
         let (rules_and_pools, mut route) =
             next_hop.prepare(&mut head, ProxyMode::Reverse, wants_http2)?;
         // `call` sends a request of the proxy's own, for example to an authentication service. Any
@@ -98,5 +92,16 @@ impl Dispatch<'_> {
             response_head,
             whole_body.unwrap_or_default(),
         ))
+    }
+}
+
+impl RequestSender for RequestContext<'_> {
+    fn send<'a>(
+        &'a self,
+        backend: &'a Backend,
+        head: Parts,
+        body_bytes_max: usize,
+    ) -> AdditionalResponse<'a> {
+        Box::pin(self.call(backend, head, body_bytes_max))
     }
 }
