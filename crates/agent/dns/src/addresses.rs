@@ -91,8 +91,8 @@ impl<'a> Host<'a> {
         } else if has_right_family {
             // The answer should use a WAN address. `main_ip` may already be one, because WAN
             // addresses are substituted when an instance is fetched from another datacenter. The
-            // code below prefers any tagged address that it finds to `main_ip`. So look only for
-            // the WAN tag, or a LAN address could replace a WAN address.
+            // code below prefers a tagged address of the service to `main_ip`. So look only for the
+            // WAN tag, or a LAN address could replace a WAN address.
             &[wan_tag]
         } else {
             &[wan_tag, lan_tag]

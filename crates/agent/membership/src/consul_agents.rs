@@ -219,11 +219,11 @@ async fn follow_pool(
         // overlooked a Consul server in the gossip pool. Decide whether our current member list is
         // reliable enough for that.
         //
-        // `mode` (whether this cluster accepts writes) is first set when the cluster meets Consul's
-        // servers. If it is set, the cluster has already been in their pool, so any complete member
-        // list will do. If it is not set, this server may be joining their pool at this very
-        // moment, and may not have heard of them yet. It must then fetch a fresh list from another
-        // member.
+        // `mode` says whether this cluster accepts writes. It is set when a new cluster meets other
+        // servers or starts in standby, or by an operator's command. If it is set, any complete
+        // member list will do. If it is not set, this server may be joining Consul's pool at this
+        // very moment, and may not have heard of Consul's servers yet. It must then fetch a fresh
+        // list from another member.
         let trusts_member_list = candidate.mode.is_some() && is_list_complete;
         let knows_all_consul_servers = has_fresh_list || trusts_member_list;
         // Start or stop advertising this server to Consul's agents. Stopping is always safe.

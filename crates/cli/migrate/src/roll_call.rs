@@ -81,9 +81,9 @@ struct Tally {
     /// We ask all pool members for their gossip keys several times. This is the highest number of
     /// replies that a single one of those attempts has received.
     count_max: usize,
-    /// The names of the pool members that have answered one of our keyring queries with an error.
-    /// An error still proves that the member can reach the server. Members that answered
-    /// successfully cannot be listed here, because the server's response only counts them.
+    /// The names of the pool members that have answered one of our keyring queries with the error
+    /// `EMPTY_KEYRING`. That error still proves that the member can reach the server. Members that
+    /// answered successfully cannot be listed here, because the server's response only counts them.
     names: BTreeSet<String>,
 }
 

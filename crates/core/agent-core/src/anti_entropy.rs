@@ -372,7 +372,7 @@ fn on_denied(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
     if let [(_, item)] = sent.as_slice() {
         // When a service or check is removed from the agent, `of_removed` saves an ACL token with
         // which to deregister it from the catalog. If ACLs have just denied that deregistration,
-        // forget the saved token. A retry with the same token would only be denied again.
+        // forget the saved token.
         state.tokens.of_removed.remove(item);
         // The agent retries denied writes every few seconds. If this was one of those retries, the
         // denial has already been logged and recorded, so do not do that again.

@@ -50,9 +50,8 @@ pub enum RemainingTokens {
 pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<RemainingTokens> {
     let copies = context.view.copies();
     // After a secondary datacenter deletes an auth method, the method's global tokens keep working
-    // until the primary deletes them too. `guarded` returns `None` if this datacenter does not
-    // replicate its ACL objects from a primary. We are then not waiting for any primary, so return
-    // `None`.
+    // until the primary deletes them too. `guarded` returns `None` unless our ACL objects are
+    // read-only replicas of the primary's. There is then nothing to report.
     let acl_replication = copies.guarded(&CopyScope::Access)?;
     let primary = acl_replication.settings.source.clone();
     let count = pending_revocations(copies)

@@ -72,9 +72,9 @@ pub fn check(
             .obstacles
             .push(format!("{name} cannot copy from {previous}: {error}"));
         // After the promotion, the old primary has to replicate from us. If it has no replication
-        // token configured, it uses ours, whose id we include when we announce the promotion. But
-        // `error` shows that our own replication is failing because of that token. So tell the
-        // operator that the old primary needs its own.
+        // token configured, it uses ours, whose id we include when we announce the promotion. If
+        // `error` shows that our token is missing or does not work, tell the operator that the old
+        // primary needs its own.
         if error.is_about_token() && context.settings.has_acl {
             report.obstacles.push(format!(
                 "{previous} cannot copy with the token of {name}, so it needs its own \

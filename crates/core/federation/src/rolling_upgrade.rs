@@ -104,10 +104,10 @@ pub fn plan(
 ) -> Result<Vec<Command>, CopyError> {
     let changes = differing_rows(context, scope, answer)?;
     let is_same_cluster = is_origin(context.view, scope, source, &answer.origins);
-    // `is_same_cluster` is false if the datacenter `source` reports a different cluster id than the
-    // one from which our rows were replicated. But a snapshot restore can change a cluster's id. So
-    // if `source` was restored, and we have replicated from it before, assume that only its id has
-    // changed.
+    // `is_same_cluster` is false if the datacenter `source` reports none of the values that
+    // identify the cluster from which our rows came (see `origins`). But a snapshot restore can
+    // change a cluster's id. So if `source` was restored, and we have replicated from it before,
+    // assume that it is still the same cluster.
     let may_have_new_id = answer.is_restored && !origins(context.view, scope, source).is_empty();
     if !is_same_cluster && !may_have_new_id {
         let lost_rows = changes

@@ -62,8 +62,7 @@ pub(crate) fn on_query(state: &mut State, query: &QueryMessage<'_>) -> bool {
 fn is_safe_to_forward(keyring: &Keyring, action: KeyAction) -> bool {
     if keyring.keys.is_empty() {
         // Gossip is not encrypted, so an outsider may have forged this request about encryption
-        // keys. Most of these requests contain a key, which we would reveal by forwarding them as
-        // plain text. So forward only a request to list the keys, which contains none. It stays
+        // keys. Forward only a request to list the keys, because it contains no key. It stays
         // unencrypted, so other members will not mistake it for an authenticated request.
         return action == KeyAction::List;
     }

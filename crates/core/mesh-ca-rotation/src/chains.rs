@@ -150,8 +150,8 @@ pub fn check_new_key(
 /// Pass true for `is_awaited` if some datacenter may not have received the primary's active root
 /// yet. This matters after a secondary has been promoted to primary, and has created a new root.
 /// Older roots cannot vouch for intermediates under the new root, so a datacenter without the new
-/// root would reject them. The caller therefore keeps its old intermediate while `is_awaited` is
-/// true.
+/// root would reject them. After a promotion, the caller therefore keeps its old intermediate while
+/// `is_awaited` is true or the root is still new, provided that the old chain is still trusted.
 pub fn reusable_chain(
     context: CaContext<'_>,
     primary_trust: &Trust,

@@ -155,7 +155,7 @@ pub fn writes_to_confirm(context: CaContext<'_>, reports: &Reports) -> Vec<Comma
     for (name, report) in reports {
         let is_recorded = context.ledger().datacenters.get(name) == Some(&own_report.active);
         // Record that the remote datacenter `name` has received our active root, unless its report
-        // shows that it still uses an older root.
+        // shows that it still uses a different root.
         //
         // A datacenter outside our mesh is also recorded as having the root, because `lags_behind`
         // returns false for it. It never verifies our certificates, and waiting for it would block

@@ -75,7 +75,7 @@ impl FailoverOrder {
     /// The target moves towards the end of the failover order, because the proxy's list of its
     /// instances may be outdated. This normally happens after a short delay, during which the list
     /// is still recent enough. If this agent has never read the instances, the target moves at
-    /// once. The proxy's list then dates from before the agent restarted, and could be of any age.
+    /// once. The proxy may then still be using a very old list from before the agent restarted.
     pub fn note_failure(&mut self, source: &Source, now_s: u64) -> bool {
         if let Some(state) = self.sources.get_mut(source) {
             state.miss_confirmation(now_s);

@@ -185,8 +185,7 @@ impl ClusterDiscovery<'_> {
     /// cluster.
     ///
     /// The result is also `None` if the wanted cluster is the only one in the pool, and has no
-    /// servers there except in dev mode. A dev cluster keeps its data only in memory, so its id
-    /// does not survive a restart.
+    /// servers there except in dev mode.
     fn wanted_id(&self) -> Option<Uuid> {
         let wanted = match self.remembered {
             Some(remembered) => remembered,

@@ -15,8 +15,8 @@ use tribune_cli_base::Failure;
 
 use crate::requests::{KV, Params, Requests};
 
-/// When a key changes many times in quick succession (a burst), the history keeps only this many of
-/// the last changes.
+/// When a key changes many times in quick succession (a burst), the history keeps the first change
+/// and this many of the last ones. It drops those in between.
 const BURST_KEPT: usize = 5;
 /// How many of the newest history entries are read in order to add warnings to a command's output.
 /// The command warns if the history has gaps, or if the user is about to undo an earlier `kv undo`.
@@ -188,15 +188,16 @@ fn index_in_undo_reason(reason: &str) -> Option<u64> {
 
 /// Returns the previous version of the same key, if the history has dropped the changes between it
 /// and `version`. The history normally drops its oldest entries first. A gap in the middle
-/// therefore means a burst: a rapid series of changes, of which only the last few are kept.
+/// therefore means a burst: a rapid series of changes, of which only the first and the last few are
+/// kept.
 pub(super) fn burst_start<'a>(
     versions: &'a [KeyVersion],
     version: &KeyVersion,
 ) -> Option<&'a KeyVersion> {
     // `version` is one version of a KV key. When the history shortens a rapid series of writes to a
-    // key, it drops the records of the earlier writes. The first version after the resulting gap
-    // keeps its value, but loses its record and thus its timestamp. So a version that has a
-    // timestamp does not follow a gap.
+    // key, it drops the records between the first write and the last few. The first version after
+    // the resulting gap keeps its value, but loses its record and thus its timestamp. So a version
+    // that has a timestamp does not follow a gap.
     if version.time.is_some() {
         return None;
     }
@@ -206,8 +207,8 @@ pub(super) fn burst_start<'a>(
 }
 
 /// Returns a message for each place where the history has dropped some values of a key. That
-/// happens when a key is written many times in quick succession (a burst), because only the last
-/// few of those writes are kept.
+/// happens when a key is written many times in quick succession (a burst), because only the first
+/// and the last few of those writes are kept.
 ///
 /// If `from` is an index, only bursts after that index are reported. If `from` is `None`, a burst
 /// is reported only if the newest write in `versions` is part of it.
@@ -227,7 +228,7 @@ pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<St
                 // one key) if it includes the newest write in `versions`. Test whether `version`
                 // can be part of that burst. The newest write must be to the same key. Also, at
                 // most `BURST_KEPT` versions of the key may be newer than `version`, because the
-                // history keeps only that many writes of a burst.
+                // history keeps only that many writes after the gap in a burst.
                 newer_indexes.len() <= BURST_KEPT && newer_indexes.first().copied() == newest_index
             }
         };

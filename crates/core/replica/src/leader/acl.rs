@@ -46,10 +46,10 @@ impl AclTasks {
             self.has_built_ins = true;
             let mut settings = settings.clone();
             if ignores_initial_token(view, &settings) {
-                // This is a secondary datacenter that shares its ACLs with other datacenters. Do
-                // not create the initial management token, which may be left over in an old
-                // configuration file. If this datacenter later became the primary, the token would
-                // grant full access everywhere. `Caller::Anonymous` stands for "no token".
+                // This is a secondary datacenter that holds replicated ACLs or was once the
+                // primary. Do not create the initial management token, which may be left over in an
+                // old configuration file. If this datacenter later became the primary, the token
+                // would grant full access everywhere. `Caller::Anonymous` stands for "no token".
                 settings.initial_management = Caller::Anonymous;
             }
             commands = AclCommand::missing(tables, &settings, &admission.uuid().to_string());

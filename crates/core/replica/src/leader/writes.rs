@@ -295,8 +295,8 @@ impl Writes {
         caller: Caller,
     ) -> Result<(), ClusterError> {
         if self.has_clock_jumped_ahead {
-            // The wall clock has jumped ahead, which could make stored data, such as ACL tokens,
-            // expire early. The cluster measures the age of stored data by adding up the time
+            // The wall clock has jumped ahead, which could get stored data, such as ACL tokens,
+            // removed early. The cluster measures the age of stored data by adding up the time
             // between the timestamps of consecutive log entries. An empty entry has no timestamp,
             // so the time between its two neighbours is not added. Append an empty entry here, so
             // that the jump is not counted.

@@ -289,9 +289,8 @@ pub(super) fn give_way(
     // can commit new ones.
     let is_sole_voter =
         members.voters == [own_id] && !members.is_changing() && consensus.is_elected();
-    // To leave its newly started cluster and join an existing one, this server must discard its
-    // Raft log. That is safe if it is the only voter. It is also safe if it is a learner (a member
-    // without a vote), because a learner's log does not count towards any majority.
+    // Discarding the Raft log is also safe if this server is a learner (a member without a vote),
+    // because a learner's log does not count towards any majority.
     let is_dispensable = is_sole_voter || members.learners.contains(&own_id);
     // Wait until the whole gossip pool is known before abandoning this cluster for another. The
     // first server that gossip finds may belong to an unrelated cluster, which this server must not

@@ -149,9 +149,9 @@ enum TokenNeed {
 /// The token need not be carried over if its version in the backup has all its current permissions,
 /// or has `acl:write` and so can grant itself the rest.
 ///
-/// `has_manager` is true if some token with `acl:write` works both before and after the restore. If
-/// it is false, permanent tokens with `acl:write` are carried over too, so that someone can still
-/// manage ACLs.
+/// `has_manager` is true if some permanent token has `acl:write` both before and after the restore.
+/// If it is false, permanent tokens with `acl:write` are carried over too, so that someone can
+/// still manage ACLs.
 fn token_need(
     present: &AclTables,
     row: &AclRow,

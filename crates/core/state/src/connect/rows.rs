@@ -160,7 +160,7 @@ impl ConnectTables {
         // `root` was one of this datacenter's own roots if it is in `replaced`, the roots that were
         // trusted just before the restore. But `root` may have been retired earlier than that. So
         // also look in `holds_ms`, which keeps a record for each root that has signed certificates
-        // for this datacenter's agents, even after the root is retired.
+        // for this datacenter's agents. The record outlasts the root, until the ledger is pruned.
         let use_by_agents = RootUse {
             root_id: root.id.clone(),
             kind: LeafKind::Agent,

@@ -103,8 +103,8 @@ pub struct SourceChanges {
     /// A row is listed even if it did not exist there when a client asked to delete it. The
     /// datacenter that receives this reply may still have that row, and must delete it.
     pub deleted: Vec<(RowId, EpochIndex)>,
-    /// The intentions that clients recently asked the answering datacenter to delete. This list is
-    /// filled only if `is_complete` is true.
+    /// The intentions that were deleted recently, if the answering datacenter counts the deletion
+    /// as its own. This list is filled only if `is_complete` is true.
     ///
     /// An intention may exist only in the datacenter that receives this reply. Deleting that
     /// intention in the answering datacenter changes no configuration entry, so only this list can

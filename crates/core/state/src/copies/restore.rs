@@ -93,9 +93,10 @@ pub(crate) fn restore(
         logins::keep_issuers(writer, &versions_before);
     }
 
-    // Other datacenters learn of deleted tokens and intentions from our list of recent changes,
-    // which the restore has cleared. A datacenter that has not yet replicated a deletion would
-    // never learn of it. So recent deletions are added to the list again.
+    // Other datacenters learn of deleted tokens from our list of recent changes, and of deleted
+    // intentions from `deleted_intentions`. A restore clears these lists. A datacenter that has not
+    // yet replicated a deletion would never learn of it. So recent deletions are added to them
+    // again.
     //
     // This is skipped if the cluster's log format is older than `LEVEL_DELETIONS`, or if this
     // datacenter itself replicates the restored kind of data from another one.
@@ -146,10 +147,10 @@ pub(crate) fn recover(tables: &mut CopyTables, epoch: u64, last: Index, next: In
         let line = tables.lines.of_mut(family);
         line.epochs.begin(epoch, Index(last.0 + 1));
         // The cluster has been recovered from this server's data, and may have lost writes that
-        // other datacenters already replicated. Those datacenters must fetch all rows again.
-        // Raising `floor` forces that, because a datacenter whose position is below `floor` is
-        // always sent all rows. The list of recent changes in `line.log` can stay, because no row
-        // on this server has changed.
+        // other datacenters already replicated. Those datacenters must fetch all rows again. The
+        // new epoch forces that. For ACL objects and configuration entries, so does a position
+        // below `floor`. The list of recent changes in `line.log` can stay, because no row on this
+        // server has changed.
         line.log.floor = next;
         line.log.last = next;
     }

@@ -285,8 +285,8 @@ impl CopyTables {
         let is_guarded_by_promotion = was_any_promoted && scope.family() != RowFamily::Keys;
         // Returning `Some` makes the replicated rows read-only in this datacenter. Do that only if
         // the datacenter that owns the rows runs a recent version of Tribune, or if an operator has
-        // promoted some datacenter to primary. `has_learned` detects a recent version, because
-        // older versions never send version vectors.
+        // promoted some datacenter to primary and the rows are not KV keys. `has_learned` detects a
+        // recent version, because older versions never send version vectors.
         if is_guarded_by_promotion || self.has_learned(scope) {
             Some(stream)
         } else {

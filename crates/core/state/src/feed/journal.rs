@@ -49,7 +49,7 @@ pub(crate) struct FeedJournal {
     /// capacity has been filled with new changes.
     ///
     /// Without these wake-ups, an idle subscriber's index would become older than everything in the
-    /// buffer, and the subscriber would have to fetch all its rows again.
+    /// buffer, and the subscriber might have to fetch all its rows again.
     pub turned: Index,
     /// The index at which KV tombstones were last reaped. Reaping changes no row, but can raise the
     /// `X-Consul-Index` of a prefix query, so subscribers may need to be told.
@@ -57,7 +57,7 @@ pub(crate) struct FeedJournal {
     /// The size in bytes of the row changes recorded since all subscribers were last woken. When
     /// this exceeds half of the buffer's capacity, all subscribers are woken again and given the
     /// current index. That keeps an idle subscriber's index from dropping out of the buffer, which
-    /// would force the subscriber to fetch all its rows again.
+    /// could force the subscriber to fetch all its rows again.
     bytes_since_turn: usize,
     /// The KV keys that were recently deleted because the session that held them ended. This list
     /// serves only `HistoryQuery::SessionDeletions`, and is not sent to the clients that subscribe
@@ -309,8 +309,8 @@ impl FeedJournal {
         // `session_deletions`, which is a separate list that does not depend on the buffer.
         //
         // It is safe to forget `reaped`, the index at which tombstones were last removed. Only
-        // subscribers that have not reached `index` would need it, and they must fetch all their
-        // rows again anyway.
+        // subscribers that have not reached `index` would need it, and the emptied buffer cannot
+        // serve them anyway.
         let session_deletions = std::mem::take(&mut self.session_deletions);
         *self = FeedJournal {
             complete_after: Some(index),

@@ -224,7 +224,7 @@ impl Store {
         // wakes all subscribers and gives them the current index, so that an idle subscriber's
         // index does not drop out of that buffer.
         //
-        // Each server emits this event at different log entries, because their buffers differ.
+        // Servers may emit this event at different log entries, because their buffers can differ.
         // Servers compare a hash of each entry's events to detect diverging states. So the event
         // must be added only here, after that hash has been computed.
         if must_wake_subscribers {

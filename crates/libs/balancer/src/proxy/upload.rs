@@ -159,9 +159,9 @@ impl RequestBody {
         }
     }
 
-    /// Reads a request body of unknown length into a buffer, for at most `GATHER_TIME_MAX`. If the
-    /// body ends in that time, it can be sent with a `Content-Length` header, which old servers
-    /// require.
+    /// Reads a request body of unknown length into a buffer, for at most `GATHER_TIME_MAX` or until
+    /// the buffer holds `GATHER_BYTES_MAX`. If the body ends before that, it can be sent with a
+    /// `Content-Length` header, which old servers require.
     ///
     /// The same buffer keeps the body for retries, and is normally limited to `buffer_bytes_max`.
     /// This function ignores that limit. The limit is only enforced if more of the body arrives

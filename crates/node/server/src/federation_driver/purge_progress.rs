@@ -35,8 +35,8 @@ pub(super) async fn unreached(server: &Server, keys: &Key, caller: &Caller) -> V
         )
         .await
         {
-            // This datacenter has none of the purged KV values. Leave it out of the function's
-            // result, which lists the datacenters that may still have some.
+            // The remote datacenter has none of the purged KV values. Leave it out of the
+            // function's result, which lists the datacenters that may still have some.
             Ok(Ok(None)) => return None,
             Ok(Ok(Some(reason))) => reason,
             _ => "it does not answer. If it has a copy, it erases them when it is back".to_owned(),

@@ -332,7 +332,8 @@ pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshErro
     // `mesh_ca().primary` holds the CA roots that this datacenter copied from the primary while it
     // was a secondary. If that field is still set, this datacenter has only just become the
     // primary. A primary signs certificates with a root of its own. So `inherit` below takes over
-    // the old primary's settings and roots, and creates that new root.
+    // the old primary's settings and roots, and creates a new root unless this datacenter already
+    // has one that the mesh trusts.
     let Some(trust) = &view.mesh_ca().primary else {
         return Ok(view);
     };

@@ -194,8 +194,8 @@ impl Counts {
     pub fn errors(self) -> u64 {
         // Compute an upper bound for the failures at the called service: the number of calls that
         // reached it. Its proxy reports that number as `received`, but the report may be late.
-        // Calls that timed out (`unanswered`) or got an error response (`error_responses`) must
-        // also have reached the service, so use the highest of the three counts.
+        // Calls that got no complete response (`unanswered`) or an error response
+        // (`error_responses`) also reached the service, so use the highest of the three counts.
         let errors_max = self.received.max(self.unanswered).max(self.error_responses);
         let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
         let failed_after_arrival = self
