@@ -18,7 +18,8 @@ use crate::command_table::{COMMANDS, GROUPS};
 use crate::package::container;
 use crate::{package, suggestion, unsupported, version};
 
-/// The exit code if the arguments do not name a command. Source: transcripts/cli/general.txt.
+/// The exit code if the arguments do not name a command. Source: Consul's behaviour, as recorded in
+/// transcripts/cli/general.txt.
 const EXIT_NO_COMMAND: u8 = 127;
 
 /// The exit code for a Consul command that Tribune does not support.

@@ -40,7 +40,7 @@ const PROTOCOL_MAX: u8 = 3;
 
 /// Prints the version as text or as JSON. The JSON has Consul's fields, plus `TribuneVersion`.
 ///
-/// Source: transcripts/cli/general.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/cli/general.txt.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if !wants_json(flags)? {
         print(console);

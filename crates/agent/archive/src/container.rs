@@ -144,7 +144,7 @@ pub(crate) fn read(input: &mut dyn Read, read_state: &mut StateReader<'_>) -> io
     input.take(2).read_to_end(&mut start)?;
     if start != GZIP_MAGIC {
         // The input is not gzipped. The message about the invalid header is worded as in Consul.
-        // Source: transcripts/status/basic.txt.
+        // Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
         let reason = if start.is_empty() {
             "it is empty"
         } else {

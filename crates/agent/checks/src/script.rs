@@ -41,7 +41,8 @@ pub(super) async fn probe(args: &[String], bytes_max: usize) -> Result<ProbeOutc
 
 /// The check's output for a program that could not be started. A name without a slash is searched
 /// in `PATH`, and gets a message of its own if it is not found there.
-/// Source: transcripts/agent/runs.txt, for a program that is given by its path.
+/// Source: Consul's behaviour, as recorded in transcripts/agent/runs.txt, for a program that is
+/// given by its path.
 fn spawn_failure(program: &str, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound if !program.contains('/') => {

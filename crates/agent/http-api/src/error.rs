@@ -317,7 +317,7 @@ pub const ANSWERS_BUSY: &str =
 
 /// Returns the 404 response for a path that matches no route.
 ///
-/// Source: transcripts/status/paths.txt, agent/runs.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/paths.txt, agent/runs.txt.
 pub fn unknown_path(path: &[u8]) -> Reply {
     let within_v1 = path.windows(4).any(|window| window == b"/v1/");
     let text = if within_v1 {

@@ -62,7 +62,7 @@ pub fn with_matching<T, N: Serialize, R>(
 /// # Errors
 /// 500 if the filter is invalid; 400 if it exceeds a limit.
 ///
-/// Source: transcripts agent/types.
+/// Source: Consul's behaviour, as recorded in transcripts agent/types.
 pub fn filter_of_checks(call: &Call) -> Result<Option<Filter>, HttpError> {
     let Some(text) = call.params.find("filter").filter(|text| !text.is_empty()) else {
         return Ok(None);

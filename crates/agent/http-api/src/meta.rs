@@ -7,7 +7,7 @@ use tribune_http_server::reply::Reply;
 
 /// The values of the metadata headers in the response to a read.
 ///
-/// Source: transcripts/kv/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/kv/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Meta {
     pub index: u64,
@@ -38,7 +38,8 @@ impl Meta {
 
     /// The metadata that Consul sends if a request fails before anything was read.
     ///
-    /// Source: transcripts/catalog/basic.txt (a bad filter), transcripts/connect/off.txt.
+    /// Source: Consul's behaviour, as recorded in transcripts/catalog/basic.txt (a bad filter),
+    /// transcripts/connect/off.txt.
     pub fn unread() -> Meta {
         Meta {
             index: 1,

@@ -163,7 +163,7 @@ pub const PARTITION: HeaderName = HeaderName::from_static("x-consul-partition");
 /// # Errors
 /// 400 if the request specifies a namespace or a partition.
 ///
-/// Source: transcripts/kv/errors.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/kv/errors.txt.
 pub fn refuse_tenancy(call: &Call) -> Result<(), HttpError> {
     if has_param_or_header(call, "ns", NAMESPACE) {
         return Err(HttpError::bad(messages::NAMESPACES_ENTERPRISE));

@@ -32,7 +32,7 @@ use tribune_state::{Caller, query};
 
 /// The size limit of a user event's payload.
 ///
-/// Source: transcripts/event/more.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/event/more.txt.
 const PAYLOAD_BYTES_MAX: usize = 300;
 /// The version of the event's encoding.
 const VERSION: u64 = 1;
@@ -343,7 +343,7 @@ fn selects(filters: &Filters, node: &str, services: &[Arc<ServiceRow>], budget: 
 
 /// Compiles one filter of an event. An empty string means that there is no filter.
 ///
-/// Source: transcripts/event/more.txt, for the error message.
+/// Source: Consul's behaviour, as recorded in transcripts/event/more.txt, for the error message.
 fn compile_filter(kind: &str, text: &str) -> Result<Option<Pattern>, HttpError> {
     if text.is_empty() {
         return Ok(None);

@@ -116,7 +116,7 @@ const MODE_TRANSPARENT: &str = "transparent";
 
 /// Summarizes each service, sorted by name. The check counts include the service's proxies.
 ///
-/// Source: transcripts/internal/ui.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/internal/ui.txt.
 pub fn summaries(found: &[Instance], datacenter: &str) -> Vec<wire::ServiceSummary> {
     let mut services: SortedMap<&str, Vec<&Instance>> = SortedMap::new();
     let mut proxies_by_destination: SortedMap<&str, Vec<&Instance>> = SortedMap::new();

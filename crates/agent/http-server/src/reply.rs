@@ -120,7 +120,7 @@ impl Reply {
 
     /// Creates a successful reply without a body. It has a Content-Type anyway, as in Consul.
     ///
-    /// Source: transcripts/agent/service.txt.
+    /// Source: Consul's behaviour, as recorded in transcripts/agent/service.txt.
     pub fn done() -> Reply {
         Reply::default().with(CONTENT_TYPE, TYPE_JSON_UTF8)
     }

@@ -93,7 +93,7 @@ pub async fn store(
 
 /// Validates a coordinate that a client has sent.
 ///
-/// Source: transcripts/status/paths.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/paths.txt.
 fn validate(sent: Option<wire::Coordinate>) -> Result<Coordinate, HttpError> {
     let sent = sent.ok_or(HttpError::hang_up(messages::MISSING_COORDINATE))?;
     let vec: [f64; DIMENSIONS] = sent

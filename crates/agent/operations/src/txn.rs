@@ -18,7 +18,7 @@ use crate::validation;
 
 /// The most operations in one transaction, as in Consul.
 ///
-/// Source: transcripts/txn/more.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/txn/more.txt.
 pub const OPS_MAX: usize = 128;
 
 /// Stands for a namespace, partition or peer that is not checked for a kind of operation.
@@ -74,7 +74,7 @@ pub async fn answer_bytes(api: &Api, write: &Write, ops: &[TxnOp]) -> Result<usi
 /// # Errors
 /// 413 if there are too many operations, or if a value is too large.
 ///
-/// Source: transcripts/txn/more.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/txn/more.txt.
 pub fn check_sizes(ops: &[wire::TxnOp], value_bytes_max: usize) -> Result<(), HttpError> {
     if ops.len() > OPS_MAX {
         let text = messages::txn_too_many_ops(ops.len(), OPS_MAX);

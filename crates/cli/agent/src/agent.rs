@@ -25,7 +25,7 @@ that have no effect yet.
 /// Checks the flags before starting the agent, so that a bad flag shows the usage. The agent itself
 /// reports all other errors.
 ///
-/// Source: transcripts/config/validate.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/config/validate.txt.
 fn run(_console: &mut Console, words: &[String]) -> Result<(), Failure> {
     check_flags(words).map_err(|error| Failure::with_usage(error.to_string()))?;
     if tribune_agent::run(words) == ExitCode::SUCCESS {

@@ -50,7 +50,7 @@ pub fn program_as_list(program: &str, commands: &[Command]) -> String {
 
 /// Returns the usage line of the program, which matches Consul's.
 ///
-/// Source: transcripts/cli/general.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/cli/general.txt.
 fn usage(program: &str) -> String {
     format!("Usage: {program} [--version] [--help] <command> [<args>]\n")
 }

@@ -57,7 +57,7 @@ pub fn load_text(console: &mut Console, word: &str, what: &str) -> Result<String
 
 /// Returns the positional argument of a command that accepts at most one.
 ///
-/// Source: transcripts/cli/kv.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/cli/kv.txt.
 pub fn one_word(words: &[String]) -> Result<Option<&str>, Failure> {
     match words {
         [] => Ok(None),

@@ -54,7 +54,8 @@ pub fn field_list(fields: impl IntoIterator<Item = impl Display>) -> String {
 /// errors under a heading such as `2 errors occurred:`, and a list of fields that could not be
 /// decoded. A list that merely appears inside quoted text is escaped like any other text.
 ///
-/// Source: transcripts/cli/event.txt and transcripts/connect/ca.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/cli/event.txt and
+/// transcripts/connect/ca.txt.
 pub fn error_lines(error: &str) -> String {
     let error = error.trim_end_matches('\n');
     as_counted_list(error)

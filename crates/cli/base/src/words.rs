@@ -174,7 +174,7 @@ pub fn warning_for_ignored(word: &str) -> String {
 /// Fails if there are more positional arguments than the usage line allows, or if one of them is a
 /// misplaced flag. `misplaced_note` is the message about that flag, if there is one.
 ///
-/// Source: transcripts/cli/kv.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/cli/kv.txt.
 fn require_usage(
     command: &Command,
     words: &[String],

@@ -42,9 +42,11 @@ member matches.
     ..Command::FOR_AGENT
 };
 
-/// The exit code if no member matches. Source: transcripts/cli/acl.txt.
+/// The exit code if no member matches. Source: Consul's behaviour, as recorded in
+/// transcripts/cli/acl.txt.
 const EXIT_NO_MATCH: u8 = 2;
-/// The segment name that selects all segments. Source: transcripts/cli/leave.txt.
+/// The segment name that selects all segments. Source: Consul's behaviour, as recorded in
+/// transcripts/cli/leave.txt.
 const SEGMENT_ALL: &str = "_all";
 /// The names of a member's statuses, indexed by their numbers in the HTTP API.
 const STATUS_NAMES: [&str; 5] = ["none", "alive", "leaving", "left", "failed"];

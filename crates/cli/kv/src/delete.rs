@@ -78,7 +78,8 @@ fn cas_index(flags: &Parsed) -> Result<Option<u64>, Failure> {
     }
     let index = flags.uint("modify-index").unwrap_or(0);
     if index == 0 {
-        // Consul's message also has "than than". Source: transcripts/cli/kv.txt.
+        // Consul's message also has "than than". Source: Consul's behaviour, as recorded in
+        // transcripts/cli/kv.txt.
         let text = "Cannot delete a key that does not exist. \
                     Provide a -modify-index greater than than 0.";
         return Err(Failure::text(text));

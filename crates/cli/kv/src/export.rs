@@ -46,7 +46,7 @@ fn to_entry(pair: KvPair) -> Entry {
 
 /// Formats an export as Consul does: indented with tabs, and with Go's escapes for HTML characters.
 /// Replacing them in the whole text is safe, because in JSON they can only occur within strings.
-/// Source: transcripts/cli/kv.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/cli/kv.txt.
 fn render(entries: &[Entry]) -> Result<String, Failure> {
     let mut text = indented(entries, "\t")?;
     for symbol in ['<', '>', '&', '\u{2028}', '\u{2029}'] {

@@ -42,7 +42,7 @@ content of a file (@file), or standard input (-).
     ..Command::FOR_SERVERS
 };
 
-/// One key of an export. Source: transcripts/cli/kv.txt.
+/// One key of an export. Source: Consul's behaviour, as recorded in transcripts/cli/kv.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Entry {

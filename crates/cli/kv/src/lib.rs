@@ -50,7 +50,8 @@ fn key_bytes<'a>(console: &'a Console, word: &'a str) -> &'a [u8] {
     bytes.strip_prefix(b"/").unwrap_or(bytes)
 }
 
-/// The prefix of the error for a failed write. Source: transcripts/cli/kv.txt.
+/// The prefix of the error for a failed write. Source: Consul's behaviour, as recorded in
+/// transcripts/cli/kv.txt.
 const FAILED: &str = "Error! Failed writing data";
 
 /// Returns the error for writing a key with a leading slash. Such a key could not be read back,

@@ -23,12 +23,12 @@ pub(crate) use self::cause::is_tls;
 pub enum Error {
     /// The agent responded with an HTTP error status.
     ///
-    /// Source: transcripts/cli/kv.txt.
+    /// Source: Consul's behaviour, as recorded in transcripts/cli/kv.txt.
     Status { status: u16, body: String },
     /// No response arrived, because the agent was unreachable or the connection broke. A write may
     /// have taken effect, unless the kind is [`ErrorKind::NoConnection`].
     ///
-    /// Source: transcripts/cli/leave.txt.
+    /// Source: Consul's behaviour, as recorded in transcripts/cli/leave.txt.
     Transport {
         method: &'static str,
         url: String,

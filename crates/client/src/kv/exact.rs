@@ -148,7 +148,7 @@ pub(crate) fn answer(call: &Call, reply: Reply) -> Result<Reply, Error> {
 }
 
 /// Whether the agent refused an operation because the key has a different index or lock holder than
-/// the write required. Source: transcripts/txn.
+/// the write required. Source: Consul's behaviour, as recorded in transcripts/txn.
 fn is_failed_condition(refusal: &str) -> bool {
     refusal.starts_with("failed to ")
 }

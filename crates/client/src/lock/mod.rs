@@ -295,7 +295,7 @@ enum Attempt {
 /// Converts the agent's error about an invalid session into `Error::SessionLost`, so that the
 /// caller can retry with a new session. Any other error is returned unchanged.
 ///
-/// Source: transcripts/cli/kv.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/cli/kv.txt.
 fn detect_lost_session(error: Error, session: &str) -> Error {
     match error {
         Error::Status { body, .. } if body.contains("invalid session") => {

@@ -42,7 +42,8 @@ pub(crate) fn maintain(
         register::drop_check(state, &check_id);
         return Ok(());
     }
-    // Enabling maintenance again keeps the first reason. Source: transcripts/agent/maintenance.txt.
+    // Enabling maintenance again keeps the first reason. Source: Consul's behaviour, as recorded in
+    // transcripts/agent/maintenance.txt.
     if state.checks.by_id().contains_key(&check_id) {
         return Ok(());
     }

@@ -9,7 +9,7 @@ use crate::time::GoTime;
 
 /// The response of `connect/ca/roots`.
 ///
-/// Source: transcripts/connect/ca.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/connect/ca.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CaRoots {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// The network coordinate of a node.
 ///
-/// Source: transcripts/status/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Coordinate {
@@ -17,7 +17,7 @@ pub struct Coordinate {
 
 /// A node's coordinate: an element of `coordinate/nodes`, and the body of `coordinate/update`.
 ///
-/// Source: transcripts/status/basic.txt, status/paths.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt, status/paths.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CoordinateEntry {
@@ -28,7 +28,7 @@ pub struct CoordinateEntry {
 
 /// The servers of one datacenter: an element of `coordinate/datacenters`.
 ///
-/// Source: transcripts/status/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DatacenterMap {

@@ -7,7 +7,8 @@ use crate::json::Base64;
 
 /// A user event, in the responses of `event/fire` and `event/list`.
 ///
-/// Source: transcripts/event/basic.txt, transcripts/event/more.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/event/basic.txt,
+/// transcripts/event/more.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UserEvent {

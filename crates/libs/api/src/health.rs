@@ -12,7 +12,8 @@ use crate::json::is_default;
 
 /// A health check, as the catalog stores it.
 ///
-/// Source: transcripts/health/basic.txt, transcripts/txn/basic.txt (`ServiceTags` is null there).
+/// Source: Consul's behaviour, as recorded in transcripts/health/basic.txt,
+/// transcripts/txn/basic.txt (`ServiceTags` is null there).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HealthCheck {
@@ -43,7 +44,8 @@ pub struct HealthCheck {
 /// interval. It is empty for checks that an agent runs. The JSON decoder recognises this type by
 /// its name, and ignores unknown fields in it.
 ///
-/// Source: transcripts/txn/more.txt, Consul 2.1 documentation, "Catalog HTTP API".
+/// Source: Consul's behaviour, as recorded in transcripts/txn/more.txt, Consul 2.1 documentation,
+/// "Catalog HTTP API".
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HealthCheckDefinition {

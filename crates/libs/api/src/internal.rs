@@ -8,7 +8,7 @@ use crate::health::HealthCheck;
 
 /// A node with its services and checks: `ui/nodes`, `ui/node/<name>`.
 ///
-/// Source: transcripts/internal/ui.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/internal/ui.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeInfo {
@@ -26,7 +26,7 @@ pub struct NodeInfo {
 
 /// A summary of all instances of a service: `ui/services`.
 ///
-/// Source: transcripts/internal/ui.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/internal/ui.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceSummary {
@@ -58,7 +58,7 @@ pub struct GatewayConfig {}
 /// The response of `ui/catalog-overview`: health counts for the whole catalog. All fields are
 /// null until the catalog has been counted for the first time.
 ///
-/// Source: transcripts/internal/ui.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/internal/ui.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CatalogOverview {
@@ -81,7 +81,7 @@ pub struct HealthSummary {
 
 /// The upstreams and downstreams of a service: `ui/service-topology/<name>`.
 ///
-/// Source: transcripts/internal/ui.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/internal/ui.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceTopology {

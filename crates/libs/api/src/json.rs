@@ -219,7 +219,7 @@ pub fn recode<T: Default + DeserializeOwned>(value: &impl Serialize) -> T {
 
 /// Bytes that appear in JSON as a base64 string, or as `null` if they are empty.
 ///
-/// Source: transcripts/kv/basic.txt, an empty value is null.
+/// Source: Consul's behaviour, as recorded in transcripts/kv/basic.txt, an empty value is null.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Base64(pub Bytes);
 

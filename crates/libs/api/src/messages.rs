@@ -7,7 +7,8 @@
 //!
 //! Invariant: a message differs from its transcript only if docs/compat.md lists the difference.
 
-// Consul's general HTTP responses. Source: transcripts/status/paths.txt, kv/errors.txt.
+// Consul's general HTTP responses. Source: Consul's behaviour, as recorded in
+// transcripts/status/paths.txt, kv/errors.txt.
 pub const NOT_V1: &str =
     "Invalid URL path: if attempting to use the HTTP API, ensure the path starts with '/v1/'";
 pub const NO_SUCH_ENDPOINT: &str = "Invalid URL path: not a recognized HTTP API endpoint";
@@ -15,15 +16,15 @@ pub const ACL_DISABLED: &str = "ACL support disabled";
 pub const UTILIZATION_ENTERPRISE: &str = "operator utilization requires Consul Enterprise";
 pub const ROBOTS: &str = "# http://www.robotstxt.org\nUser-agent: *\nDisallow: /";
 
-// Consul's responses to requests that the agent's configuration forbids. Source:
-// transcripts/status/http.txt.
+// Consul's responses to requests that the agent's configuration forbids. Source: Consul's
+// behaviour, as recorded in transcripts/status/http.txt.
 pub const ENDPOINT_BLOCKED: &str = "Endpoint is blocked by agent configuration";
 pub const ACCESS_RESTRICTED: &str = "Access is restricted";
 pub const UI_DISABLED: &str = "Consul Agent: UI disabled. To enable, set \
                                ui_config.enabled=true in the agent configuration and restart.";
 
-// Consul's errors for a missing key and for invalid query parameters. Source:
-// transcripts/kv/errors.txt.
+// Consul's errors for a missing key and for invalid query parameters. Source: Consul's behaviour,
+// as recorded in transcripts/kv/errors.txt.
 pub const MISSING_KEY: &str = "Missing key name";
 pub const INVALID_INDEX: &str = "Invalid index";
 pub const INVALID_WAIT: &str = "Invalid wait time";
@@ -40,21 +41,24 @@ pub const NAMESPACES_OTHER_EDITION: &str = "Namespaces are a Consul Enterprise f
 pub const CACHED_AND_CONSISTENT: &str =
     "Cannot specify ?cached with ?consistent, conflicting semantics.";
 
-// Consul's errors for requests about the agent itself. Source: transcripts/agent/node.txt.
+// Consul's errors for requests about the agent itself. Source: Consul's behaviour, as recorded in
+// transcripts/agent/node.txt.
 pub const PROMETHEUS_OFF: &str =
     "Prometheus is not enabled since its retention time is not positive";
 pub const SEGMENTS_UNSUPPORTED: &str =
     "Network segments are not supported in this version of Consul";
 pub const SEGMENT_WITH_WAN: &str = "Cannot provide a segment with wan=true";
 
-/// The errors of `operator/raft/`. Source: transcripts status/basic, status/paths.
+/// The errors of `operator/raft/`. Source: Consul's behaviour, as recorded in transcripts
+/// status/basic, status/paths.
 pub const NO_PEER: &str = "cannot find peer";
 pub const PEER_MISSING: &str =
     "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove";
 pub const PEER_AMBIGUOUS: &str = "Must specify only one of ?id or ?address";
 
 /// The error for a Raft peer that does not exist. `name` is the parameter that identified the
-/// peer: `id` or `address`. Source: transcripts status/basic, status/paths.
+/// peer: `id` or `address`. Source: Consul's behaviour, as recorded in transcripts status/basic,
+/// status/paths.
 pub fn no_peer(name: &str, value: &str) -> String {
     format!("{name} {value:?} was not found in the Raft configuration")
 }
@@ -79,7 +83,8 @@ pub fn one_error(error: &str) -> String {
 
 /// Formats several validation errors in the way that Consul prints lists of errors.
 ///
-/// Source: transcripts/agent/registration.txt, random/catalog8.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/agent/registration.txt,
+/// random/catalog8.txt.
 pub fn errors(mistakes: &[String]) -> String {
     let noun = if mistakes.len() == 1 {
         "error"
@@ -111,14 +116,17 @@ pub fn no_leader(cause: &str) -> String {
     format!("{NO_LEADER}: {cause}")
 }
 
-// Consul's errors for invalid session requests. Source: transcripts/session/basic.txt.
+// Consul's errors for invalid session requests. Source: Consul's behaviour, as recorded in
+// transcripts/session/basic.txt.
 pub const MISSING_SESSION: &str = "Missing session";
 pub const SESSION_MUST_PROVIDE_NODE: &str = "Must provide Node";
 
-// Consul's error for a KV operation without a key. Source: transcripts/txn/basic.txt.
+// Consul's error for a KV operation without a key. Source: Consul's behaviour, as recorded in
+// transcripts/txn/basic.txt.
 pub const TXN_MUST_PROVIDE_KEY: &str = "Must provide key";
 
-// Consul's errors for invalid catalog requests. Source: transcripts/catalog/basic.txt.
+// Consul's errors for invalid catalog requests. Source: Consul's behaviour, as recorded in
+// transcripts/catalog/basic.txt.
 pub const MISSING_SERVICE_NAME: &str = "Missing service name";
 pub const MISSING_NODE_NAME: &str = "Missing node name";
 pub const MUST_PROVIDE_ADDRESS: &str = "Must provide address if SkipNodeUpdate is not set";
@@ -129,36 +137,40 @@ pub const MUST_PROVIDE_SERVICE: &str = "Must provide service name (Service.Servi
 pub const BAD_NODE_ID_LENGTH: &str = "Bad node ID: uuid string is wrong length";
 pub const BAD_NODE_ID_FORMAT: &str = "Bad node ID: uuid is improperly formatted";
 
-// Consul's errors for invalid health queries. Source: transcripts/health/basic.txt.
+// Consul's errors for invalid health queries. Source: Consul's behaviour, as recorded in
+// transcripts/health/basic.txt.
 pub const MISSING_CHECK_STATE: &str = "Missing check state";
 pub const INVALID_PASSING: &str = "Invalid value for ?passing";
 
-// Consul's error for a query of a sameness group. Source: transcripts/health/more.txt.
+// Consul's error for a query of a sameness group. Source: Consul's behaviour, as recorded in
+// transcripts/health/more.txt.
 pub const SAMENESS_GROUPS_ENTERPRISE: &str = "sameness groups are not supported in consul CE";
 
 // The errors for network coordinates. Only `INCOMPATIBLE_COORDINATE` is Consul's wording. Source:
-// transcripts/status/paths.txt.
+// Consul's behaviour, as recorded in transcripts/status/paths.txt.
 pub const INCOMPATIBLE_COORDINATE: &str = "incompatible coordinate";
 pub const INVALID_COORDINATE: &str = "coordinate holds a number that is not finite";
 pub const MISSING_COORDINATE: &str = "Missing Coord: an update needs the coordinate of its node";
 pub const COORDINATES_DISABLED: &str = "Coordinate support disabled";
 
-// Consul's errors for the endpoints that its web UI uses. Source: transcripts/internal/ui.txt.
+// Consul's errors for the endpoints that its web UI uses. Source: Consul's behaviour, as recorded
+// in transcripts/internal/ui.txt.
 pub const METRICS_PROXY_DISABLED: &str = "Metrics proxy is not enabled";
 pub const MISSING_GATEWAY_NAME: &str = "Missing gateway name";
 pub const MISSING_SERVICE_KIND: &str = "Missing service kind";
 pub const MUST_PROVIDE_PEER: &str = "must provide PeerName";
 
-// Consul's errors for invalid user events. Source: transcripts/event/basic.txt, event/more.txt.
+// Consul's errors for invalid user events. Source: Consul's behaviour, as recorded in
+// transcripts/event/basic.txt, event/more.txt.
 pub const MISSING_EVENT_NAME: &str = "Missing name";
 pub const TAG_WITHOUT_SERVICE: &str = "Cannot provide tag filter without service filter";
 
-// Consul's errors for a check with an invalid name or status. Source:
-// transcripts/agent/service.txt, agent/check.txt.
+// Consul's errors for a check with an invalid name or status. Source: Consul's behaviour, as
+// recorded in transcripts/agent/service.txt, agent/check.txt.
 pub const MISSING_CHECK_NAME: &str = "Missing check name";
 pub const BAD_CHECK_STATUS: &str = "Bad check status";
-// Consul's error for a service definition whose check has an invalid status. Source:
-// transcripts/random/agent10.txt.
+// Consul's error for a service definition whose check has an invalid status. Source: Consul's
+// behaviour, as recorded in transcripts/random/agent10.txt.
 pub const BAD_STATUS_IN_SERVICE: &str = "Status for checks must 'passing', 'warning', 'critical'";
 pub const MISSING_ENABLE: &str = "Missing value for enable";
 pub const INVALID_SERVICE_ADDRESS: &str = "Invalid service address";
@@ -179,7 +191,8 @@ pub const OS_SERVICE_UNSUPPORTED: &str = "not implemented";
 // No transcript shows this error, so it is worded like the other errors for check definitions.
 pub const DOCKER_NEEDS_ARGS: &str = "Args must name the command of a Docker check";
 
-// Consul's errors for invalid service definitions. Source: transcripts/agent/registration.txt.
+// Consul's errors for invalid service definitions. Source: Consul's behaviour, as recorded in
+// transcripts/agent/registration.txt.
 pub const WEIGHTS_PASSING: &str = "Invalid Weights: Passing must be greater than 0";
 pub const WEIGHTS_WARNING: &str = "Invalid Weights: Warning must be greater or equal than 0";
 pub const WEIGHTS_RANGE: &str = "Invalid Weights: DNS Weight must be between 0 and 65535";
@@ -187,7 +200,8 @@ pub const PROXY_NEEDS_DESTINATION: &str =
     "Proxy.DestinationServiceName must be non-empty for Connect proxy services";
 pub const PROXY_WILDCARD: &str =
     "Proxy.DestinationServiceName must not be a wildcard for Connect proxy services";
-// Consul's error for a Connect native service without a port. Source: transcripts/random/dns6.txt.
+// Consul's error for a Connect native service without a port. Source: Consul's behaviour, as
+// recorded in transcripts/random/dns6.txt.
 pub const NATIVE_NEEDS_PORT: &str = "Port or SocketPath must be set for a Connect native service.";
 pub const PROXY_NEEDS_PORT: &str = "Port or SocketPath must be set for a connect-proxy";
 pub const UPSTREAM_NEEDS_NAME: &str = "upstream destination name cannot be empty";
@@ -205,8 +219,8 @@ pub const SIDECAR_ID: &str =
 // The error when every port in the range for sidecars is already taken.
 pub const SIDECAR_PORTS_USED: &str = "no free port for the sidecar: all of its range are in use";
 
-// The texts that Consul uses as the outputs and names of checks. Source:
-// transcripts/agent/runs.txt.
+// The texts that Consul uses as the outputs and names of checks. Source: Consul's behaviour, as
+// recorded in transcripts/agent/runs.txt.
 pub const TTL_EXPIRED: &str = "TTL expired";
 pub const SIDECAR_CHECK_LISTENING: &str = "Connect Sidecar Listening";
 pub const ALIAS_NO_CHECKS: &str = "No checks found.";
@@ -219,12 +233,13 @@ pub const NO_SERVER_ANSWERS: &str = "no server answers";
 /// not deleted yet. Consul has no such message.
 pub const REVOCATION_PENDING: &str = "revocation pending";
 
-// Consul's errors for the endpoints of the mesh. Source: transcripts/connect/ca.txt,
-// connect/off.txt.
+// Consul's errors for the endpoints of the mesh. Source: Consul's behaviour, as recorded in
+// transcripts/connect/ca.txt, connect/off.txt.
 pub const PEM_NOT_BOOLEAN: &str = "The 'pem' query parameter must be a boolean value";
 pub const CONNECT_DISABLED: &str = "Connect must be enabled in order to use this endpoint";
 
-// Consul's texts and check ids for maintenance mode. Source: transcripts/agent/maintenance.txt.
+// Consul's texts and check ids for maintenance mode. Source: Consul's behaviour, as recorded in
+// transcripts/agent/maintenance.txt.
 pub const NODE_MAINTENANCE_REASON: &str = "Maintenance mode is enabled for this node, \
                                            but no reason was provided. This is a default message.";
 pub const SERVICE_MAINTENANCE_REASON: &str = "Maintenance mode is enabled for this service, \
@@ -287,7 +302,8 @@ pub fn upstream_bind_twice(place: &str) -> String {
     )
 }
 
-/// The default name for a check of a service. Source: transcripts/agent/check.txt.
+/// The default name for a check of a service. Source: Consul's behaviour, as recorded in
+/// transcripts/agent/check.txt.
 pub fn service_check_name(service: &str) -> String {
     format!("Service '{service}' check")
 }
@@ -317,7 +333,7 @@ pub fn alias_service_unknown(id: &str, node: &str) -> String {
 
 /// The output of an alias check when one of the checks that it mirrors is failing.
 ///
-/// Source: transcripts/agent/alias.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/agent/alias.txt.
 pub fn alias_failing(name: &str, output: &str) -> String {
     format!("Aliased check \"{name}\" failing: {output}")
 }
@@ -359,7 +375,7 @@ pub fn check_service_unknown(id: &str) -> String {
 
 /// The error for a request to renew a session that does not exist.
 ///
-/// Source: transcripts/session/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/session/basic.txt.
 pub fn session_not_found(id: &str) -> String {
     format!("Session id '{id}' not found")
 }
@@ -414,7 +430,8 @@ pub fn method_not_allowed(method: &str) -> String {
     format!("method {method} not allowed")
 }
 
-/// The error of Go's parser for unsigned integers. Source: transcripts/kv/errors.txt.
+/// The error of Go's parser for unsigned integers. Source: Consul's behaviour, as recorded in
+/// transcripts/kv/errors.txt.
 pub fn not_a_u64(text: &str) -> String {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let reason = if is_number {
@@ -427,7 +444,7 @@ pub fn not_a_u64(text: &str) -> String {
 
 /// The error for an invalid expression in the `filter` parameter.
 ///
-/// Source: transcripts/catalog/basic.txt, health/more.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/catalog/basic.txt, health/more.txt.
 pub fn filter_refused(error: &impl std::fmt::Display) -> String {
     format!("Failed to create boolean expression evaluator: {error}")
 }

@@ -10,7 +10,7 @@ use crate::duration::json::{JsonDuration, as_nanos};
 
 /// A session. Its lock delay is serialised as a number of nanoseconds.
 ///
-/// Source: transcripts/session/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/session/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Session {
@@ -43,7 +43,8 @@ pub struct ServiceCheck {
 
 /// The body of `PUT /v1/session/create`. Absent lists differ from empty ones.
 ///
-/// Source: transcripts/session/basic.txt; unknown fields are ignored there.
+/// Source: Consul's behaviour, as recorded in transcripts/session/basic.txt; unknown fields are
+/// ignored there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SessionCreate {
@@ -88,7 +89,8 @@ impl From<Duration> for LockDelay {
 
 /// A numeric lock delay below this value is in seconds. Any other is in nanoseconds.
 ///
-/// Source: transcripts/session/basic.txt, `"LockDelay":15` is 15 s.
+/// Source: Consul's behaviour, as recorded in transcripts/session/basic.txt, `"LockDelay":15` is 15
+/// s.
 const LOCK_DELAY_SECONDS_BELOW: i64 = 1000;
 
 impl<'de> Deserialize<'de> for LockDelay {

@@ -10,7 +10,7 @@ use crate::kv::KvPair;
 
 /// One operation of `PUT /v1/txn`. An operation with none of its fields set does nothing.
 ///
-/// Source: transcripts/txn/more.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/txn/more.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TxnOp {
@@ -102,7 +102,8 @@ pub struct TxnAnswer {
 /// this in HTTP headers, but some responses, such as that of a read-only transaction, have it in
 /// the JSON body.
 ///
-/// Source: transcripts/txn/basic.txt, transcripts/status/paths.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/txn/basic.txt,
+/// transcripts/status/paths.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct QueryMeta {

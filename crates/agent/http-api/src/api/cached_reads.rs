@@ -32,7 +32,7 @@ impl CachedReads {
     /// would have answered it from its cache. `revalidates` is true if the client refuses a cached
     /// answer.
     ///
-    /// Source: transcripts health/more.
+    /// Source: Consul's behaviour, as recorded in transcripts health/more.
     pub fn note(&self, read: &impl Hash, revalidates: bool) -> Cached {
         let mut hasher = DefaultHasher::new();
         read.hash(&mut hasher);

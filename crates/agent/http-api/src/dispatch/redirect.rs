@@ -10,7 +10,8 @@ use crate::Call;
 
 /// Builds a redirect as Go's server does: it keeps the query string, and has a body only for GET.
 ///
-/// Source: transcripts/kv/errors.txt, transcripts/status/paths.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/kv/errors.txt,
+/// transcripts/status/paths.txt.
 pub(crate) fn redirect(status: StatusCode, to: &str, call: &Call) -> Reply {
     let query = &call.query;
     let location = if query.is_empty() {

@@ -53,7 +53,7 @@ pub async fn reload(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
 /// Joins the LAN gossip pool through the agent at the given address. With `wan`, joins the pool of
 /// the servers of all datacenters instead.
 ///
-/// Source: transcripts/agent/node.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/agent/node.txt.
 pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.rest_text();
     let is_wan = call.params.has("wan");
@@ -84,7 +84,8 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// agent that is still running stays. A failed node that this agent's pool does not list is removed
 /// from the catalog.
 ///
-/// Source: transcripts/agent/node.txt; Consul 2.1 documentation, "Agent HTTP API".
+/// Source: Consul's behaviour, as recorded in transcripts/agent/node.txt; Consul 2.1 documentation,
+/// "Agent HTTP API".
 pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let is_wan_only = call
         .params

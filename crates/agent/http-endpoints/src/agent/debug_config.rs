@@ -22,7 +22,7 @@ use super::revision;
 
 /// Every field of `DebugConfig` with its default value. Tools that read it expect all the fields.
 ///
-/// Source: transcripts/status/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
 const DEFAULTS: &str = include_str!("debug_config.json");
 
 /// Maps each field of `DebugConfig` to the configuration key that supplies its value. The JSON is

@@ -16,7 +16,7 @@ use super::services_and_checks::REASON;
 
 /// The content type of the Prometheus text format.
 ///
-/// Source: transcripts/agent/metrics.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/agent/metrics.txt.
 const TYPE_PROMETHEUS: HeaderValue =
     HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
 
@@ -63,7 +63,7 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// True if the parameter or the Accept header selects the Prometheus text format.
 ///
-/// Source: transcripts/agent/metrics.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/agent/metrics.txt.
 fn wants_prometheus(call: &Call) -> bool {
     call.params.get("format") == "prometheus" || accepts_prometheus(&call.headers)
 }

@@ -36,7 +36,7 @@ use self::debug_config::debug_config;
 
 /// The entries of `Stats` in `/v1/agent/self` that never change, as JSON.
 ///
-/// Source: transcripts/status/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
 const STATS: &str = include_str!("stats.json");
 
 /// Returns the commit that this program was built from. Consul always reports a revision, so a
@@ -311,7 +311,7 @@ fn add_pool_stats(stats: &mut Stats, pool: &str, members: &[Member], is_encrypte
 /// Lists the members of the LAN or WAN gossip pool. Network segments are a feature of Consul
 /// Enterprise, so `segment=_all` selects just the default segment.
 ///
-/// Source: transcripts/agent/node.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/agent/node.txt.
 pub async fn members(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let wan = !call.params.get("wan").is_empty();
     match call.params.get("segment") {

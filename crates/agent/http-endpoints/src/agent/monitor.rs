@@ -12,7 +12,7 @@ use tribune_http_server::reply::TYPE_TEXT;
 
 /// Streams the agent's log to the client, at the level given by the `loglevel` parameter.
 ///
-/// Source: transcripts/agent/node.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/agent/node.txt.
 pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = match call.params.get("loglevel") {
         "" => "INFO",

@@ -32,7 +32,7 @@ Read the first three with `go tool pprof`, or add the parameter debug=1 for text
 
 /// Serves a profile, if debugging or ACLs are enabled.
 ///
-/// Source: transcripts/status/http.txt, status/paths.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/http.txt, status/paths.txt.
 pub async fn serve(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if !api.config.role.enable_debug && !api.config.security.acl_enabled {
         return Ok(Reply::status(StatusCode::NOT_FOUND));

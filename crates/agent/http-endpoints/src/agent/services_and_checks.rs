@@ -334,7 +334,7 @@ async fn maintain(
 
 /// Parses the required `enable` parameter of a maintenance or drain request.
 ///
-/// Source: transcripts/agent/maintenance.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/agent/maintenance.txt.
 pub fn enable(call: &Call) -> Result<bool, HttpError> {
     let text = call.params.find("enable");
     let text = text.ok_or_else(|| HttpError::bad(messages::MISSING_ENABLE))?;
@@ -457,7 +457,7 @@ fn status_code(status: &str) -> StatusCode {
 /// Builds a health response. The status, or the message that the service was not found, goes into
 /// the `X-Consul-Reason` header. It also replaces the JSON body if the client asks for plain text.
 ///
-/// Source: recordings agent/service, random/agent1.
+/// Source: Consul's behaviour, as recorded in transcripts/agent/service, random/agent1.
 fn health_reply<T: Serialize>(
     api: &Api,
     call: &Call,

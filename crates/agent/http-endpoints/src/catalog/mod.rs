@@ -227,7 +227,8 @@ impl ReadSpec {
         // `api` for that datacenter. `options.read.datacenter` is set only if `?dc=` differs from
         // the datacenter of `api`. So if it is set here, the requested datacenter is unknown.
         //
-        // Source: recordings catalog/basic and random/query7, for the headers of these errors.
+        // Source: Consul's behaviour, as recorded in transcripts/catalog/basic and random/query7,
+        // for the headers of these errors.
         if options.read.datacenter.is_some() {
             return Err(HttpError::internal(messages::NO_PATH_TO_DATACENTER).with_meta());
         }

@@ -43,7 +43,8 @@ const UNRESERVED_BYTES_MAX: usize = 4 << 20;
 /// A query result can cache several JSON representations of itself, numbered from 0. KV results
 /// need only one.
 const ONLY_JSON_VIEW: usize = 0;
-/// The response header that warns of an invalid key. Source: transcripts/kv/names.txt.
+/// The response header that warns of an invalid key. Source: Consul's behaviour, as recorded in
+/// transcripts/kv/names.txt.
 const WARNING: HeaderName = HeaderName::from_static("x-consul-kv-warning");
 
 /// `GET`: one key, its raw value, all keys with a prefix, or only their names.
@@ -120,7 +121,7 @@ fn estimated_json_bytes(row: &KvRow) -> usize {
 
 /// The raw value, with headers that prevent a browser from executing it.
 ///
-/// Source: transcripts/kv/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/kv/basic.txt.
 fn raw(row: &KvRow) -> Reply {
     Reply::bytes(
         StatusCode::OK,
@@ -322,7 +323,7 @@ fn u64_parameter(call: &Call, name: &str) -> Result<Option<u64>, HttpError> {
 
 /// Refuses a request with more than one of these parameters. The error lists them.
 ///
-/// Source: transcripts/kv/errors.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/kv/errors.txt.
 fn refuse_conflicts(call: &Call, names: &[&str]) -> Result<(), HttpError> {
     let given = names.iter().filter(|name| call.params.has(name)).count();
     if given < 2 {

@@ -46,7 +46,7 @@ pub async fn configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError
 /// Replaces the autopilot settings. With `cas`, does so only if their modify index matches. An
 /// absent field gets its default value.
 ///
-/// Source: transcripts status/basic, status/paths.
+/// Source: Consul's behaviour, as recorded in transcripts status/basic, status/paths.
 pub async fn configure(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
     let layout = api.layout(&call.params);
@@ -115,7 +115,8 @@ pub fn first_settings(config: &AutopilotConfig) -> AutopilotSettings {
 
 /// The health of the servers. The status is 429 if one of them is not healthy.
 ///
-/// Source: transcripts/status/basic.txt; Consul 2.1 documentation, "Operator HTTP API".
+/// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt; Consul 2.1
+/// documentation, "Operator HTTP API".
 pub async fn health(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let is_stale = false;
@@ -156,7 +157,7 @@ pub async fn health(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// Reports the health and the Raft role of each server. Unlike `health`, this responds with status
 /// 200 even if a server is unhealthy.
 ///
-/// Source: transcripts/status/paths.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/paths.txt.
 pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let is_stale = false;

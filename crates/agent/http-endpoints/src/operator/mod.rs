@@ -29,7 +29,7 @@ const RAFT_PROTOCOL: &str = "3";
 /// Lists the members of the Raft cluster as the leader knows them or, with `stale`, as the server
 /// that answers knows them.
 ///
-/// Source: transcripts/status/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
 pub async fn raft_configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let is_stale = call.params.has("stale");
@@ -54,7 +54,7 @@ fn raft_server(member: MemberStatus) -> wire::RaftServer {
 /// Transfers Raft leadership to another server. The optional `id` parameter is that server's node
 /// id.
 ///
-/// Source: transcripts/status/paths.txt, cli/operator.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/paths.txt, cli/operator.txt.
 pub async fn transfer_leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let successor = match call.params.get("id") {
         "" => None,
@@ -89,7 +89,7 @@ pub async fn transfer_leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpErr
 
 /// Removes the server with this node id or address from the cluster.
 ///
-/// Source: transcripts status/basic, status/paths.
+/// Source: Consul's behaviour, as recorded in transcripts status/basic, status/paths.
 pub async fn remove_peer(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let id = call.params.get("id");
     let address = call.params.get("address");

@@ -53,7 +53,7 @@ pub async fn save(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// Replaces the cluster's data with the snapshot archive in the request body.
 ///
-/// Source: transcripts/status/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
 pub async fn restore(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     restore_rows(api, call, RestoreScope::All(INDEX_UNKNOWN)).await
 }

@@ -29,7 +29,7 @@ const KINDS: [&str; 7] = [
 
 /// Responds with the counts for this datacenter.
 ///
-/// Source: transcripts/status/paths.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/paths.txt.
 pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let options = Options::parse(&call, &api.config)?;

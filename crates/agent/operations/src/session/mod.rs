@@ -85,7 +85,7 @@ fn to_command(request: SessionRequest, ttl_min: Duration) -> Result<SessionComma
 
 /// Parses and validates a session's TTL. The result is zero for a session without a TTL.
 ///
-/// Source: transcripts/session/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/session/basic.txt.
 fn ttl_ms(text: &str, ttl_min: Duration) -> Result<u64, HttpError> {
     if text.is_empty() {
         return Ok(0);

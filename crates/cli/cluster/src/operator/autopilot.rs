@@ -103,7 +103,7 @@ Shows how many servers may fail, and the health and role of each.
 
 /// Runs `operator autopilot get-config`, which prints each setting on a line.
 ///
-/// Source: transcripts/cli/operator.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/cli/operator.txt.
 fn get_config(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let read = client.operator().autopilot();

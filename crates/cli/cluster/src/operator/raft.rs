@@ -96,7 +96,7 @@ is behind. Without a leader, use -stale.
 
 /// Prints a table of the servers in the Raft configuration.
 ///
-/// Source: transcripts/cli/operator.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/cli/operator.txt.
 fn list_peers(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let request = client.operator().raft_configuration();

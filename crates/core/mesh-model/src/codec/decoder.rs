@@ -138,7 +138,8 @@ pub(super) fn join(path: &str, key: &str) -> String {
     }
 }
 
-/// The message follows Consul's. Source: recordings config_entry/.
+/// The message follows Consul's. Source: Consul's behaviour, as recorded in
+/// transcripts/config_entry/.
 impl fmt::Display for UnknownKey {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "invalid config key {:?}", self.path)?;
@@ -149,7 +150,8 @@ impl fmt::Display for UnknownKey {
     }
 }
 
-/// The message follows Consul's. Source: recordings config_entry/.
+/// The message follows Consul's. Source: Consul's behaviour, as recorded in
+/// transcripts/config_entry/.
 impl fmt::Display for Mistake {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let problem = match self.expected {

@@ -11,7 +11,8 @@ pub const SERF_HEALTH: &str = "serfHealth";
 
 /// Builds the `serfHealth` check, which tells whether a node's agent is alive.
 ///
-/// Source: transcripts catalog/basic; the outputs of Consul's `serfHealth` check.
+/// Source: Consul's behaviour, as recorded in transcripts catalog/basic; the outputs of Consul's
+/// `serfHealth` check.
 pub fn serf_health(node: NodeName, is_alive: bool) -> CheckRow {
     let (status, output) = if is_alive {
         (CheckStatus::Passing, "Agent alive and reachable")

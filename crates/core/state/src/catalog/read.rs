@@ -93,7 +93,7 @@ pub(crate) fn indexes(tables: &CatalogTables, query: &CatalogQuery) -> ReadIndex
         // in the catalog changes. A blocking query should wake only for changes to this service, so
         // cap `change` at the service's own index.
         //
-        // Source: recordings agent/alias, random/catalog1.
+        // Source: Consul's behaviour, as recorded in transcripts/agent/alias, random/catalog1.
         Catalog::ServiceChecks(service) => answer.min(tables.indexes.of_service(service)),
         _ => answer,
     };

@@ -14,6 +14,7 @@ pub fn key_complaint(sent: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// The error message for a key that starts or ends with a space. Source: transcripts/kv/names.txt.
+/// The error message for a key that starts or ends with a space. Source: Consul's behaviour, as
+/// recorded in transcripts/kv/names.txt.
 const SURROUNDING_SPACES: &str = "invalid key name, leading/trailing spaces are not allowed";
 const PARENT_SEGMENT: &str = "invalid key name, '..' segments are not allowed";

@@ -86,7 +86,8 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &KvCommand) -> Outcome {
             None => return unknown_session(session),
         },
         // Unlocking with an unknown session returns false, but omitting the session is an error.
-        // Source: transcripts/cli/kv.txt, transcripts/txn/more.txt.
+        // Source: Consul's behaviour, as recorded in transcripts/cli/kv.txt,
+        // transcripts/txn/more.txt.
         KvCommand::Unlock(_, session) if session.is_empty() => return unknown_session(session),
         KvCommand::Unlock(set, session) => match writer.tables.sessions.parse(session) {
             Some(id) => unlock(writer, set, id),

@@ -161,7 +161,7 @@ impl<F: Fn(&CatalogTables) -> Option<StoredRow>> Operation<F> {
     /// Runs the operation, using `put` to write the row and `remove` to delete it. `cas` with index
     /// zero creates a row that does not exist, whereas `delete-cas` of such a row always fails.
     ///
-    /// Source: recordings txn/more, random/txn1.
+    /// Source: Consul's behaviour, as recorded in transcripts/txn/more, random/txn1.
     fn run(
         self,
         writer: &mut Writer<'_>,

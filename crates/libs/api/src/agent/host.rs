@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The hardware and the operating system of an agent's machine.
 ///
-/// Source: transcripts/agent/node.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/agent/node.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HostInfo {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The metrics of the last complete interval.
 ///
-/// Source: transcripts/agent/node.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/agent/node.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct MetricsSummary {

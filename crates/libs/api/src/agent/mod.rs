@@ -20,7 +20,7 @@ pub use crate::service::{AgentService, ServiceDefinition};
 
 /// `agent/health/service/id|name`: a service with the aggregated status of its checks.
 ///
-/// Source: transcripts/agent/service.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/agent/service.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AgentServiceHealth {
@@ -132,7 +132,7 @@ macro_rules! check_types {
 
         /// The body of `PUT /v1/agent/check/register`, which has no `CheckID` field.
         ///
-        /// Source: transcripts/agent/types.txt.
+        /// Source: Consul's behaviour, as recorded in transcripts/agent/types.txt.
         #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
         #[serde(default, rename_all = "PascalCase")]
         pub struct CheckRegistration {
@@ -233,7 +233,7 @@ pub struct CheckUpdate {
 
 /// A member of the gossip pool.
 ///
-/// Source: transcripts/status/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Member {
@@ -255,7 +255,7 @@ pub struct Member {
 
 /// The response of `GET /v1/agent/self`. The name has an underscore because `Self` is a keyword.
 ///
-/// Source: transcripts/status/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Self_ {

@@ -6,7 +6,8 @@ use crate::catalog::TextMap;
 /// The limits on the metadata of one node or service: the number of key/value pairs, and the
 /// size of each key and value.
 ///
-/// Source: transcripts agent/registration.txt; Consul 2.1 documentation, service metadata.
+/// Source: Consul's behaviour, as recorded in transcripts agent/registration.txt; Consul 2.1
+/// documentation, service metadata.
 pub const META_PAIRS_MAX: usize = 64;
 pub const META_KEY_BYTES_MAX: usize = 128;
 pub const META_VALUE_BYTES_MAX: usize = 512;
@@ -14,7 +15,8 @@ const RESERVED_PREFIX: &str = "consul-";
 
 /// Validates metadata, and returns the message for the first error. Clients match these messages.
 ///
-/// Source: transcripts agent/registration.txt, config/validate.txt.
+/// Source: Consul's behaviour, as recorded in transcripts agent/registration.txt,
+/// config/validate.txt.
 pub fn complaint(meta: &TextMap) -> Option<String> {
     if meta.len() > META_PAIRS_MAX {
         return Some(format!(

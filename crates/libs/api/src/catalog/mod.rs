@@ -16,7 +16,7 @@ pub type TextMap = BTreeMap<String, String>;
 
 /// A node, in `catalog/nodes`, inside other answers, and in transactions.
 ///
-/// Source: transcripts/catalog/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/catalog/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Node {
@@ -64,7 +64,8 @@ pub struct NodeServiceList {
 
 /// The body of `PUT /v1/catalog/register`.
 ///
-/// Source: transcripts/catalog/basic.txt, Consul 2.1 documentation, "Catalog HTTP API".
+/// Source: Consul's behaviour, as recorded in transcripts/catalog/basic.txt, Consul 2.1
+/// documentation, "Catalog HTTP API".
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CatalogRegistration {

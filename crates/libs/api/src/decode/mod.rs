@@ -31,7 +31,8 @@ pub enum Unknown {
 /// The reason why a request body is refused. The messages are Go's. Go omits the position within
 /// a list or map, so the full path is appended in that case.
 ///
-/// Source: transcripts agent/registration.txt, agent/types.txt, txn/more.txt.
+/// Source: Consul's behaviour, as recorded in transcripts agent/registration.txt, agent/types.txt,
+/// txn/more.txt.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error(transparent)]

@@ -20,7 +20,8 @@ const LOW_SURROGATES: Range<u32> = 0xdc00..0xe000;
 
 /// A JSON syntax error. The messages are Go's.
 ///
-/// Source: transcripts/session/basic.txt, transcripts/txn/more.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/session/basic.txt,
+/// transcripts/txn/more.txt.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
     #[error("EOF")]

@@ -137,12 +137,13 @@ impl ValuePath<'_> {
 /// Go decodes these types through an anonymous struct. In its error messages, the path therefore
 /// restarts at each of them, with `Alias` as its first step.
 ///
-/// Source: transcripts agent/registration.txt, agent/types.txt.
+/// Source: Consul's behaviour, as recorded in transcripts agent/registration.txt, agent/types.txt.
 const ALIASED: [&str; 3] = ["ServiceDefinition", "CheckDefinition", "CheckRegistration"];
 
 /// Maps our type names to the names that Consul's error messages use, where the two differ.
 ///
-/// Source: transcripts agent/registration.txt, agent/types.txt, txn/more.txt.
+/// Source: Consul's behaviour, as recorded in transcripts agent/registration.txt, agent/types.txt,
+/// txn/more.txt.
 const GO_NAMES: [(&str, &str); 3] = [
     ("KvOp", "KVTxnOp"),
     ("[]CheckDefinition", "structs.CheckTypes"),

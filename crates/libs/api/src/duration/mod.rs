@@ -53,7 +53,8 @@ impl From<Duration> for GoDuration {
 
 /// Why a string is not a duration. The texts are Go's.
 ///
-/// Source: transcripts/session/basic.txt, transcripts/config/validate.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/session/basic.txt,
+/// transcripts/config/validate.txt.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("time: {0}")]
 pub struct ParseDurationError(String);

@@ -14,7 +14,8 @@ pub const SEMAPHORE_FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
 
 /// One key. `Value` is `null` when empty, `Session` is absent when no session holds the key.
 ///
-/// Source: transcripts/kv/basic.txt, transcripts/session/locks.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/kv/basic.txt,
+/// transcripts/session/locks.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct KvPair {

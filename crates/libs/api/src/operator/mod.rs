@@ -20,7 +20,7 @@ use crate::txn::QueryMeta;
 
 /// The servers of the cluster: the answer of `operator/raft/configuration`.
 ///
-/// Source: transcripts/status/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RaftConfiguration {
@@ -30,7 +30,7 @@ pub struct RaftConfiguration {
 
 /// A server of the cluster.
 ///
-/// Source: transcripts/status/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RaftServer {
@@ -48,7 +48,7 @@ pub struct RaftServer {
 
 /// The health of the cluster: the answer of `operator/autopilot/health`.
 ///
-/// Source: transcripts/status/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ClusterHealth {
@@ -61,7 +61,7 @@ pub struct ClusterHealth {
 
 /// The health of a server.
 ///
-/// Source: transcripts/status/basic.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServerHealth {
@@ -91,8 +91,8 @@ pub struct ServerHealth {
 
 /// The settings of autopilot: the body of `operator/autopilot/configuration`.
 ///
-/// Source: transcripts/status/basic.txt; Consul 2.1 documentation, "Operator HTTP API", for the
-/// defaults.
+/// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt; Consul 2.1
+/// documentation, "Operator HTTP API", for the defaults.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AutopilotConfiguration {
@@ -133,7 +133,7 @@ impl Default for AutopilotConfiguration {
 
 /// The servers as autopilot sees them: the answer of `operator/autopilot/state`.
 ///
-/// Source: transcripts/status/paths.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/paths.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AutopilotState {
@@ -152,7 +152,7 @@ pub struct AutopilotState {
 
 /// A server as autopilot sees it.
 ///
-/// Source: transcripts/status/paths.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/paths.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServerState {
@@ -185,7 +185,7 @@ pub struct ServerState {
 
 /// The answer of `operator/raft/transfer-leader`.
 ///
-/// Source: transcripts/cli/operator.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/cli/operator.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TransferLeader {
@@ -221,7 +221,7 @@ pub struct Connection {
 
 /// The answer of `operator/usage`.
 ///
-/// Source: transcripts/status/paths.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/paths.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Usage {
@@ -233,7 +233,7 @@ pub struct Usage {
 
 /// Counts the services, instances and nodes in the catalog of one datacenter.
 ///
-/// Source: transcripts/status/paths.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/status/paths.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CatalogUsage {

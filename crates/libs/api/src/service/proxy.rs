@@ -14,7 +14,8 @@ use crate::service::ServicePort;
 
 /// The `Proxy` field of a service in the catalog.
 ///
-/// Source: transcripts/catalog/basic.txt, Consul 2.1 documentation, "Catalog HTTP API".
+/// Source: Consul's behaviour, as recorded in transcripts/catalog/basic.txt, Consul 2.1
+/// documentation, "Catalog HTTP API".
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ConnectProxy {
@@ -58,7 +59,7 @@ pub struct ConnectProxy {
 /// and orders some fields differently. Serde takes the order and the omissions from the struct, so
 /// this form and its parts need types of their own.
 ///
-/// Source: transcripts/agent/registration.txt.
+/// Source: Consul's behaviour, as recorded in transcripts/agent/registration.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AgentProxy {
